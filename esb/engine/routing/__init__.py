@@ -1,7 +1,20 @@
 """Routing: a pure function from a message and the configuration to its deliveries.
 
-Begin with `planner.py`, which plans one message. `compiled_route.py` compiles a route for it, `step_runner.py` runs the
-steps, and `recipient_list.py` makes the deliveries. `fate.py` decides the state, and `plan_record.py` builds the record
-for the store. `engine/staged/` continues messages after the commit; `esb/dry_run/` plans them without effects, for
-`esb explain` and `esb plan`.
+Read the way of one message in this order:
+
+1. `planner.py` takes the message through its route, which `compiled_route.py` has prepared.
+2. `step_runner.py` runs the steps, and `route_keys.py` computes `once`, `keys` and `order_by`.
+3. `content_router.py` finds the true cases.
+4. `recipient_list.py` makes the deliveries and the copies.
+5. `fate.py` decides the state, and `plan_record.py` builds the record for the store.
+
+The other modules serve that way. Begin each subject with the module that is named here:
+
+- Configurations: `plan_registry.py` has their planners, and `component_services.py` opens their components.
+- Requests of steps: `requests.py`. Replies to senders: `reply_correlation.py`.
+- Guesses: `doubts.py` for `strict`, and `absence_watch.py` for fields that messages lack.
+- Speed: `short_read.py` builds only the fields in use, and `work_keeper.py` caches the work for waiting messages.
+
+A *stop* is the index of a staged step, which splits, aggregates or asks. A message is stored in front of it, and waits
+at that *stage* until `engine/staged/` continues its planning. `esb/dry_run/` plans without effects (`purpose.py`).
 """

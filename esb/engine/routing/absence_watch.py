@@ -28,11 +28,15 @@ FIRST_MESSAGES: Final = 100
 
 
 class PointWatch:
-    """The reads of one point that have not found their field yet, and the `runs` of the names that could go."""
+    """Watches the names that are read at one point of a route.
+
+    `reads` and `typed` have not found their field yet. `runs` has the history of each name that a sender may give
+    up."""
 
     def __init__(self, point: Point) -> None:
         self.reads = [read for read in point.reads if read.use != "value"]
-        self.typed, point.body.typed = point.body.typed, {}
+        self.typed = point.body.typed
+        point.body.typed = {}  # only the first point of a body reports its `types`
         self.messages = 0
         self._point = point
         self._misses = MissLog(point.name)
@@ -45,23 +49,28 @@ class PointWatch:
         return bool(self.reads or self.typed) or any(run.is_awake for run in self.runs)
 
     def search(self, message: Message) -> Sequence[str]:
-        """Logs the absent names of a message. Returns a note for each that another field is probably meant by."""
+        """Logs the absent names of a message. Returns a note for each name that is probably misspelt."""
         tree = message.body if message.tree is None else message.tree
         self.reads = [read for read in self.reads if not is_present(read, tree)]
-        found = self._point.body.absences(self.reads, tree, message.tree_rules)
+        absences = self._point.body.absences(self.reads, tree, message.tree_rules)
         is_early = self.messages <= FIRST_MESSAGES
-        missed = {field_path(item.path): item for item in found if item.meant or (is_early and not item.is_expected)}
-        hints = {text: suggestion(item) for text, item in missed.items()}
+        hints = {}
+        for absence in absences:
+            if absence.meant or (is_early and not absence.is_expected):
+                hints[field_path(absence.path)] = suggestion(absence)
         self._misses.count_unseen(message, hints)
         self.typed = {text: read for text, read in self.typed.items() if not is_present(read, tree)}
         types = absent_types(self.typed, tree, message.tree_rules).items()
-        self._missed_types.count_unseen(message, {at: suggestion(one) for at, one in types if one.meant or is_early})
+        type_hints = {path: suggestion(absence) for path, absence in types if absence.meant or is_early}
+        self._missed_types.count_unseen(message, type_hints)
         return [f"{self._point.name}: {text} reached nothing{hint}" for text, hint in hints.items() if hint]
 
 
 class AbsenceWatch:
-    """The watch of one route. A point leaves `points` when its names have made a long run, and then costs nothing.
-    It returns when an expression misses one."""
+    """Watches the names that one route reads.
+
+    A point leaves `points` when many messages in a row have had its names, and then costs nothing. It returns when an
+    expression misses one."""
 
     def __init__(self, route: CompiledRoute) -> None:
         points = RouteReads(route).points
@@ -79,25 +88,36 @@ class AbsenceWatch:
         self._named = self._edited.union(*paths) if route.short_read is None else set()
 
     def names_only(self, name: str, other: str, *, is_removed: bool) -> bool:
-        """Whether the route names a field, but not the other. To read `IBAN` is no reason to pass it on, so for a field
-        that `is_removed` only the paths of changes count."""
-        return other not in self._edited if is_removed else name in self._named and other not in self._named
+        """Whether the route names the field `name`, but not its `other` spelling.
+
+        To read `IBAN` is no reason to pass it on, so for a field that `is_removed` only the paths of changes count."""
+        if is_removed:
+            return other not in self._edited
+        return name in self._named and other not in self._named
 
     def note_missing(self, scope: BodyScope, name: str, compared: str) -> None:
-        """Takes a name that the running step or case goes on without. Rows that share a plan have no id yet, and are
-        not counted, since `notes_at` does not see the rows between them."""
+        """Counts a missing name without which the running step or case goes on.
+
+        Rows that share a plan have no id yet, and are not counted, since `notes_at` does not see the rows between
+        them."""
         work = WORK.get()
         for key in self._keys.get(work.place, ()):
-            for run in (run for run in self._watches[key].runs if run.name == name):
+            for run in self._watches[key].runs:
+                if run.name != name:
+                    continue
                 if compared:
                     note_compared(compared)
                 if work.uid:
-                    run.miss(scope.get("body"), TREE_RULES[scope.format], work.uid, counts=PURPOSE.get().counts)
+                    run.count_missing(
+                        scope.get("body"), TREE_RULES[scope.format], work.uid, counts=PURPOSE.get().counts
+                    )
                 if run.is_awake:
                     self.points[key] = self._watches[key]
 
     def note_list(self, scope: BodyScope, path: Keys, *, has_items: bool) -> None:
-        """Takes the document of an `each`. A list that has gone or has another name has a more exact notice."""
+        """Learns from the document of an `each`, or checks one without items.
+
+        A list that has gone or has another name has a more exact notice."""
         tree = scope.get("body")
         if has_items:
             self.lists.learn(tree, path)
@@ -114,7 +134,7 @@ class AbsenceWatch:
             return ()
         for run in watch.runs:
             if run.is_awake and PURPOSE.get().counts:
-                run.see(message.body if message.tree is None else message.tree, message.tree_rules)
+                run.count_present(message.body if message.tree is None else message.tree, message.tree_rules)
         watch.messages += 1
         is_sampled = watch.messages <= FIRST_MESSAGES or not watch.messages % FIRST_MESSAGES
         notes = watch.search(message) if is_sampled and (watch.reads or watch.typed) else ()

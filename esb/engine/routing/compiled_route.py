@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import json
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -80,29 +81,34 @@ long or need other messages."""
 
 
 class CompiledStep(Struct, frozen=True, kw_only=True):
-    """One opened step.
-
-    `foreign`: it is not trusted, and gets a copy of the tree. `blocking`: the whole route is
-    planned in threads. `request_targets`: the targets that it may send requests to, one after the other when `serial`.
-    `inner`: its lists of inner steps. `members`, `fold_members`: its optional members."""
+    """One opened step."""
 
     name: str
     title: str = ""
     """The step in the log: its name, and its main option where that is a text."""
     kind: StepKind
     step: Any
+    """The object that the step's plugin has opened."""
     condition: Program | None = None
+    """The `if` of the step."""
     bad: OutcomeSpec | None = None
+    """The outcome for bad data; None: that of the route."""
     foreign: bool = False
+    """Whether its code is not trusted, and so gets a copy of the tree."""
     blocking: bool = False
+    """Whether its code blocks, so that the whole route is planned in threads."""
     needs_loop: bool = False
-    """It is code of others, or has opened such a codec, and is not marked as blocking."""
+    """Whether it is code of others, or has opened such a codec, and is not marked as blocking."""
     request_targets: Mapping[str, CompiledTarget] = {}
+    """The targets that it may send requests to."""
     serial: bool = False
+    """Whether it sends its requests one after the other."""
     inner: tuple[tuple[CompiledStep, ...], ...] = ()
+    """Its lists of inner steps."""
     effect: StepEffect
     codec_traits: frozenset[Trait]
     members: StepMembers
+    """The optional members of `step`. Those of an aggregating step are in `fold_members`."""
     fold_members: FoldMembers
     reads: tuple[Read, ...] = ()
     """The fields of the body that it reads."""
@@ -110,18 +116,21 @@ class CompiledStep(Struct, frozen=True, kw_only=True):
 
 
 class Placeholder(Struct, frozen=True):
-    """One `{CEL}` in a target's options. `key`, made of its text and quoting, names its value in the delivery."""
+    """One `{CEL}` in a target's options."""
 
     key: str
+    """The name of its value in the delivery, made of its text and quoting."""
     program: Program
     quote: str | None
     as_key: KeyTemplate | None = None
+    """Computes the value where the target uses it as a key."""
     parts: tuple[AddressPart, ...] = ()
     """The parts of addresses that are empty without this value."""
     format: ConfigFormat | None = None
     make_body: Callable[[Mapping[str, Any]], Any] | None = None
     """Makes the `body` that the program reads."""
     template: str = ""
+    """The text of the whole option."""
 
     def fill(self, scope: Mapping[str, Any]) -> str:
         """The text of the value. Raises MessageError."""
@@ -137,30 +146,34 @@ class Placeholder(Struct, frozen=True):
 
 
 class CompiledTarget(Struct, frozen=True, kw_only=True):
-    """The part of a target that planning uses: its steps, its order key and its placeholders.
-
-    `shadow_targets` returns the targets that get a copy of a delivery with these values, for comparison.
-    `responds_once`: a request to it keeps its id after a release. `may_change`: the request of this step does not
-    only read. `reply_from`: the target whose response a called route gives, unless that responds once."""
+    """The part of a target that planning uses: its steps, its order key and its placeholders."""
 
     name: str
     steps: tuple[CompiledStep, ...]
     order_by: KeyTemplate | None
     placeholders: tuple[Placeholder, ...]
     expires: float | None
+    """The lifetime of a delivery, in seconds."""
     shadow_targets: Callable[[Mapping[str, str]], Sequence[str]] | None = None
+    """Returns the targets that get a copy of a delivery with these values, for comparison."""
     responds_once: bool = False
+    """Whether a request to it keeps its id after a release."""
     may_change: bool = True
+    """Whether the request of the asking step does more than read."""
     reply_from: str | None = None
+    """The target whose response a called route gives, unless that responds once."""
     has_default_order: bool = False
+    """Whether `order_by` is a default, so that a message without the key has no order, and does not fail."""
     overwrite_key: FindKey | None = None
+    """Computes the order key from the record that a delivery overwrites."""
     former_overwrite_key: FindKey | None = None
     has_key_in_body: bool = False
     joins_lines: bool = False
     takes_rows: bool = False
     takes_repeats: bool = False
-    """It overwrites by a key, so a repeated row changes nothing."""
+    """Whether it overwrites by a key, so that a repeated row changes nothing."""
     list_key: ListKey | None = None
+    """The key of the rows, if it takes whole lists."""
 
     @property
     def merges_rows(self) -> bool:
@@ -169,9 +182,7 @@ class CompiledTarget(Struct, frozen=True, kw_only=True):
 
 
 class CompiledRecipients(Struct, frozen=True, kw_only=True):
-    """One item of `to`: a target, a route or a topic, with the steps for it alone. `name` is its configured name.
-    `direct` is the target where a message becomes exactly one delivery: without steps and without copies.
-    `response` is the route that gets the target's response."""
+    """One item of `to`: a target, a route or a topic, with the steps for it alone."""
 
     name: str
     target: CompiledTarget | None
@@ -179,15 +190,18 @@ class CompiledRecipients(Struct, frozen=True, kw_only=True):
     steps: tuple[CompiledStep, ...]
     topic: CompiledTopic | None = None
     direct: CompiledTarget | None = None
+    """The target, if a message becomes exactly one delivery: without steps and without copies."""
     response: str | None = None
+    """The route that gets the target's response."""
 
 
 class CompiledChoice(Struct, frozen=True, kw_only=True):
-    """Items of `to` from which each message chooses: `names` evaluates to the chosen names. With `slip` the message
-    visits them in that order (a routing slip)."""
+    """Items of `to` from which each message chooses."""
 
     names: TemplateProgram
+    """Evaluates to the chosen names."""
     slip: bool
+    """Whether the message visits them in that order (a routing slip)."""
     allowed: Mapping[str, CompiledRecipients]
 
 
@@ -195,6 +209,8 @@ RecipientItem = CompiledRecipients | CompiledChoice
 
 
 class CompiledCase(Struct, frozen=True, kw_only=True):
+    """The steps and recipients of one case. The route's `router` has its condition."""
+
     spec: CaseSpec
     steps: tuple[CompiledStep, ...]
     to: tuple[RecipientItem, ...]
@@ -207,6 +223,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     steps: tuple[CompiledStep, ...]
     cases: tuple[CompiledCase, ...]
     always: tuple[RecipientItem, ...]
+    """The route's own `to`, which applies beside any case."""
     router: Router
     once: KeyTemplate | None
     """The idempotency key. Like `keys` it sees the message after the leading read and check steps."""
@@ -238,6 +255,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     expects_body: bool = True
     reads_cookie: bool = True
     is_unstored: bool = False
+    """Whether a source keeps its requests only in memory."""
     passed_logins: frozenset[str] = frozenset()
     inputs_by_callee: Mapping[str, RequestInputs] = {}
     passes_headers: bool = False
@@ -278,12 +296,16 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     def only_overwrites(self) -> bool:
         """Whether all recipients and taps are targets that overwrite by a key."""
         targets = [None if to.response else to.target for to in _all_recipients(self.cases, self.always)]
-        return bool(targets) and all(it is not None and it.takes_repeats for it in (*targets, *self.taps.values()))
+        if not targets:
+            return False
+        return all(target is not None and target.takes_repeats for target in (*targets, *self.taps.values()))
 
     @cached_property
     def row_targets(self) -> Mapping[str, CompiledTarget]:
         """The targets that get parts of many rows."""
-        recipients = _all_recipients(self.cases, self.always) if any(it.effect.rows > 1 for it in self.steps) else ()
+        if not any(step.effect.rows > 1 for step in self.steps):
+            return {}
+        recipients = _all_recipients(self.cases, self.always)
         return {to.name: to.target for to in recipients if to.target is not None and to.target.takes_rows}
 
     @cached_property
@@ -336,7 +358,8 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     @property
     def joins_whole(self) -> bool:
         """Whether the parts of a split message are joined only when none has failed."""
-        return (stop := self.rejoin_index()) is not None and self.steps[stop].fold_members.whole
+        stop = self.rejoin_index()
+        return stop is not None and self.steps[stop].fold_members.whole
 
     def has_staged_step(self, name: str) -> bool:
         """Whether the route has a staged step with this name."""
@@ -384,18 +407,14 @@ class RouteCompiler:
         self._targets: dict[str, CompiledTarget] = {}
 
     async def compile_route(self, spec: RouteSpec) -> CompiledRoute:
-        """Raises ConfigError with the place of a step or expression that cannot be opened or compiled."""
+        """Compiles one route. Raises ConfigError with the place of a step or expression that is wrong."""
         place = f"route.{spec.name}"
         steps = await self._compile_steps(spec.do, place, spec.to, spec.cases)
         cases = await self._compile_cases(spec.cases, place)
         always = await self._compile_recipients(spec.to, place)
-        split_at = next((index for index, step in enumerate(steps) if step.kind == "split"), None)
-        once_at = next((index for index, step in enumerate(steps) if not step.effect.is_leading), len(steps))
+        split_index = next((index for index, step in enumerate(steps) if step.kind == "split"), None)
         keys = {name: self._compile_key(text) for name, text in spec.keys.items()}
-        reads_body = mentions_body([spec.once or "", spec.order_by or "", *spec.keys.values()])
         streaming = is_streamed(spec)
-        choices = [to.choice.selector for to in spec.recipients if to.choice is not None]
-        asks_body = reads_body or mentions_body([*(case.when or "" for case in spec.cases), *choices])
         taps = await self._compile_taps(spec)
         list_steps = partial(_list_steps, steps, cases, always, taps)
         # A subscriber reads its topic at its own pace and in its own order.
@@ -413,12 +432,12 @@ class RouteCompiler:
             order_by=self._optional_key(spec.order_by),
             part_order_by=self._optional_key(part_order(spec)),
             part_keys={name: self._compile_key(text) for name, text in part_keys(spec).items()},
-            prefix_length=once_at,
-            split_index=split_at,
-            stops=tuple(at for at, step in enumerate(steps) if step.kind in STAGED_KINDS[1:] or at == split_at),
+            prefix_length=_count_leading(steps),
+            split_index=split_index,
+            stops=_find_stops(steps, split_index),
             streaming=streaming,
             counts_parts=streaming and self._reads_part_count(spec, list_steps()),
-            ignores_body=streaming or not (steps or asks_body or _uses_body(cases, always)),
+            ignores_body=streaming or not (steps or _decides_by_body(spec) or _uses_body(cases, always)),
             blocking=_needs_threads(list_steps(without=BY_STEPS), list_steps()),
             secrets=self._secrets,
             config_hash=self._config.hash,
@@ -426,7 +445,7 @@ class RouteCompiler:
             format=self.environment.format,
             targets=self._find_backlogs(routes, steps),
             is_ordered=self._is_ordered(routes),
-            has_trigger=split_at is not None and self._has_trigger(spec),
+            has_trigger=split_index is not None and self._has_trigger(spec),
             reading=find_reading(self._config, spec),
             expects_body=spec.name not in self._config.routes_without_body,
             is_unstored=any("unstored" in source.traits for source in spec.sources),
@@ -440,7 +459,7 @@ class RouteCompiler:
             numberings=self._numberings,
             indexed_reads=self._find_indexed_reads(spec, steps, list_steps(without=("copy",))),
             held_row_keys=row_keys,
-            key_reads={name: await self._compile_step(it.read, place) for name, it in row_keys.items() if it.read},
+            key_reads={name: await self._compile_step(key.read, place) for name, key in row_keys.items() if key.read},
         )
 
     def _find_indexed_reads(
@@ -454,13 +473,14 @@ class RouteCompiler:
             return {}
         templates = [program.text for step in reached for program in step.members.programs]
         return {
-            at: find_reads(spec, at, self._readings.get(spec.name, ()), templates)
-            for at, step in enumerate(steps)
+            index: find_reads(spec, index, self._readings.get(spec.name, ()), templates)
+            for index, step in enumerate(steps)
             if step.kind == "remote" and not (step.serial and (step.effect.responses or step.effect.undoes))
         }
 
     @cached_property
     def _readings(self) -> dict[str, list[Reading]]:
+        """The expressions and steps that a message passes, by route."""
         by_route = groupby(route_readings(self._config), key=lambda item: item[0].name)
         return {name: [reading for _, reading in items] for name, items in by_route}
 
@@ -485,6 +505,7 @@ class RouteCompiler:
         return any(map(has_order, routes)) or any(target.keeps_order for target in targets)
 
     def _reads_part_count(self, spec: RouteSpec, steps: Iterable[CompiledStep]) -> bool:
+        """Whether the configuration, or a file of one of these steps, reads `part.count` for this route."""
         texts = (program.text for step in steps for program in step.members.programs)
         return spec.name in self._counting_routes or any(map(_PART_COUNT.search, texts))
 
@@ -512,6 +533,7 @@ class RouteCompiler:
         return {target.name: await self.compile_target(target) for target in self._config.find_targets(names)}
 
     async def _compile_cases(self, specs: Sequence[CaseSpec], place: str) -> list[CompiledCase]:
+        """Compiles the steps and recipients of cases. Other tasks run within a long list."""
         cases = []
         for case in specs:
             cases.append(await self._compile_case(case, place))
@@ -520,6 +542,8 @@ class RouteCompiler:
         return cases
 
     async def _compile_router(self, spec: RouteSpec) -> Router:
+        """Compiles the conditions of the cases, a long list in a thread."""
+
         def build() -> Router:
             return build_router(spec, self.environment)
 
@@ -531,18 +555,15 @@ class RouteCompiler:
         return CompiledCase(spec=spec, steps=await self._compile_steps(spec.do, place, spec.to), to=to)
 
     async def _compile_recipients(self, specs: Sequence[RecipientSpec], place: str) -> tuple[RecipientItem, ...]:
-        """The items of a `to`. All recipients of one choice are one item."""
+        """Compiles the items of a `to`. All recipients of one choice are one item."""
         items: list[RecipientItem] = []
-        for choice, group in groupby(specs, key=lambda item: item.choice):
-            ready = [(spec.name, await self._compile_recipient(spec, place)) for spec in group]
+        for choice, group in groupby(specs, key=lambda to: to.choice):
+            compiled = [(spec.name, await self._compile_recipient(spec, place)) for spec in group]
             if choice is None:
-                items += [to for _, to in ready]
+                items += [to for _, to in compiled]
             else:
-                items.append(
-                    CompiledChoice(
-                        names=self.environment.compile_template(choice.selector), slip=choice.slip, allowed=dict(ready)
-                    )
-                )
+                names = self.environment.compile_template(choice.selector)
+                items.append(CompiledChoice(names=names, slip=choice.slip, allowed=dict(compiled)))
         return tuple(items)
 
     async def _compile_recipient(self, spec: RecipientSpec, place: str) -> CompiledRecipients:
@@ -561,21 +582,21 @@ class RouteCompiler:
         )
 
     def _compile_topic(self, name: str) -> CompiledTopic:
-        """A topic. The text `about`, which is stored with its events, names the subscribers."""
-        names = [
+        """Compiles a topic, with the names of its present subscribers."""
+        subscribers = [
             str(source.name)
             for _, source in local_subscriptions(self._config)
             if topic_matches(source.options.topic, name)
         ]
-        by = self._config.topics.get(name, TopicSpec()).partition_by
+        partition_by = self._config.topics.get(name, TopicSpec()).partition_by
         return CompiledTopic(
             name=name,
-            about=f"for {', '.join(names)}" if names else "it has no subscribers",
-            partition_by=None if by is None else self._compile_key(by),
+            about=f"for {', '.join(subscribers)}" if subscribers else "it has no subscribers",
+            partition_by=None if partition_by is None else self._compile_key(partition_by),
         )
 
     async def compile_target(self, spec: TargetSpec) -> CompiledTarget:
-        """The compiled target; one object for all routes that name it."""
+        """Compiles a target. All routes that name it share the result."""
         if spec.name not in self._targets:
             list_key = spec.overwrites if isinstance(spec.overwrites, ListKey) else None
             if list_key is not None and not list_key.fields:  # its rows overwrite nothing, and need no keys
@@ -612,21 +633,26 @@ class RouteCompiler:
             path: (self.environment.compile_template(text), QUOTING[type(text)])
             for path, text in iter_templates(spec.options)
         }
-        return lambda values: choose(
-            spec.options, {path: fill_template(program, quote, values) for path, (program, quote) in programs.items()}
-        )
+
+        def choose_shadows(values: Mapping[str, str]) -> Sequence[str]:
+            filled = {path: fill_template(program, quote, values) for path, (program, quote) in programs.items()}
+            return choose(spec.options, filled)
+
+        return choose_shadows
 
     def _placeholders(self, spec: TargetSpec) -> tuple[Placeholder, ...]:
-        """The placeholders of the target and of its members, since any member may get the delivery, and of its
-        question."""
+        """Compiles the placeholders of a target, of its question, and of its members, which may get the delivery."""
         specs = [spec, *filter(None, map(self._config.targets.get, spec.linked_targets))]
-        options = [*(part.options for part in specs), question_body(spec, self.environment)]
-        found = [item for part in options for item in iter_placeholders(part, self.environment)]
-        if spec.ask_first is not None and isinstance(request := spec.ask_first.body, RequestMap):
+        options = [*(target.options for target in specs), question_body(spec, self.environment)]
+        placeholders: list[Placeholder] = []
+        for option in options:
+            placeholders += iter_placeholders(option, self.environment)
+        request = None if spec.ask_first is None else spec.ask_first.body
+        if isinstance(request, RequestMap):
             make_body = MapCompiler(self._config.maps, self.environment).compile_request(request)
-            found.append(Placeholder(str(request), self.environment.compile("toJson(body)"), None, make_body=make_body))
-        parts = {item.key: [part for other in found if other.key == item.key for part in other.parts] for item in found}
-        return tuple({item.key: replace(item, parts=tuple(parts[item.key])) for item in found}.values())
+            program = self.environment.compile("toJson(body)")
+            placeholders.append(Placeholder(key=str(request), program=program, quote=None, make_body=make_body))
+        return _merge_placeholders(placeholders)
 
     def compile_stand_in(self, name: str) -> CompiledTarget | None:
         """A target that gets the deliveries of a test message in place of another target. None for an unknown name."""
@@ -650,10 +676,12 @@ class RouteCompiler:
     async def _compile_steps(
         self, specs: Sequence[StepSpec], place: str, to: Sequence[RecipientSpec] = (), cases: Sequence[CaseSpec] = ()
     ) -> tuple[CompiledStep, ...]:
+        """Opens a list of steps. `to` and `cases` follow it, and decide whether its maps keep the attributes of XML."""
         completed = with_attribute_defaults(specs, cases, to, self._config.targets)
         return tuple([await self._compile_step(spec, place) for spec in completed])
 
     async def _compile_step(self, spec: StepSpec, place: str) -> CompiledStep:
+        """Opens one step, and checks that it has the methods of its kind. Raises ConfigError."""
         if spec.place[:1] == ("topic",):
             place = f"topic.{spec.place[1]}"  # the check belongs to the topic, not to the publishing route
         try:
@@ -671,12 +699,18 @@ class RouteCompiler:
             text = f"step {spec.component.name} is declared as stateful, but lacks methods of esb.Fold"
             raise ConfigError([self._locate(spec, OptionError("", text, "see esb.Fold", code="E344"))])
         blocking = spec.component.blocking or members.blocking or "packed" in spec.codec_traits
+        asked = step.targets if kind == "remote" else ()
+        is_serial = kind == "remote" and isinstance(step, SerialStep)
+        if kind == "fold":
+            step = with_new_names(step, Fold)
+        elif kind == "remote":
+            step = with_new_names(step, RemoteStep)
         return CompiledStep(
             name=spec.component.name,
             spec=spec,
             title=_title(spec),
             kind=kind,
-            step=with_new_names(step, Fold if kind == "fold" else RemoteStep) if kind in ("fold", "remote") else step,
+            step=step,
             condition=None if spec.condition is None else self.environment.compile(spec.condition),
             bad=spec.bad,
             effect=spec.effect,
@@ -687,23 +721,22 @@ class RouteCompiler:
             foreign=members.foreign,
             blocking=blocking,
             needs_loop=(affinity.is_bound or members.foreign) and not blocking,
-            request_targets={name: await self._compile_request_target(spec, name) for name in step.targets}
-            if kind == "remote"
-            else {},
-            serial=kind == "remote" and isinstance(step, SerialStep),
+            request_targets={name: await self._compile_request_target(spec, name) for name in asked},
+            serial=is_serial,
             inner=tuple([await self._compile_steps(inner, place) for inner in spec.inner]),
         )
 
     async def _compile_request_target(self, step: StepSpec, name: str) -> CompiledTarget:
         """A target that a step sends requests to. For a route only the time limit of its reply is set."""
-        route, changes = requested_route(name), may_change(self._config, step, name)
+        route = requested_route(name)
+        changes = may_change(self._config, step, name)
         if route is not None:
-            answer = self._config.routes[route].call_reply
-            timeout = answer.timeout if answer.kind == "from" else None
-            replying = self._config.targets.get(answer.target or "")
+            reply = self._config.routes[route].call_reply
+            timeout = reply.timeout if reply.kind == "from" else None
+            replying = self._config.targets.get(reply.target or "")
             is_once = replying is not None and replying.responds == "once"
             called = CompiledTarget(name=name, steps=(), order_by=None, placeholders=(), expires=timeout)
-            return replace(called, may_change=changes, reply_from=None if is_once else answer.target)
+            return replace(called, may_change=changes, reply_from=None if is_once else reply.target)
         if name not in self._config.targets:
             raise ConfigError([self._locate(step, OptionError("", f'no target named "{name}"', code="E206"))])
         return replace(await self.compile_target(self._config.targets[name]), may_change=changes)
@@ -716,7 +749,36 @@ class RouteCompiler:
         return self._config.locate((*spec.place, *name.split(".")), problem, error.offset)
 
 
+def _count_leading(steps: Sequence[CompiledStep]) -> int:
+    """The number of read and check steps at the beginning."""
+    return next((index for index, step in enumerate(steps) if not step.effect.is_leading), len(steps))
+
+
+def _find_stops(steps: Sequence[CompiledStep], split_index: int | None) -> tuple[int, ...]:
+    """The indexes of the staged steps."""
+    return tuple(index for index, step in enumerate(steps) if step.kind in ("fold", "remote") or index == split_index)
+
+
+def _decides_by_body(spec: RouteSpec) -> bool:
+    """Whether a key, a case or a choice of recipients reads the body."""
+    keys = [spec.once or "", spec.order_by or "", *spec.keys.values()]
+    conditions = [case.when or "" for case in spec.cases]
+    choices = [to.choice.selector for to in spec.recipients if to.choice is not None]
+    return mentions_body(keys) or mentions_body([*conditions, *choices])
+
+
+def _merge_placeholders(placeholders: Iterable[Placeholder]) -> tuple[Placeholder, ...]:
+    """One placeholder for each key, with the address parts of all that have this key."""
+    merged: dict[str, Placeholder] = {}
+    for placeholder in placeholders:
+        earlier = merged.get(placeholder.key)
+        earlier_parts = () if earlier is None else earlier.parts
+        merged[placeholder.key] = replace(placeholder, parts=earlier_parts + placeholder.parts)
+    return tuple(merged.values())
+
+
 def _step_kind(spec: StepSpec, step: Any) -> StepKind:
+    """The kind of an opened step, by its declared effect and its methods."""
     effect = spec.effect
     if effect.is_check:
         return "check"
@@ -726,19 +788,26 @@ def _step_kind(spec: StepSpec, step: Any) -> StepKind:
         return "split"
     if spec.component.stateful:
         return "fold"
-    pure = isinstance(step, Block) if spec.inner else isinstance(step, Step) and not _is_async(step.apply)
-    return "pure" if pure else "remote"
+    is_pure = isinstance(step, Block) if spec.inner else isinstance(step, Step) and not _is_async(step.apply)
+    return "pure" if is_pure else "remote"
 
 
 def _is_async(call: Any) -> bool:
-    code = getattr(getattr(call, "__func__", call), "__code__", None)
-    return bool(code is not None and code.co_flags & 0x80)  # CO_COROUTINE
+    function = getattr(call, "__func__", call)
+    code = getattr(function, "__code__", None)
+    return code is not None and bool(code.co_flags & inspect.CO_COROUTINE)
 
 
 def _all_recipients(cases: Sequence[CompiledCase], always: Sequence[RecipientItem]) -> list[CompiledRecipients]:
     """Every recipient that a message of the route may have."""
-    items = [*always, *(to for case in cases for to in case.to)]
-    return [to for item in items for to in ((item,) if isinstance(item, CompiledRecipients) else item.allowed.values())]
+    of_cases = [to for case in cases for to in case.to]
+    recipients: list[CompiledRecipients] = []
+    for to in (*always, *of_cases):
+        if isinstance(to, CompiledChoice):
+            recipients += to.allowed.values()
+        else:
+            recipients.append(to)
+    return recipients
 
 
 def _title(spec: StepSpec) -> str:
@@ -758,7 +827,8 @@ def hidden_fields(route: CompiledRoute) -> Iterator[str]:
     yield from route.hide
     for step in all_steps(route):
         contract = step.members.contract
-        yield from () if contract is None else contract.secret
+        if contract is not None:
+            yield from contract.secret
 
 
 def _list_steps(
@@ -800,12 +870,13 @@ def _needs_threads(own_steps: Sequence[CompiledStep], steps: Sequence[CompiledSt
 
 
 def _uses_body(cases: Sequence[CompiledCase], always: Sequence[RecipientItem]) -> bool:
-    items = _all_recipients(cases, always)
-    targets = [to.target for to in items if to.target is not None]
-    texts = [item.program.text for target in targets for item in target.placeholders]
+    """Whether a case or a recipient needs the body while a message is planned."""
+    recipients = _all_recipients(cases, always)
+    targets = [to.target for to in recipients if to.target is not None]
+    texts = [placeholder.program.text for target in targets for placeholder in target.placeholders]
     texts += [target.order_by.text for target in targets if target.order_by is not None]
     is_read = any(target.has_key_in_body for target in targets) or mentions_body(texts)
-    return is_read or any(_list_steps((), cases, always, taps={})) or any(to.route or to.topic for to in items)
+    return is_read or any(_list_steps((), cases, always, taps={})) or any(to.route or to.topic for to in recipients)
 
 
 def iter_templates(options: Any, path: str = "") -> Iterator[tuple[str, Template]]:
@@ -826,21 +897,20 @@ def iter_templates(options: Any, path: str = "") -> Iterator[tuple[str, Template
 def iter_placeholders(options: Any, environment: Environment) -> Iterator[Placeholder]:
     """Yields each `{CEL}` of a target's templates, in order."""
     for path, template in iter_templates(options):
-        quote, program = QUOTING[type(template)], environment.compile_template(template)
+        quote = QUOTING[type(template)]
+        program = environment.compile_template(template)
         parts = list(address_parts(path, program, quote))
         for segment in program.segments:
             if not isinstance(segment, str):
                 alone = TemplateProgram(f"{{{segment.text}}}", (segment,))
                 as_key = KeyTemplate(alone, environment.format) if quote == AS_KEY else None
-                own = tuple(part for part in parts if part.programs[0] is segment)
-                key = placeholder_key(segment.text, quote)
                 yield Placeholder(
-                    key,
-                    segment,
-                    program.quote_of(segment, quote),
-                    as_key,
-                    own,
-                    environment.format,
+                    key=placeholder_key(segment.text, quote),
+                    program=segment,
+                    quote=program.quote_of(segment, quote),
+                    as_key=as_key,
+                    parts=tuple(part for part in parts if part.programs[0] is segment),
+                    format=environment.format,
                     template=program.text,
                 )
 
@@ -858,6 +928,7 @@ def question_body(spec: TargetSpec, environment: Environment) -> Template | None
 def fill_template(template: TemplateProgram, quote: str | None, values: Mapping[str, str]) -> str:
     """Fills a template from planned values. Raises KeyError for a placeholder that was not planned."""
     if quote == AS_KEY:  # earlier releases have planned these values without a quoting
-        values = {**{placeholder_key(name, quote): value for name, value in values.items()}, **values}
+        quoted = {placeholder_key(name, quote): value for name, value in values.items()}
+        values = {**quoted, **values}
     texts = [part if isinstance(part, str) else values[placeholder_key(part.text, quote)] for part in template.segments]
     return join_filled(texts, quote)

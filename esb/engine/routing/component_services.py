@@ -122,6 +122,7 @@ class ScopedProgram(Program):
             raise
 
     def matches(self, message: Message, /) -> bool:
+        """Whether a case is true. Raises MissingField if it lacks a field, and the route has the outcome `missing`."""
         route = self._services.config.routes.get(message.route)
         if route is None or route.missing is None:
             return super().matches(message)
@@ -205,7 +206,9 @@ class ScopedMapping:
 
     def for_rows(self, message: Message, own: Callable[[], Message], /) -> Callable[[Any], Any]:
         """Like `apply`, for the bodies of many rows. See `StepMembers.for_rows`."""
-        scope, mapping, composed = RowScope(self._services.scope(message), own), self._mapping, self._composed
+        scope = RowScope(self._services.scope(message), own)
+        mapping = self._mapping
+        composed = self._composed
         # No error need name its field, because a row that fails is planned again alone.
         apply = mapping.prepare() if isinstance(mapping, CompiledMap) else mapping.apply
 
@@ -239,8 +242,8 @@ class ScopedDecision(DecisionTable):
         scope = self._services.scope(message)
         values = [operand_text(self._evaluate(program, scope)) for program in self._when]
         if list in map(type, values):
-            for at, (program, value) in enumerate(zip(self._when, values, strict=True)):
-                if type(value) is list and (not message.tree_rules.numbered or self._depends_on_items(values, at)):
+            for index, (program, value) in enumerate(zip(self._when, values, strict=True)):
+                if type(value) is list and (not message.tree_rules.numbered or self._depends_on_items(values, index)):
                     refuse_repeated(scope, value, str(program.text), None)
         rule = None
         for rule in self._finder.matching_rules(values, message.key_mark, message.typed_from):
@@ -249,18 +252,18 @@ class ScopedDecision(DecisionTable):
         if rule is None:
             note_missed(("decision", self.name), dict(zip(self._columns, values, strict=True)))
 
-    def _depends_on_items(self, values: list[Any], at: int) -> bool:
+    def _depends_on_items(self, values: list[Any], index: int) -> bool:
         """Whether one item of the list at this index would choose other rules than the list."""
         find = self._finder.matching_rules
         try:
             rules = list(find(values))
-            return any(list(find([*values[:at], item, *values[at + 1 :]])) != rules for item in values[at])
+            return any(list(find([*values[:index], item, *values[index + 1 :]])) != rules for item in values[index])
         except MessageError:
             return True
 
 
 class CounterService:
-    """The counters that components use. This one has none, and raises Unavailable."""
+    """The counters that components use. Outside a running bus there are none, and each use raises Unavailable."""
 
     async def next_number(self, counter: str, key: str, /) -> int:
         raise Unavailable("only a running bus has counters", code="D800")
@@ -297,12 +300,12 @@ class BusServices(Services):
             name: observe_lookup(lookup.with_format(self.format), self.row_counters[f"lookup.{name}"])
             for name, lookup in tables.lookups.items()
         }
-        self._functions = functions = expression_functions(
-            msgspec.structs.replace(config, lookups=self._lookups), registry
-        )
+        self._functions = expression_functions(msgspec.structs.replace(config, lookups=self._lookups), registry)
         self.secrets = Secrets(config.secrets, config.folder)
-        self.environment = environment_of(config, functions, self.format, secrets=self.secrets, mask=self._error_mask)
-        rules = environment_of(config, registry.bound_functions(), self.format, RULE_VARIABLES, self.secrets)
+        self.environment = environment_of(
+            config, self._functions, self.format, secrets=self.secrets, mask=self._error_mask
+        )
+        rules = environment_of(config, registry.bound_functions(), self.format, RULE_VARIABLES, secrets=self.secrets)
         self.contracts = ContractFolder(config.contracts_folder, rules, config.compiled_schemas)
         self.healths: dict[str, Health] = {}
         self.open_connections: Counter[str] = Counter()
@@ -330,29 +333,36 @@ class BusServices(Services):
         self._scope: tuple[Message | None, MessageScope | None] = (None, None)
 
     def for_config(self, config: Config, registry: Registry) -> BusServices:
-        """The services for a new configuration. Shared resources stay open; health states and unchanged logins are
-        kept."""
+        """Builds the services for a new configuration.
+
+        Shared resources stay open. Health states and unchanged logins are taken over."""
         services = BusServices(
             config, registry, self.clock, checkpoint=self.checkpoint_reader, message_status=self.status_reader
         )
-        services.healths, services._shared, services._stack = self.healths, self._shared, self._stack
-        services._stored_bodies, services.open_connections = self._stored_bodies, self.open_connections
-        services.subscriptions, services.checkpoint_writer = self.subscriptions, self.checkpoint_writer
-        services.position_reader, services.gate = self.position_reader, self.gate
+        services.healths = self.healths
+        services._shared = self._shared
+        services._stack = self._stack
+        services._stored_bodies = self._stored_bodies
+        services.open_connections = self.open_connections
+        services.subscriptions = self.subscriptions
+        services.checkpoint_writer = self.checkpoint_writer
+        services.position_reader = self.position_reader
+        services.gate = self.gate
         services.refusal_reader = self.refusal_reader
         services.make_mounts = self.make_mounts
         services.pools = self.pools
         services.last_reads = self.last_reads
         services.logins = self.logins
         services.documents = self.documents
-        services.stragglers, services.counters = self.stragglers, self.counters
+        services.stragglers = self.stragglers
+        services.counters = self.counters
         services.format.on_note = self.format.on_note
         if config.secrets == self.config.secrets:
             services.secrets = self.secrets  # it has the values that must be masked
-            same = {name for name, spec in config.auth.items() if spec == self.config.auth.get(name)}
+            unchanged = {name for name, spec in config.auth.items() if spec == self.config.auth.get(name)}
             if config.format != self.config.format:
-                same = {name for name in same if not config.auth[name].checks_callers}
-            services.auths = {name: auth for name, auth in self.auths.items() if name in same}
+                unchanged = {name for name in unchanged if not config.auth[name].checks_callers}
+            services.auths = {name: auth for name, auth in self.auths.items() if name in unchanged}
             services._schema_caches = self._schema_caches
         return services
 
@@ -362,7 +372,9 @@ class BusServices(Services):
         return build_mask(self.config, secrets=self.secrets) if self.config.hidden_fields else None
 
     def _error_mask(self) -> Mask:
-        return (None if PURPOSE.get().shows_hidden else self.mask) or Mask(secrets=self.secrets)
+        """The mask for the errors of expressions. Secrets are hidden even from a person who may see hidden fields."""
+        mask = None if PURPOSE.get().shows_hidden else self.mask
+        return mask or Mask(secrets=self.secrets)
 
     def open_auths(self) -> None:
         """Opens the configured logins that are not open yet."""
@@ -406,8 +418,8 @@ class BusServices(Services):
 
     def scope(self, message: Message) -> MessageScope:
         """The variables of this message. The last ones are cached, since consecutive steps use the same message."""
-        known, scope = self._scope
-        if known is message and scope is not None:
+        last_message, scope = self._scope
+        if last_message is message and scope is not None:
             return scope
         scope = MessageScope(message, self.config.var, self.zone, self.format)
         if self.config.namespaces:
@@ -433,7 +445,7 @@ class BusServices(Services):
             reply=spec.reply.text if isinstance(spec, SourceSpec) else None,
             reply_headers=dict(spec.reply.headers) if isinstance(spec, SourceSpec) else {},
             subscription=(spec.name or "") if isinstance(spec, SourceSpec) else "",
-            shares_ports={item.shared for item in self.config.listeners.values()} == {True},
+            shares_ports={listener.shared for listener in self.config.listeners.values()} == {True},
             passes_headers=self.config.passes_headers,
             named_columns=self.config.named_columns.get(spec.place_in(name), frozenset()),
             mounts=self.make_mounts(name),
@@ -466,7 +478,9 @@ class BusServices(Services):
 
     @cached_property
     def _template_environments(self) -> tuple[Environment, Environment]:
-        """They refuse variables that do not exist at a placeholder, since the linter does not see text templates."""
+        """The environments of text templates: one without the variable `item`, and one with it.
+
+        They refuse variables that do not exist at a placeholder, since the linter does not see text templates."""
         make = partial(environment_of, self.config, self._functions, self.format, secrets=self.secrets)
         return make(MESSAGE_VARIABLES), make(MESSAGE_VARIABLES | {"item"})
 
@@ -477,6 +491,7 @@ class BusServices(Services):
         return self.secrets.read(reference)
 
     def codec(self, name: str, options: Mapping[str, Any], /) -> Codec:
+        """Opens a codec with these options. Raises OptionError."""
         component = self.registry.get("codec", name)
         if component is None:
             known = ", ".join(self.registry.names("codec"))
@@ -504,7 +519,8 @@ class BusServices(Services):
             login = None if auth is None else self.open_registry_login(auth)
             report = partial(self.health, f"registry.{urlsplit(url).netloc}")
             report("up", "")  # threads change the entry later, and must not add one while the loop lists them
-            self._schema_caches[key] = cache = SchemaCache(SchemaRegistry(url, login, tls or Tls(), folder), report)
+            cache = SchemaCache(SchemaRegistry(url, login, tls or Tls(), folder), report)
+            self._schema_caches[key] = cache
             self._stack.callback(cache.close)
         return self._schema_caches[key]
 
@@ -533,18 +549,18 @@ class BusServices(Services):
         return ScopedDecision(_require(name, self._decisions, "decision table").with_columns(columns), self)
 
     def resource(self, path: str, /) -> Path:
+        """Finds a file of the configuration, in its snapshot if that has the file. Raises OptionError."""
         folder = self.config.folder.resolve()
-        found = (folder / path).resolve()
-        if not found.is_relative_to(folder):
+        file = (folder / path).resolve()
+        if not file.is_relative_to(folder):
             raise OptionError("", f'"{path}" is outside the folder of the configuration', code="E121")
-        if (
-            self.config.snapshot_folder is not None
-            and (self.config.snapshot_folder / found.relative_to(folder)).is_file()
-        ):
-            return self.config.snapshot_folder.resolve() / found.relative_to(folder)
-        if not found.is_file():
-            raise OptionError("", f'file not found: "{found.relative_to(folder)}"', code="E121")
-        return found
+        relative = file.relative_to(folder)
+        snapshot = self.config.snapshot_folder
+        if snapshot is not None and (snapshot / relative).is_file():
+            return snapshot.resolve() / relative
+        if not file.is_file():
+            raise OptionError("", f'file not found: "{relative}"', code="E121")
+        return file
 
     def stylesheet(self, path: str, /) -> Any:
         from esb.config.xslt.stylesheet import read_stylesheet
@@ -558,12 +574,12 @@ class BusServices(Services):
         return self.registry.function(reference)
 
     def listener(self, name: str, /) -> Listener:
-        found = self.config.listeners.get(name)
-        if found is None:
+        listener = self.config.listeners.get(name)
+        if listener is None:
             known = ", ".join(self.config.listeners)
             raise OptionError("listener", f'no listener named "{name}"', f"listeners are {known}", code="E214")
-        folders = [self.config.folder_of(item) for item in self.config.sources if item.option("listener") == name]
-        return _with_certificate_folder(found, [*folders, self.config.folder])
+        folders = [self.config.folder_of(source) for source in self.config.sources if source.option("listener") == name]
+        return _with_certificate_folder(listener, [*folders, self.config.folder])
 
     @cached_property
     def numberings(self) -> Mapping[str, Numbering]:
@@ -584,6 +600,7 @@ class BusServices(Services):
         return self.config.namespaces
 
     def health(self, component: str, state: str, reason: str, code: str = "", /) -> None:
+        """Records the health of a component, and logs a change."""
         if component in self.logins.listeners:
             self.logins.listeners[component](state)
         before = self.healths.get(component)
@@ -639,7 +656,7 @@ class BusServices(Services):
             except BaseException as error:
                 del self._shared[key]
                 future.set_exception(error)
-                future.exception()
+                future.exception()  # else asyncio logs the error when no other caller waits
                 raise
         return await asyncio.shield(self._shared[key])
 
@@ -678,9 +695,13 @@ def _seconds(value: float | None) -> float | None:
 
 
 def _with_certificate_folder(listener: Listener, folders: Sequence[Path]) -> Listener:
-    """Its files count from the first folder that has the certificate, whichever source opens the port."""
-    if (tls := listener.tls) is None:
+    """Returns the listener with absolute paths for its TLS files.
+
+    They are relative to the first folder that has the certificate, whichever source opens the port."""
+    tls = listener.tls
+    if tls is None:
         return listener
-    folder = next((item for item in folders if os.path.lexists(item / tls.cert)), folders[-1]).absolute()
+    with_certificate = (folder for folder in folders if os.path.lexists(folder / tls.cert))
+    folder = next(with_certificate, folders[-1]).absolute()
     files = {key: str(folder / name) for key, name in msgspec.structs.asdict(tls).items() if name}
     return msgspec.structs.replace(listener, tls=msgspec.structs.replace(tls, **files))

@@ -14,8 +14,7 @@ from esb.expressions import Environment
 
 
 class CaseMatch(Protocol):
-    """The result of evaluating the cases. A `usual` result is the same object each time, so that it can be a cache
-    key."""
+    """The result of evaluating the cases. `RoutingDecision` explains its fields."""
 
     @property
     def cases(self) -> tuple[int, ...]: ...
@@ -49,16 +48,19 @@ class Cases(Protocol):
 
 
 class RoutingDecision(Struct, frozen=True, eq=False):
-    """The true cases of a message, by index and by name. `missing`: cases that were false because of a missing field,
-    with that field. `leaves`: the bits of the conditions' parts that were true, the lowest first. A `usual` decision is
-    the same object each time. `lacks` is the field for which the route's outcome `missing` applies."""
+    """The true cases of a message, with the facts that explain them."""
 
     cases: tuple[int, ...]
+    """The indexes of the true cases."""
     names: tuple[str, ...] = ()
     missing: Mapping[str, str] = {}
+    """The cases that were false because of a missing field, with that field."""
     leaves: bytes = b""
+    """A bit for each part of a condition, set when it was true, the lowest first."""
     usual: bool = False
+    """Whether this decision is the same object each time, so that it can be a cache key."""
     lacks: str = ""
+    """The field for which the route's outcome `missing` applies."""
 
 
 class Leaf(Protocol):
@@ -72,56 +74,63 @@ class Leaf(Protocol):
 
 
 class CaseDecision(Struct, frozen=True):
-    """An evaluated case: whether it was true, and the parts of its condition that decided it. `missing` is the missing
-    field that made it false."""
+    """An evaluated case, and whether it was true."""
 
     case: str
     true: bool
     leaves: tuple[Leaf, ...] = ()
+    """The parts of its condition that decided it."""
     missing: str = ""
+    """The missing field that made it false."""
 
 
 class Router:
-    """Evaluates the cases of one route. With `match = "first"` the first true case applies, with "all" every true
-    one."""
+    """Evaluates the cases of one route.
+
+    With `match = "first"` the first true case applies, with "all" every true one."""
 
     def __init__(self, cases: Cases, specs: Sequence[CaseSpec], match: str) -> None:
         self.cases = cases
         self.programs = cases.programs
         self.uses = RowCounter()
         self._names = tuple(spec.name for spec in specs)
-        self._all = match == "all"
-        self._match = cases.matching if self._all else cases.choose
+        self._matches_all = match == "all"
+        self._match = cases.matching if self._matches_all else cases.choose
         self._usual: dict[CaseMatch, RoutingDecision] = {}
 
     def route(self, scope: Mapping[str, Any]) -> RoutingDecision:
-        """The cases that are true. Raises ExpressionError, with the index of the case in its attribute `case`, when a
-        case fails for any other reason than a missing field."""
+        """Finds the true cases, and counts their use.
+
+        Raises ExpressionError, with the index of the case in its attribute `case`, when a case fails for any other
+        reason than a missing field."""
         match = self._match(scope)
-        routed = self._usual.get(match) or self._to_decision(match)
-        self.uses.count(routed.names)
-        return routed
+        decision = self._usual.get(match) or self._to_decision(match)
+        self.uses.count(decision.names)
+        return decision
 
     def _to_decision(self, match: CaseMatch) -> RoutingDecision:
-        routed = RoutingDecision(
-            match.cases,
-            tuple([self._names[index] for index in match.cases]),
-            {self._names[index]: error.place or str(error) for index, error in match.missing},
-            match.leaves.to_bytes((match.leaves.bit_length() + 7) // 8, "little"),
-            match.usual,
-            match.lacks,
+        """Adds the names of the cases to a match. A usual decision is cached."""
+        byte_count = (match.leaves.bit_length() + 7) // 8
+        decision = RoutingDecision(
+            cases=match.cases,
+            names=tuple([self._names[index] for index in match.cases]),
+            missing={self._names[index]: error.place or str(error) for index, error in match.missing},
+            leaves=match.leaves.to_bytes(byte_count, "little"),
+            usual=match.usual,
+            lacks=match.lacks,
         )
         if match.usual:
-            self._usual[match] = routed
-        return routed
+            self._usual[match] = decision
+        return decision
 
     def restore(self, names: Sequence[str], missing: Mapping[str, str], leaves: bytes) -> tuple[CaseDecision, ...]:
-        """Restores an earlier decision from its stored form: every case that was evaluated. Empty if other
-        cases have made the decision."""
+        """Restores an earlier decision from its stored form: every case that was evaluated.
+
+        The result is empty if other cases have made the decision."""
         if any(name not in self._names for name in names):
             return ()
         bits = int.from_bytes(leaves, "little")
-        last = len(self._names) if self._all or not names else self._names.index(names[0]) + 1
+        last = len(self._names) if self._matches_all or not names else self._names.index(names[0]) + 1
         indexes: Sequence[int] = range(last)
         if self.cases.is_strict and missing and not names:  # the search has stopped, and no other result has counted
             indexes = [index for index in indexes if self._names[index] in missing]
@@ -130,8 +139,9 @@ class Router:
     def _restore_case(self, index: int, names: Sequence[str], missing: Mapping[str, str], bits: int) -> CaseDecision:
         name = self._names[index]
         if name in missing:
-            return CaseDecision(name, False, (), missing[name])
-        return CaseDecision(name, name in names, self.cases.decided(index, bits, held=name in names))
+            return CaseDecision(name, true=False, missing=missing[name])
+        is_true = name in names
+        return CaseDecision(name, true=is_true, leaves=self.cases.decided(index, bits, held=is_true))
 
 
 def build_router(spec: RouteSpec, environment: Environment) -> Router:

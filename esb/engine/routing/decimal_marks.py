@@ -17,8 +17,10 @@ def marks_of(message: Message) -> Marks:
 
 
 def join_marks(group: Marks | None, message: Message) -> Marks:
-    """The marks of a group (None: it is new) with this message. A step may have converted the texts of a changed
-    body, and files may have different marks: then a text such as 1.234 is unclear."""
+    """The marks of a group after this message has joined it. A new `group` is None.
+
+    A step may have converted the texts of a changed body, and files may have different marks: then a text such as 1.234
+    is unclear."""
     own, copied = marks_of(message)
     marks = ("", own or copied) if message.changed and own != "." else (own, copied)
     if group is None or group == marks:
@@ -30,7 +32,8 @@ def with_marks(message: Message, marks: Marks) -> Message:
     """A message that was read from JSON, with the marks that its body had before."""
     if marks == NO_MARKS:
         return message
+    own, copied = marks
     codec = copy(message.codec)
-    if marks[0]:
-        codec.decimal_mark = marks[0]
-    return message.with_(codec=codec, decimal_mark=marks[1])
+    if own:
+        codec.decimal_mark = own
+    return message.with_(codec=codec, decimal_mark=copied)

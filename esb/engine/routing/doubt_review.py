@@ -30,24 +30,28 @@ class DoubtReview:
         self._route = route
         self.warnings = warnings
 
-    def review(self, item: Unplanned, new: NewMessage, plan_again: Callable[[], NewMessage]) -> PlanEnded | None:
-        """The end that takes the place of this plan, if there is one. Reports the doubts that hold nothing."""
-        decisions = item.context.decisions
+    def review(self, pending: Unplanned, record: NewMessage, plan_again: Callable[[], NewMessage]) -> PlanEnded | None:
+        """Returns the end that replaces this plan; None if the plan stays. Reports the doubts that hold nothing."""
+        decisions = pending.context.decisions
         if any(map(self._is_foot, decisions.doubts)):
             return PlanEnded("dropped", "this line is the foot of its table")
-        if PURPOSE.get().tried_doubt is not None or (new.state in HELD_STATES and not list(_list_sent(new))):
+        if PURPOSE.get().tried_doubt is not None or (record.state in HELD_STATES and not list(_list_sent(record))):
             return None
-        of_rows = [doubt for doubt in decisions.doubts if doubt.rows is not None and self.is_open(doubt, item.message)]
-        if new.stage and self._sends_nothing_at(item.stop):
-            of_rows = []  # they are reviewed behind that step
-        elif new.stage and self._defers_to_group(item.stop):
-            of_rows = [doubt for doubt in of_rows if not doubt.is_of_part]
-        used = [doubt for doubt in of_rows if self._reaches_target(doubt, new, plan_again)]
-        uid = (new.parent or new.uid) if self._route.list_targets else new.uid  # a list has no message for each row
-        for doubt in of_rows:
-            if doubt not in used or not self._route.spec.strict or is_noting_guesses():
-                self.report(doubt, uid, is_harmless=doubt not in used)
-        return self._find_hold([*used, *_without_rows(decisions.doubts)], item.message)
+        row_doubts = [
+            doubt for doubt in decisions.doubts if doubt.rows is not None and self.is_open(doubt, pending.message)
+        ]
+        if record.stage and self._sends_nothing_at(pending.stop):
+            row_doubts = []  # they are reviewed behind that step
+        elif record.stage and self._defers_to_group(pending.stop):
+            row_doubts = [doubt for doubt in row_doubts if not doubt.is_of_part]
+        harmful = [doubt for doubt in row_doubts if self._reaches_target(doubt, record, plan_again)]
+        uid = (
+            (record.parent or record.uid) if self._route.list_targets else record.uid
+        )  # a list has no message for each row
+        for doubt in row_doubts:
+            if doubt not in harmful or not self._route.spec.strict or is_noting_guesses():
+                self.report(doubt, uid, is_harmless=doubt not in harmful)
+        return self._find_hold([*harmful, *_without_rows(decisions.doubts)], pending.message)
 
     def require_none(self, doubts: Iterable[Doubt], message: Message) -> None:
         """Raises PlanEnded if a staged step has guessed for this message."""
@@ -64,34 +68,38 @@ class DoubtReview:
 
     def report(self, doubt: Doubt, uid: str, *, is_harmless: bool = False) -> None:
         """Makes the notice of a doubt."""
-        work = Work(self._route.report_guess, doubt.within, self._route.spec.name, uid)
+        work = Work(self._route.report_guess, place=doubt.within, route=self._route.spec.name, uid=uid)
         call_with(WORK, work, work.report, replace(doubt.to_guess(), is_information=is_harmless))
 
-    def report_refused(self, item: Unplanned) -> None:
+    def report_refused(self, pending: Unplanned) -> None:
         """Makes the notices of a message that its sender has got back, so that nothing can be held."""
-        for doubt in item.context.decisions.doubts:
-            self.report(doubt, item.message.uid, is_harmless=doubt.rows is not None)
+        for doubt in pending.context.decisions.doubts:
+            self.report(doubt, pending.message.uid, is_harmless=doubt.rows is not None)
 
     def list_deferred(self, doubts: Iterable[Doubt], message: Message) -> list[Doubt]:
         """The doubts that a row brings to its group."""
         return [doubt for doubt in doubts if doubt.is_of_part and self.is_open(doubt, message)]
 
-    def review_group(self, doubt: Doubt, new: NewMessage, plan_without: Callable[[], NewMessage] | None) -> None:
+    def review_group(self, doubt: Doubt, record: NewMessage, plan_without: Callable[[], NewMessage] | None) -> None:
         """Reports the doubt about some rows of a gathered message. Without other rows there is no `plan_without`."""
-        sent = list(_list_sent(new))
+        sent = list(_list_sent(record))
         other = None if plan_without is None else call_with_rows(doubt, plan_without, times=0)
         is_unused = not sent or (other is not None and list(_list_sent(other)) == sent)
-        self.report(doubt, new.uid, is_harmless=is_unused and new.state not in HELD_STATES)
+        self.report(doubt, record.uid, is_harmless=is_unused and record.state not in HELD_STATES)
 
     def _defers_to_group(self, stop: int | None) -> bool:
-        """With `strict` a row is held before its group, which would have to be held as a whole."""
+        """Whether the doubts of a row are reviewed with the group that this step puts it in.
+
+        With `strict` a row is held before its group, which would have to be held as a whole."""
         return self._route.steps[stop or 0].kind == "fold" and not self._route.spec.strict
 
     def _find_hold(self, doubts: Iterable[Doubt], message: Message) -> PlanEnded | None:
+        """The hold that `strict` gives a message with these doubts; None if it may go on."""
         error = self.warnings.find_error(doubts, message) if self._route.spec.strict else None
         return None if error is None else PlanEnded("quarantined", str(error), error.errors)
 
     def _read_options(self) -> Mapping[str, Any]:
+        """The codec options of the last read before the split."""
         reads = [step for step in self._route.steps[: self._route.split_index] if step.kind == "read"]
         return reads[-1].spec.options.codec_options if reads else {}
 
@@ -107,11 +115,13 @@ class DoubtReview:
         only_reads = step.kind == "remote" and not any(to.may_change for to in step.request_targets.values())
         return only_reads or stop == self._route.split_index
 
-    def _reaches_target(self, doubt: Doubt, new: NewMessage, plan_again: Callable[[], NewMessage]) -> bool:
-        """The rows of a whole table reach a target if it would get something else without them. A route that
-        fails without them, and ignores a second one, uses them as totals."""
-        sent = list(_list_sent(new))
-        if doubt.is_of_part or new.stage or not sent:
+    def _reaches_target(self, doubt: Doubt, record: NewMessage, plan_again: Callable[[], NewMessage]) -> bool:
+        """Whether the doubtful rows change what a target gets.
+
+        The rows of a whole table reach a target if it would get something else without them. A route that fails without
+        them, and ignores a second one, uses them as totals."""
+        sent = list(_list_sent(record))
+        if doubt.is_of_part or record.stage or not sent:
             return bool(sent)
         if self._is_copy(doubt):
             return False
@@ -128,7 +138,7 @@ class DoubtReview:
         return all_steps(self._route, without=BY_STEPS)
 
     def _is_copy(self, doubt: Doubt) -> bool:
-        """Whether a table stays a table, in which a line that is no record keeps its place."""
+        """Whether a table stays a table, in which a line that is no record keeps its position."""
         if doubt.rows is None or doubt.rows.is_misread:
             return False
         steps = (step for step in self._list_steps() if step.effect.body != "same")
@@ -138,7 +148,7 @@ class DoubtReview:
 
 
 def call_with_rows(doubt: Doubt, plan: Callable[[], T], *, times: int) -> T | None:
-    """The result of some planning in which the read gives the doubtful rows so many times. None if it fails then."""
+    """Calls `plan` as a preview in which the read gives the doubtful rows so many times. None if it fails then."""
     try:
         with (
             previewing(),
@@ -153,16 +163,16 @@ def _without_rows(doubts: Iterable[Doubt]) -> list[Doubt]:
     return [doubt for doubt in doubts if doubt.rows is None]
 
 
-def _list_sent(new: NewMessage) -> Iterator[object]:
+def _list_sent(record: NewMessage) -> Iterator[object]:
     """Everything that leaves the bus by this plan, or may do so later. Copies of a tap do not count."""
-    for delivery in new.deliveries:
-        yield delivery.target, delivery.values, (delivery.body or new.body).data
-    if new.answer is not None:
-        yield new.answer.body
-    if new.stage or new.made == "event":
-        yield new.body.data
-    for made in new.made_messages:
-        if made.state in HELD_STATES:
-            yield made.body.data
-        elif made.made != "tap":
-            yield from _list_sent(made)
+    for delivery in record.deliveries:
+        yield delivery.target, delivery.values, (delivery.body or record.body).data
+    if record.answer is not None:
+        yield record.answer.body
+    if record.stage or record.made == "event":
+        yield record.body.data
+    for child in record.made_messages:
+        if child.state in HELD_STATES:
+            yield child.body.data
+        elif child.made != "tap":
+            yield from _list_sent(child)

@@ -22,8 +22,7 @@ from esb.message.message import Message
 
 
 class Doubt(Struct, frozen=True, omit_defaults=True):
-    """A guess as a message carries it through planning; see `MadeGuess`. One about `rows` counts only if they reach a
-    target. With `is_of_part` the message is such a row, and keeps the doubt, since its file is not read again."""
+    """A guess as a message carries it through planning. `Guess` and `MadeGuess` explain its texts."""
 
     meaning: str
     remedy: str
@@ -31,18 +30,20 @@ class Doubt(Struct, frozen=True, omit_defaults=True):
     text: str
     within: Place
     rows: GuessedRows | None = None
+    """The rows that it is about. It then counts only if they reach a target."""
     is_of_part: bool = False
+    """Whether the message is such a row. It then keeps the doubt, since its file is not read again."""
 
     @classmethod
     def of(cls, guess: Guess) -> Doubt:
-        """Call it while the guess is made. The store takes only plain strings."""
-        made = add_origin(guess)
+        """Makes the doubt of a guess, with plain strings for the store. Call it while the guess is made."""
+        with_origin = add_origin(guess)
         return cls(
             meaning=str(guess.meaning),
-            remedy=str(made.guess.remedy),
-            place=str(made.guess.place),
-            text=str(made.text),
-            within=made.within,
+            remedy=str(with_origin.guess.remedy),
+            place=str(with_origin.guess.place),
+            text=str(with_origin.text),
+            within=with_origin.within,
             rows=guess.rows,
         )
 
@@ -59,12 +60,18 @@ class Doubt(Struct, frozen=True, omit_defaults=True):
         assert self.rows is not None
         rows = message.body["rows"]
         numbers = set(self.rows.numbers or [len(rows)])
-        others = [row for number, row in enumerate(rows, 1) for _ in range(times if number in numbers else 1)]
-        return message.with_body({**message.body, "rows": others})
+        repeated: list[Any] = []
+        for number, row in enumerate(rows, 1):
+            count = times if number in numbers else 1
+            repeated += [row] * count
+        return message.with_body({**message.body, "rows": repeated})
 
 
 def add_doubt(doubts: tuple[Doubt, ...], new: Doubt) -> tuple[Doubt, ...]:
-    """Equal doubts about rows become one, since each costs a plan of the whole table. Its numbers grow in place."""
+    """Returns the doubts with a new one, unless they have it already.
+
+    Equal doubts about rows become one, since each costs a plan of the whole table. Its list of numbers is extended, not
+    copied."""
     if new.rows is None or not new.rows.numbers:
         return doubts if new in doubts else (*doubts, new)
     for known in doubts:
@@ -88,26 +95,28 @@ class DoubtWarnings:
         return list_lines(self.config)
 
     def find(self, doubt: Doubt, route: str, at: float, source: Mapping[str, Any] = {}) -> Problem | None:
-        """None if a `[[waive]]` covers the doubt at this time, or an operator has waived it in this `source`."""
-        made = MadeGuess(guess=doubt.to_guess(), text=doubt.text, within=doubt.within, route=route, uid="")
-        problems = self._located.get(made) or locate_guess(made, self.config, self._lines).problems
+        """Finds the warning for a doubt, with its line.
+
+        Returns None if a `[[waive]]` covers the doubt at this time, or an operator has waived it in this `source`."""
+        guess = MadeGuess(guess=doubt.to_guess(), text=doubt.text, within=doubt.within, route=route, uid="")
+        problems = self._located.get(guess) or locate_guess(guess, self.config, self._lines).problems
         if len(self._located) < MAX_NOTES:
-            self._located[made] = problems
+            self._located[guess] = problems
         day = datetime.fromtimestamp(at, self._zone).date()
-        found = next((problem for problem in problems if not is_waived(problem, self.config, day)), None)
-        if found is None or any(waiver.rule == _rule_of(found) for waiver in waivers_of(source)):
+        warning = next((problem for problem in problems if not is_waived(problem, self.config, day)), None)
+        if warning is None or any(waiver.rule == _rule_of(warning) for waiver in waivers_of(source)):
             return None
-        return found
+        return warning
 
     def find_error(self, doubts: Iterable[Doubt], message: Message) -> MessageError | None:
         """The error that holds a message with these doubts; None if all are waived."""
-        found = (self.find(doubt, message.route, message.accepted_at, message.source) for doubt in doubts)
-        warnings = list(dict.fromkeys(filter(None, found)))
+        candidates = (self.find(doubt, message.route, message.accepted_at, message.source) for doubt in doubts)
+        warnings = list(dict.fromkeys(filter(None, candidates)))
         if not warnings:
             return None
         first = warnings[0]
         insist = f"esb quarantine waive ID --rule {quote(_rule_of(first))} --why REASON"
-        errors = [Problem(item.code, item.message, item.hint, place=item.place) for item in warnings]
+        errors = [Problem(warning.code, warning.message, warning.hint, place=warning.place) for warning in warnings]
         reason = f"{self.describe(first)}. Then release it, or insist with {insist}"
         return MessageError(reason, code=first.code, errors=errors)
 

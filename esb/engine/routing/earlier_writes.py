@@ -15,24 +15,30 @@ _NOT_AWAITED: Final = Answer(unsure=True)
 
 
 def may_have_written(route: CompiledRoute, answers: StepAnswers) -> bool:
-    """A skipped step has no answers, and has written nothing."""
+    """Whether a request of any step may have changed another system. A skipped step has no answers."""
     return any(_has_step_written(route.steps[stop], answers[stop]) for stop in route.stops if answers.get(stop))
 
 
 def _has_step_written(step: CompiledStep, answers: Mapping[str, Answer]) -> bool:
-    """A request with a name of its own may have gone to any target of the step."""
+    """Whether a request of this step may have made a change that was not undone.
+
+    A request with a name of its own may have gone to any target of the step."""
     targets = step.request_targets
-    for name in answers if step.serial else targets:
+    requests = answers if step.serial else targets
+    for name in requests:
         undo = answers.get(Question.undoing(name))
         if name.startswith(UNDO_PREFIX) or (undo is not None and undo.done):
             continue
         asked = [targets[name]] if name in targets else targets.values()
-        if any(target.may_change and _may_have_acted(target.name, answers.get(name, _NOT_AWAITED)) for target in asked):
+        answer = answers.get(name, _NOT_AWAITED)
+        if any(target.may_change and _may_have_acted(target.name, answer) for target in asked):
             return True
     return False
 
 
 def _may_have_acted(target: str, answer: Answer) -> bool:
-    """A route may write whatever it replies. A conflict may be one with an earlier attempt."""
+    """Whether a target with this answer may have carried out the request.
+
+    A route may write whatever it replies. A conflict may be one with an earlier attempt."""
     is_declined = 400 <= answer.status < 500 and answer.status != HTTPStatus.CONFLICT
     return requested_route(target) is not None or answer.unsure or (answer.done and not is_declined)

@@ -33,7 +33,14 @@ class NameRun:
         self._point = point
         self._path = path
         self._is_list = is_list
-        self._had = self._lacked = self._idle = self._short_runs = 0
+        self._run_length = 0
+        """The length of the latest run of messages with the name."""
+        self._gap_length = 0
+        """The length of the present gap: the messages in which an expression has missed the name since."""
+        self._idle = 0
+        """The messages in a row without the name, whether an expression has read it or not."""
+        self._short_runs = 0
+        """The runs in a row that a gap has ended early. Several show that the name is optional."""
         self._last_uid = ""
         self._unreported: deque[str] = deque(maxlen=SEVERAL)
         """The messages of the present gap that no notice names yet."""
@@ -42,28 +49,33 @@ class NameRun:
     @property
     def is_awake(self) -> bool:
         """Whether it must see the messages that have the name: until they make a long run, and to end a gap."""
-        return self._short_runs < _SHORT_RUNS_OF_OPTIONAL and (
-            self._lacked > 0 or (self._had < LONG_RUN and self._idle < _MAX_IDLE_MESSAGES)
-        )
+        if self._short_runs >= _SHORT_RUNS_OF_OPTIONAL:
+            return False
+        is_learning = self._run_length < LONG_RUN and self._idle < _MAX_IDLE_MESSAGES
+        return is_learning or self._gap_length > 0
 
-    def see(self, tree: Any, rules: TreeRules) -> None:
+    def count_present(self, tree: Any, rules: TreeRules) -> None:
         """Counts a message if it has the name. Another one may never reach the expression, and is no evidence."""
-        if (owner := self._find_owner(tree, rules)) is None:
+        owner = self._find_owner(tree, rules)
+        if owner is None:
             self._idle += 1
             return
-        if self._lacked:
-            self._short_runs = self._short_runs + 1 if self._had < LONG_RUN else 0
-            self._had = 0
+        if self._gap_length:
+            self._short_runs = self._short_runs + 1 if self._run_length < LONG_RUN else 0
+            self._run_length = 0
             self._unreported.clear()
-        if not self._had:  # also after a reload, which keeps the notices
-            self._report(Guess("", "", is_over=True), "")
-        self._had, self._lacked, self._idle = self._had + 1, 0, 0
+        if not self._run_length:  # also after a reload, which keeps the notices
+            self._report(Guess(meaning="", remedy="", is_over=True), uid="")
+        self._run_length += 1
+        self._gap_length = 0
+        self._idle = 0
         if len(self._siblings) < _MAX_SIBLINGS:
             self._siblings.update(owner)
 
-    def miss(self, tree: Any, rules: TreeRules, uid: str, *, counts: bool) -> None:
-        """Takes a message in which an expression has missed a field of this name, and reports good evidence. With
-        `strict` that holds the message, also when it is planned again."""
+    def count_missing(self, tree: Any, rules: TreeRules, uid: str, *, counts: bool) -> None:
+        """Counts a message in which an expression has missed this name, and reports the name if it seems gone.
+
+        With `strict` that holds the message, also when it is planned again."""
         work = WORK.get()
         is_new = counts and uid != self._last_uid
         if is_new:
@@ -72,7 +84,8 @@ class NameRun:
             return
         if self._short_runs >= _SHORT_RUNS_OF_OPTIONAL or self._find_owner(tree, rules) is not None:
             return
-        self._lacked += is_new
+        if is_new:
+            self._gap_length += 1
         guess = self._find_evidence(tree, rules)
         if guess is not None and work.is_strict:
             at_point = replace(work, place=self._point.place)
@@ -83,42 +96,56 @@ class NameRun:
             self._report_gap(guess)
 
     def is_gone(self, tree: Any, rules: TreeRules) -> bool:
-        """Whether `miss` reports this message."""
+        """Whether `count_missing` reports this message."""
         return self._short_runs < _SHORT_RUNS_OF_OPTIONAL and self._find_evidence(tree, rules) is not None
 
     def _find_evidence(self, tree: Any, rules: TreeRules) -> Guess | None:
+        """The notice that the name has gone; None while it may be optional."""
         remedy = f"{_REMEDY} {'default(x, [])' if self._is_list else 'has(x) or default(x, ...)'}"
         other = self._find_other_list(tree, rules) if self._is_list else ""
         if other:
             meaning = f'a missing list counts as empty, but "{other:.80}" has such items'
             return Guess(meaning, remedy, is_notice=True)
-        if self._had >= LONG_RUN and self._lacked >= SEVERAL:
+        if self._run_length >= LONG_RUN and self._gap_length >= SEVERAL:
             meaning = "a long run of messages had this name, and then several in a row went on without it"
             return Guess(meaning, remedy, is_notice=True)
         return None
 
     def _owners(self, tree: Any) -> Iterator[Mapping[str, Any]]:
+        """The objects of a tree in which the name is expected."""
         return (owner for owner in values_at(tree, self._path[:-1]) if isinstance(owner, Mapping))
 
     def _find_owner(self, tree: Any, rules: TreeRules) -> Mapping[str, Any] | None:
         """An object that has the name. In XML an empty list is made by `arrays`, and is not in the document."""
-        name = self.name
-        return next((it for it in self._owners(tree) if name in it and not (rules.xml and it[name] == [])), None)
+        for owner in self._owners(tree):
+            if self.name in owner and not (rules.xml and owner[self.name] == []):
+                return owner
+        return None
 
     def _find_other_list(self, tree: Any, rules: TreeRules) -> str:
-        """A name that nothing reads, that never stood beside the list, and whose items have all fields that are read.
-        One element with one such field is too little, unless it has taken the place of the list."""
+        """Finds the probable new name of a missing list; "" if there is none.
+
+        That is a name that nothing reads, that never stood beside the list, and whose items have all fields that are
+        read. One element with one such field is too little, unless it has replaced the list."""
         body = self._point.body
         fields = body.item_fields(self._path)
-        takes_one = rules.xml and (len(fields) > 1 or self._had > 0)
-        for name, value in next(self._owners(tree), {}).items() if fields and not rules.numbered else ():
-            item = value[0] if type(value) is list and value else value if takes_one else None
+        if not fields or rules.numbered:
+            return ""
+        takes_single_element = rules.xml and (len(fields) > 1 or self._run_length > 0)
+        for name, value in next(self._owners(tree), {}).items():
+            if type(value) is list and value:
+                first_item = value[0]
+            elif takes_single_element:
+                first_item = value
+            else:
+                continue
             is_new = name not in self._siblings and not body.is_named((*self._path[:-1], name))
-            if is_new and isinstance(item, Mapping) and fields <= item.keys() and str(name).isprintable():
+            if is_new and isinstance(first_item, Mapping) and fields <= first_item.keys() and str(name).isprintable():
                 return str(name)
         return ""
 
     def _report_gap(self, guess: Guess) -> None:
+        """Reports each message of the present gap that no notice names yet."""
         for uid in self._unreported.copy():
             self._report(guess, uid)
         self._unreported.clear()
@@ -143,6 +170,5 @@ def note_compared(field: str) -> None:
     """Gives the information that `<` or `>` has met a missing field."""
     meaning = "a missing field makes < and > false"
     remedy = f'{_REMEDY} has(x) or default(x, ...); for cases, missing = "quarantine" holds such messages'
-    (LISTENER.get() or WORK.get().report)(
-        Guess(meaning, remedy, field, is_notice=True, is_information=True, lacks=field)
-    )
+    report = LISTENER.get() or WORK.get().report
+    report(Guess(meaning, remedy, field, is_notice=True, is_information=True, lacks=field))

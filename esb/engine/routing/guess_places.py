@@ -30,12 +30,13 @@ Lines = Sequence[tuple[Place, str]]
 
 
 class MadeGuess(Struct, frozen=True):
-    """A guess with the work that made it. `text` is the whole expression that the place of the guess is a part of, or
-    that place. `within` is the step, target or source. `route` and `uid` are "" where they are not known."""
+    """A guess with the work that made it. `route` and `uid` are "" where they are not known."""
 
     guess: Guess
     text: str
+    """The whole expression that the place of the guess is a part of, or that place."""
     within: Place
+    """The step, target or source."""
     route: str
     uid: str
 
@@ -46,13 +47,11 @@ class MadeGuess(Struct, frozen=True):
 
     @property
     def key(self) -> tuple[object, ...]:
-        """Equal for a guess that repeats in its expression or step."""
+        """The identity of the guess, which is equal when it repeats in its expression or step."""
         guess = self.guess
-        return (
-            (guess.difference, self.text)
-            if guess.difference
-            else (guess.lacks or guess.meaning, self.text, self.within, guess.is_information)
-        )
+        if guess.difference:
+            return guess.difference, self.text
+        return guess.lacks or guess.meaning, self.text, self.within, guess.is_information
 
 
 class GuessLines(Struct, frozen=True):
@@ -64,8 +63,11 @@ class GuessLines(Struct, frozen=True):
 
 def add_origin(guess: Guess) -> MadeGuess:
     """Adds the running expression and the running work. Call it while the guess is made."""
-    work, text, fields = WORK.get(), guess.place, []
-    if not text and (node := RUNNING.part) is not None:
+    work = WORK.get()
+    text = guess.place
+    fields = []
+    node = None if text else RUNNING.part
+    if node is not None:
         text = node.rules.text
         fields = [text[side.start : side.end] for side in _fields_of(node)]
         guess = replace(guess, place=text[node.start : node.end])
@@ -75,10 +77,11 @@ def add_origin(guess: Guess) -> MadeGuess:
         first, *others = fields or ["x"]
         also = f", and the same for {', '.join(others)}" if others else ""
         guess = replace(guess, remedy=guess.remedy.replace("FIELD", first) + also)
-    return MadeGuess(guess, text, work.place, work.route, work.uid or work.find_uid())
+    return MadeGuess(guess, text=text, within=work.place, route=work.route, uid=work.uid or work.find_uid())
 
 
 def _fields_of(node: Any) -> list[Any]:
+    """The operands of an operator that are fields. Of `in` only the left one counts."""
     if not isinstance(node, Call) or (node.name.isidentifier() and node.name != "in"):
         return []
     sides = node.arguments[:1] if node.name == "in" else node.arguments
@@ -91,23 +94,32 @@ def list_lines(config: Config) -> Lines:
     return [(place, value) for place, value in leaves(sections) if isinstance(value, str)]
 
 
-def locate_guess(made: MadeGuess, config: Config, lines: Lines) -> GuessLines:
-    """Finds the lines that are the text of a guess, those of its route first. Without such a line the shortest one that
-    contains the text counts, and without that a section or the step."""
-    guess, own = made.guess, {made.within[:2], *(place[:2] for place in places_of_route(config, made.route))}
-    part = made.text[:-1] if made.text.endswith("()") else made.text  # `translate()` names any call
-    found = [(place, value) for place, value in lines if part and part in value]
+def locate_guess(notice: MadeGuess, config: Config, lines: Lines) -> GuessLines:
+    """Finds the lines that are the text of a guess, those of its route first.
+
+    Without such a line the shortest one that contains the text counts, and without that a section or the step."""
+    guess = notice.guess
+    own_sections = {place[:2] for place in places_of_route(config, notice.route)}
+    own_sections.add(notice.within[:2])
+    part = notice.text[:-1] if notice.text.endswith("()") else notice.text  # `translate()` names any call
+    matches = [(place, value) for place, value in lines if part and part in value]
     if not guess.difference:  # a difference is noted only once for equal lines of several routes
-        found = [line for line in found if line[0][:2] in own] or found
-        found = [line for line in found if line[0][: len(made.within)] == made.within] or found
-    found.sort(key=lambda line: (line[0][:2] not in own, len(line[1])))
-    equal = [(place, value) for place, value in found if value.strip() == made.text.strip()]
-    near = [(place, value) for place, value in found if place[:2] in own or place[0] != "route" or not made.route]
-    found = equal or near[:1]
-    places = [place for place, _ in found] or [_find_section(made, config)]
+        in_route = [(place, value) for place, value in matches if place[:2] in own_sections]
+        matches = in_route or matches
+        in_step = [(place, value) for place, value in matches if place[: len(notice.within)] == notice.within]
+        matches = in_step or matches
+    matches.sort(key=lambda line: (line[0][:2] not in own_sections, len(line[1])))
+    equal = [(place, value) for place, value in matches if value.strip() == notice.text.strip()]
+    near = [
+        (place, value)
+        for place, value in matches
+        if place[:2] in own_sections or place[0] != "route" or not notice.route
+    ]
+    matches = equal or near[:1]
+    places = [place for place, _ in matches] or [_find_section(notice, config)]
     problem = _build_warning(guess, Mask(config.bus.hide))
     problems = [config.locate(place, problem) for place in places[:MAX_NOTES]]
-    return GuessLines(frozenset((place[:2], value) for place, value in found), problems)
+    return GuessLines(frozenset((place[:2], value) for place, value in matches), problems)
 
 
 def _build_warning(guess: Guess, mask: Mask) -> Problem:
@@ -118,15 +130,18 @@ def _build_warning(guess: Guess, mask: Mask) -> Problem:
     return Problem(GUESS_WARNING, message, mask.text(guess.remedy), severity="warning")
 
 
-def _find_section(made: MadeGuess, config: Config) -> Place:
-    """The section that a text such as `lookup.countries` names, else the step or the route, else the line of the
+def _find_section(notice: MadeGuess, config: Config) -> Place:
+    """Finds the place of a guess that has no line of its own.
+
+    That is the section that a text such as `lookup.countries` names, else the step or the route, else the line of the
     format."""
-    path = tuple(made.text.split("."))
-    if len(path) > 1 and isinstance(sections := config.raw_values.get(path[0]), Mapping) and path[1] in sections:
+    path = tuple(notice.text.split("."))
+    sections = config.raw_values.get(path[0])
+    if len(path) > 1 and isinstance(sections, Mapping) and path[1] in sections:
         return path
-    if made.within and not made.guess.difference:
-        return made.within
-    return ("route", made.route) if made.route in config.routes else ("esb",)
+    if notice.within and not notice.guess.difference:
+        return notice.within
+    return ("route", notice.route) if notice.route in config.routes else ("esb",)
 
 
 def format_line(config: Config, problem: Problem) -> str:

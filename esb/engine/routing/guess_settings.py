@@ -1,5 +1,6 @@
-"""Finds the settings at which a guess can be corrected. Their hash tells a correction from an unrelated change, also
-after a restart. Pure."""
+"""Finds the settings at which a guess can be corrected. Pure.
+
+Their hash tells a correction from an unrelated change, also after a restart."""
 
 from __future__ import annotations
 
@@ -26,32 +27,35 @@ _NAMED_IN_TEXTS: Final = ("steps", "decision", "lookup", "var", "namespaces")
 Settings = dict[Place, Any]
 
 
-def hash_settings(made: MadeGuess, config: Config) -> str:
-    """Changes when the configuration may have been corrected."""
+def hash_settings(notice: MadeGuess, config: Config) -> str:
+    """Hashes the settings that can correct a guess. Another hash means that it may have been corrected."""
     settings: Settings = {("esb",): config.format}
-    for section in set(_list_sections(made, config)):
-        settings |= _choose_settings(made, section, _read_section(config, section))
+    for section in set(_list_sections(notice, config)):
+        settings |= _choose_settings(notice, section, _read_section(config, section))
     for kind in _NAMED_IN_TEXTS:
         words = set(re.findall(r"[\w-]+", repr(settings)))
         for name in words.intersection(config.raw_values.get(kind, ())):
             settings |= _read_section(config, (kind, name))
-    if made.guess.lacks:
+    if notice.guess.lacks:
         settings |= _read_section(config, ("defaults", "missing"))
-    return sha256(ascii(sorted(map(ascii, settings.items()))).encode()).hexdigest()
+    lines = sorted(map(ascii, settings.items()))
+    return sha256(ascii(lines).encode()).hexdigest()
 
 
-def _list_sections(made: MadeGuess, config: Config) -> Iterator[Place]:
+def _list_sections(notice: MadeGuess, config: Config) -> Iterator[Place]:
     """The section of the guess, and those of the routes that its messages have passed."""
-    if made.within:
-        yield made.within[:2]
-    if made.text == f"target.{made.target}":  # about a response, which no route can correct
+    if notice.within:
+        yield notice.within[:2]
+    if notice.text == f"target.{notice.target}":  # about a response, which no route can correct
         return
-    if made.route:
+    if notice.route:
         # The hash is stored, so it would end open problems if publishers were added to it.
-        names = RouteGraph(config.routes, without=("topic",)).feeding([made.route])
+        names = RouteGraph(config.routes, without=("topic",)).feeding([notice.route])
+    elif notice.target:
+        names = routes_reaching(config, notice.target)
     else:
-        names = routes_reaching(config, made.target) if made.target else set(config.routes)
-    for name in config.routes.keys() & {*names, made.route}:
+        names = set(config.routes)
+    for name in config.routes.keys() & {*names, notice.route}:
         yield ("route", name)
         yield from (place[:2] for place in used_places(config, config.routes[name]) if place[0] != "route")
 
@@ -61,18 +65,19 @@ def _read_section(config: Config, section: Place) -> Settings:
     return dict(leaves(config.raw_values.get(str(kind), {}).get(name, {}), section))
 
 
-def _choose_settings(made: MadeGuess, section: Place, settings: Settings) -> Settings:
+def _choose_settings(notice: MadeGuess, section: Place, settings: Settings) -> Settings:
     """Leaves out the settings of one section that cannot correct the guess."""
-    is_in_steps = made.within[:1] == ("route",) and made.within[2:3] == ("do",)
+    is_in_steps = notice.within[:1] == ("route",) and notice.within[2:3] == ("do",)
     if section[0] == "map":
-        own_lines = {place: value for place, value in settings.items() if value == made.text}
+        own_lines = {place: value for place, value in settings.items() if value == notice.text}
         variables = {place: value for place, value in settings.items() if "let" in place[2:]}
         return own_lines | variables if own_lines else settings
-    if section[0] == "target" and section[1] != made.target and (is_in_steps or made.target):
+    if section[0] == "target" and section[1] != notice.target and (is_in_steps or notice.target):
         return {}
     return {place: value for place, value in settings.items() if not _is_operating(place)}
 
 
 def _is_operating(place: Place) -> bool:
+    """Whether a setting is one of the `OPERATING_KEYS` of a route, a source or a target."""
     keys = [key for key in place[2:] if isinstance(key, str) and key != "from"]
     return place[0] in ("route", "target") and not OPERATING_KEYS.isdisjoint(keys[:1])

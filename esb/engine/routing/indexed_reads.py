@@ -26,38 +26,40 @@ _GUARD: Final = re.compile(rf"(?:^|(?<=[({{&|]))\s*(?:{_SIZE})\s*(?:>|==|!=)\s*0
 """Asks only whether a list is empty."""
 
 
-def find_reads(route: RouteSpec, at: int, readings: Sequence[Reading], templates: Iterable[str]) -> tuple[Path, ...]:
-    """The paths by which the route reads the response of the step with this index; none if it may pass the response on.
-    `templates` are the expressions in the files of its steps."""
-    step = route.do[at]
+def find_reads(route: RouteSpec, index: int, readings: Sequence[Reading], templates: Iterable[str]) -> tuple[Path, ...]:
+    """Finds the paths by which the route reads the response of the step with this index.
+
+    There are none if the route may pass the response on. `templates` are the expressions in the files of its steps."""
+    step = route.do[index]
     into = next(_paths(str(getattr(step.options, "into", ""))), None)
     if into is None or any(to.response for to in route.recipients):
         return ()
     if into[0] == "body":
-        readings = _until_removed(route, at, into, readings)
+        readings = _until_removed(route, index, into, readings)
     if not readings:
         return ()
     texts = [*templates, *(text for reading in readings for text in _texts(reading.subject))]
     paths = [path for text in texts for path in _paths(text) if path[: len(into)] == into[: len(path)]]
-    return tuple(paths) if any(isinstance(key, int) for path in paths for key in path[len(into) :]) else ()
+    has_index = any(isinstance(key, int) for path in paths for key in path[len(into) :])
+    return tuple(paths) if has_index else ()
 
 
-def _until_removed(route: RouteSpec, at: int, into: Path, readings: Sequence[Reading]) -> Sequence[Reading]:
+def _until_removed(route: RouteSpec, index: int, into: Path, readings: Sequence[Reading]) -> Sequence[Reading]:
     """The readings of a response in the body, up to the step that takes it out; none if the body may leave before."""
-    if not route.do[at].effect.responses:  # a loop reads its response itself
+    if not route.do[index].effect.responses:  # a loop reads its response itself
         return ()
     subjects = [reading.subject for reading in readings]
-    for end, step in enumerate(route.do[at + 1 :], at + 2):
+    for end, step in enumerate(route.do[index + 1 :], index + 2):
         effect = step.effect
         if effect.body not in ("same", "mapped") or any(links_of_step(step)) or effect.replies_to:
             break
-        is_removed = effect.body == "mapped" or any(
-            ".".join(map(str, into)) == text for text in (*effect.removes, *effect.sets)
-        )
+        is_removed = effect.body == "mapped" or ".".join(map(str, into)) in (*effect.removes, *effect.sets)
         if is_removed and step.condition is None and step in subjects:
-            first = subjects.index(route.do[at + 1])
+            first = subjects.index(route.do[index + 1])
+            if route.do[index + 1].condition is not None:
+                first -= 1  # an `if` comes before its step
             last = subjects.index(route.do[end]) if route.do[end:] else None
-            return readings[first - (route.do[at + 1].condition is not None) : last]  # an `if` comes before its step
+            return readings[first:last]
     return ()
 
 
@@ -71,8 +73,10 @@ def _texts(subject: str | StepSpec) -> list[str]:
 
 
 def _paths(text: str) -> Iterator[Path]:
-    for found in _PATH.finditer(_GUARD.sub("", text)):
-        yield (found[1], *(int(index) if index else name or key for name, index, key in _KEY.findall(found[0])))
+    """Yields the paths below `body` and `local` in a text, except in tests for an empty list."""
+    for match in _PATH.finditer(_GUARD.sub("", text)):
+        keys = [int(digits) if digits else name or quoted for name, digits, quoted in _KEY.findall(match[0])]
+        yield (match[1], *keys)
 
 
 def is_on_first_page(path: Path, message: Message) -> bool:

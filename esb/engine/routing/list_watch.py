@@ -16,7 +16,9 @@ from esb.plugin.known_documents import KnownDocuments, Partner
 
 
 class ListWatch:
-    """The lists of one route, whose expressions read the `read_paths`. A dry run collects its own evidence."""
+    """Watches the lists of one route, whose expressions read the `read_paths`.
+
+    A dry run collects its own evidence."""
 
     def __init__(self, route: str, read_paths: Iterable[Keys]) -> None:
         self._place = f"route.{route}.do"
@@ -34,7 +36,7 @@ class ListWatch:
         return self._documents.partner(self._place, *path)
 
     def learn(self, tree: Any, path: Keys) -> None:
-        """Takes a document that has items."""
+        """Remembers a document that has items as a good one."""
         if not (self._is_live and PURPOSE.get().is_preview):
             self.partner(path).learn(find_list(tree, path))
 
@@ -43,14 +45,16 @@ class ListWatch:
         partner = self.partner(path)
         if rules.numbered or not partner.has_list:
             return
-        place = find_list(tree, path)
-        if rules.xml and place.value == []:  # `arrays` has made it
-            place = replace(place, value=None)
-        read_names = self._names_beside(path) if is_record and place.value is None else ()
-        if reason := partner.check_empty(place, read_names, is_record=is_record):
+        location = find_list(tree, path)
+        if rules.xml and location.value == []:  # `arrays` has made it
+            location = replace(location, value=None)
+        read_names = self._names_beside(path) if is_record and location.value is None else ()
+        reason = partner.check_empty(location, read_names, is_record=is_record)
+        if reason:
             partner.note_empty(reason, field_path(path))
 
     def _names_beside(self, path: Keys) -> set[str]:
+        """The names that the route reads in the objects along this path."""
         return {
             name
             for read in self._read_paths

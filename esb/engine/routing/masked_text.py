@@ -22,17 +22,22 @@ class MaskedError(Exception):
 def mask_for(route: CompiledRoute, *messages: Message | None) -> Mask:
     """The mask for the texts about messages of a route. They are searched only where the route hides fields."""
     mask = route.mask.with_secrets(route.secrets)
-    return with_message(mask, *(item for item in messages if item is not None)) if mask.has_fields else mask
+    if not mask.has_fields:
+        return mask
+    return with_message(mask, *(message for message in messages if message is not None))
 
 
 def with_message(mask: Mask, *messages: Message) -> Mask:
-    """A mask that knows the hidden values of messages. It takes them from the tree that was read, and so finds them in
-    any format; from the bytes only where nothing was read."""
+    """Returns a mask that also knows the hidden values of these messages.
+
+    It takes them from the tree that was read, and so finds them in any format. The bytes are searched only where
+    nothing was read."""
     contents: dict[int, Any] = {}
     for message in messages:
         received = message.raw if message.origin is None else message.origin.tree
         changed = [body for body in (message.body, message.tree) if body is not received and body is not message.raw]
-        contents |= {id(item): item for item in (received, *changed, message.local, message.headers, message.parent)}
+        for content in (received, *changed, message.local, message.headers, message.parent):
+            contents[id(content)] = content
         mask = mask.with_values_of(source=message.source)
     return mask.with_values_of(*contents.values())
 
@@ -41,10 +46,9 @@ def may_have_renamed_values(made: str, route: RouteSpec | None) -> bool:
     """Whether steps have made the stored body of a message, so that only its root has the names of hidden values."""
     if made != "part" or route is None:
         return made != "source"
-    before = takewhile(lambda effect: effect.body != "parts", (step.effect for step in route.do))
-    return route.from_route or not all(
-        effect.is_leading or (effect.body == "same" and not effect.sets) for effect in before
-    )
+    before_split = takewhile(lambda effect: effect.body != "parts", (step.effect for step in route.do))
+    keeps_names = all(effect.is_leading or (effect.body == "same" and not effect.sets) for effect in before_split)
+    return route.from_route or not keeps_names
 
 
 def masked_error(error: BaseException, mask: Mask) -> BaseException:
@@ -60,7 +64,7 @@ def masked_error(error: BaseException, mask: Mask) -> BaseException:
 
 
 def fill_masked(template: TemplateProgram, scope: Mapping[str, Any], message: Message, mask: Mask) -> str:
-    """The filled template. A value that a step has copied from a hidden field into another one is hidden too."""
+    """Fills a template without hidden values, also those that a step has copied into another field."""
     mask = with_message(mask, message)
     match template.segments:
         case (Program() as only,):
@@ -71,6 +75,7 @@ def fill_masked(template: TemplateProgram, scope: Mapping[str, Any], message: Me
 
 
 def _hide(placeholder: Program, value: Any, mask: Mask) -> str:
+    """The text of a placeholder's value, as a log may show it."""
     field = mask.hidden_field_in(placeholder.text)
     if field is not None:
         return mask.alias(field, value)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -22,55 +22,57 @@ SPLIT_HINT = "; this is the whole message: for a field of each part write the op
 _encode_sorted = msgspec.json.Encoder(enc_hook=str, order="sorted").encode
 
 
-def _named(option: str, error: MessageError, hint: str) -> MessageError:
+def _with_option_name(option: str, error: MessageError, hint: str) -> MessageError:
     return MessageError(f"{option}: {error}{hint}", code=error.code, place=error.place)
 
 
-def fill_once(text: KeyTemplate, scope: MessageScope, hint: str = "") -> FilledKey:
+def fill_once(template: KeyTemplate, scope: MessageScope, hint: str = "") -> FilledKey:
     """The idempotency key. Raises MessageError, which names the option."""
     try:
-        return text.fill_once(scope)
+        return template.fill_once(scope)
     except MessageError as error:
-        raise _named("once", error, hint) from error
+        raise _with_option_name("once", error, hint) from error
 
 
-def fill_turn(line: str, text: KeyTemplate, scope: MessageScope, route: RouteSpec, hint: str = "") -> Turn:
-    """The turn of a message. Its key is that of format 2 in both formats, so that a line outlasts a change of the
-    format. Raises MessageError, which names the option."""
+def fill_turn(line: str, template: KeyTemplate, scope: MessageScope, route: RouteSpec, hint: str = "") -> Turn:
+    """Computes the turn of a message. Raises MessageError, which names the option.
+
+    Its key is that of format 2 in both formats, so that a line outlasts a change of the format."""
     try:
-        key = text.fill_order(scope)
+        key = template.fill_order(scope)
     except MessageError as error:
-        raise _named("order_by", error, hint) from error
-    return Turn(line, key.text if key.is_by_value or key.other is None else key.other, route.when_stuck)
+        raise _with_option_name("order_by", error, hint) from error
+    by_value = key.text if key.is_by_value or key.other is None else key.other
+    return Turn(line, key=by_value, mode=route.when_stuck)
 
 
 def fill_business_keys(keys: Mapping[str, KeyTemplate], scope: MessageScope, hint: str = "") -> BusinessKeys:
     """The values of business keys. A list stays a list, so that each item finds the message. Raises MessageError."""
-    found: dict[str, str | list[str]] = {}
-    for name, text in keys.items():
+    values: dict[str, str | list[str]] = {}
+    for name, template in keys.items():
         try:
-            value = text.fill_items(scope)
+            value = template.fill_items(scope)
         except MessageError as error:
-            raise _named(f"keys.{name}", error, hint) from error
+            raise _with_option_name(f"keys.{name}", error, hint) from error
         if value is not None:
-            found[name] = value
-    return found
+            values[name] = value
+    return values
 
 
 def fill_present_keys(keys: Mapping[str, KeyTemplate], scope: MessageScope) -> BusinessKeys:
     """The business keys that a message with bad data has, so that a search and an erasure find it."""
-    found: dict[str, str | list[str]] = {}
-    for name, text in keys.items():
+    values: dict[str, str | list[str]] = {}
+    for name, template in keys.items():
         with suppress(MessageError):
-            found |= fill_business_keys({name: text}, scope)
-    return found
+            values |= fill_business_keys({name: template}, scope)
+    return values
 
 
-def fill_part_key(text: KeyTemplate, part: Message, scope: MessageScope, route: RouteSpec) -> PartKey:
+def fill_part_key(template: KeyTemplate, part: Message, scope: MessageScope, route: RouteSpec) -> PartKey:
     """The idempotency key of a part. Raises MessageError, also for an empty cell: such rows would count as one."""
-    key = fill_once(text, scope)
+    key = fill_once(template, scope)
     if not key.text.strip():
-        raise MessageError(f"once: {text.text} is empty", code="M251", place="once")
+        raise MessageError(f"once: {template.text} is empty", code="M251", place="once")
     as_written = partial(content_digest, part.body, part.raw)
     untyped = partial(_digest_by_value, part.body, part.raw, part.key_mark)
     by_value = partial(untyped, is_typed=True)
@@ -78,9 +80,20 @@ def fill_part_key(text: KeyTemplate, part: Message, scope: MessageScope, route: 
     def with_key() -> bytes:  # the rows 1.1 and 1.10 may have all other values in common
         return content_digest([key.text, by_value().hex()], part.raw)
 
-    own = with_key if key.is_declared else by_value if key.is_by_value else as_written
-    others = [digest for digest in (by_value, untyped, as_written, with_key) if digest is not own]
-    return PartKey(key.text, own(), float(route.once_for), route.duplicate, key.other, others, key.is_by_value)
+    own_digest: Callable[[], bytes] = as_written
+    if key.is_declared:
+        own_digest = with_key
+    elif key.is_by_value:
+        own_digest = by_value
+    return PartKey(
+        key=key.text,
+        payload=own_digest(),
+        lifetime_s=float(route.once_for),
+        duplicate=route.duplicate,
+        other_key=key.other,
+        other_payloads=[digest for digest in (by_value, untyped, as_written, with_key) if digest is not own_digest],
+        is_by_value=key.is_by_value,
+    )
 
 
 def _digest_by_value(tree: Any, raw: bytes, decimal_mark: str, *, is_typed: bool = False) -> bytes:

@@ -18,18 +18,33 @@ FindKey = Callable[[Mapping[str, str], bytes], str | None]
 
 
 def compile_overwrite_key(key: OverwrittenKey, environment: Environment) -> FindKey:
-    """Each key begins with "=", so that none is taken for that of a routing slip. Capitals do not count: two places
-    with one key only wait for each other, but one place with two keys has no order."""
+    """Compiles the function that gives a delivery the key of the record that it overwrites.
+
+    Each key begins with "=", so that none is taken for that of a routing slip. Capitals do not count: two records with
+    one key only wait for each other, but one record with two keys has no order."""
     if callable(key):
         of_body = key if is_shipped_file(getattr(key, "__module__", "")) else loop_bound(key)
-        return lambda values, body: None if (found := of_body(body)) is None else f"={found}"
+
+        def find_in_body(values: Mapping[str, str], body: bytes) -> str | None:
+            record = of_body(body)
+            return None if record is None else f"={record}"
+
+        return find_in_body
     names = [name for template in key for name in names_of_values(template, environment)]
-    return lambda values, body: "=" + "/".join([key_of(values.get(name, "")) for name in names]).casefold()
+
+    def find_in_values(values: Mapping[str, str], body: bytes) -> str:
+        parts = [key_of(values.get(name, "")) for name in names]
+        return "=" + "/".join(parts).casefold()
+
+    return find_in_values
 
 
 def names_of_values(template: Template, environment: Environment) -> Iterator[str]:
-    """The query of a URL counts only if its path is constant: it may have a version or a time."""
-    quote, has_value = QUOTING[type(template)], False
+    """Yields the keys of the placeholders that identify a record.
+
+    The query of a URL counts only if its path is constant: it may have a version or a time."""
+    quote = QUOTING[type(template)]
+    has_value = False
     for segment in environment.compile_template(template).segments:
         if not isinstance(segment, str):
             has_value = True

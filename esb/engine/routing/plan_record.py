@@ -38,12 +38,14 @@ class Unplanned(Struct):
     """A message on its way through the planner, until it has its `plan`."""
 
     message: Message
+    """The message that is stored."""
     body: NewBody
     made: MessageOrigin
+    """The origin of the message, such as a source or a split."""
     context: PlanContext
     messages: Sequence[Message] = ()
     """The result of the steps so far. It is empty until the message has entered its route."""
-    at: int = 0
+    next_step: int = 0
     """The index of the next step."""
     stop: int | None = None
     """The index of the staged step in front of which planning ends; None: it ends with the deliveries."""
@@ -55,8 +57,8 @@ class Unplanned(Struct):
     plan: NewMessage | None = None
     error: Exception | None = None
     """The reason why a part cannot be read."""
-    fields: dict[str, Any] | None = None
-    """The keys of a part."""
+    key_fields: dict[str, Any] | None = None
+    """The keys of a part, as fields of its record."""
     used_s: float = 0.0
     """The time that has counted against the limit of a part."""
     restore: Callable[[], Message] | None = None
@@ -78,21 +80,25 @@ class PlanRecorder:
         stores_bodies = any(step.members.stores_bodies for step in all_steps(route))
         self._must_store = has_responses or stores_bodies or has_order(route.spec)
 
-    def record(self, item: Unplanned, fate: Fate, stage: str = "") -> NewMessage:
-        """The message with its deliveries and all messages that were made of it. With a `stage` it waits there."""
-        message, context, state = item.message, item.context, fate.state
-        reason = fate.reason if fate.step is None else self._masked_reason(item, fate)
+    def record(self, pending: Unplanned, fate: Fate, stage: str = "") -> NewMessage:
+        """Builds the record of a message, with its deliveries and all messages that were made of it.
+
+        With a `stage` the message waits there for the rest of its planning."""
+        message = pending.message
+        context = pending.context
+        state = fate.state
+        reason = fate.reason if fate.step is None else self._note_reason(pending, fate)
         made_messages = context.handed_over
         if context.copies:
             made_messages = [*made_messages, *self._recipients.make_copies(context, is_held=state in HELD_STATES)]
-        parent, part, last = context.place
+        parent, part, last = context.position
         # Python passes more than 15 keywords in a dict, which takes three times as long.
         new = NewMessage(
             uid=message.uid,
-            made=item.made,
+            made=pending.made,
             route=self._spec.name,
             accepted_at=message.accepted_at,
-            body=item.body,
+            body=pending.body,
             headers=message.headers,
             source=message.source,
             caller=message.caller,
@@ -119,35 +125,40 @@ class PlanRecorder:
             turn=context.turn,
         )
 
-    def record_failure(self, item: Unplanned, error: BaseException) -> NewMessage:
-        """The message whose planning has raised this error. A rejection that no sender gets quarantines it."""
-        if isinstance(error, Invalid) and item.context.can_reject:
-            return self.record_refusal(item, error)
-        return self.record_end(item, self._steps.ending_of(item.message, error))
+    def record_failure(self, pending: Unplanned, error: BaseException) -> NewMessage:
+        """Builds the record of a message whose planning has raised this error.
 
-    def record_refusal(self, item: Unplanned, refusal: Invalid) -> NewMessage:
-        """A stored message whose sender gets the rejection as its reply. Nothing is left for an operator."""
-        item.context.copies.clear()
-        new = self.record_end(item, PlanEnded("dropped", f"refused with {refusal.status}: {refusal}", refusal.errors))
-        self.mask_refusal(item, refusal)
+        A rejection that no sender gets quarantines the message."""
+        if isinstance(error, Invalid) and pending.context.can_reject:
+            return self.record_refusal(pending, error)
+        return self.record_end(pending, self._steps.ending_of(pending.message, error))
+
+    def record_refusal(self, pending: Unplanned, refusal: Invalid) -> NewMessage:
+        """Builds the record of a stored message whose sender gets the rejection. Nothing is left for an operator."""
+        pending.context.copies.clear()
+        new = self.record_end(
+            pending, PlanEnded("dropped", f"refused with {refusal.status}: {refusal}", refusal.errors)
+        )
+        self.mask_refusal(pending, refusal)
         return replace(new, answer=refusal_answer(refusal))
 
-    def record_end(self, item: Unplanned, ending: PlanEnded) -> NewMessage:
-        """A message that goes to none of its recipients."""
-        item.context.deliveries.clear()
-        item.context.handed_over.clear()
-        return self.record(item, ending.at_step(item.context.decisions.step))
+    def record_end(self, pending: Unplanned, ending: PlanEnded) -> NewMessage:
+        """Builds the record of a message that goes to none of its recipients."""
+        pending.context.deliveries.clear()
+        pending.context.handed_over.clear()
+        return self.record(pending, ending.at_step(pending.context.decisions.step))
 
-    def mask_refusal(self, item: Unplanned, refusal: Invalid) -> None:
+    def mask_refusal(self, pending: Unplanned, refusal: Invalid) -> None:
         """Removes the hidden values from a refusal: its source may log or store it."""
         # A hidden secret would confirm the guess of a sender.
-        mask = mask_for(self._route, item.message, item.context.failed_message).with_secrets(None)
+        mask = mask_for(self._route, pending.message, pending.context.failed_message).with_secrets(None)
         refusal.args = (mask.values(str(refusal)),)
         refusal.errors = tuple(replace(error, message=mask.values(error.message)) for error in refusal.errors)
 
-    def _masked_reason(self, item: Unplanned, fate: Fate) -> str:
-        """The reason without hidden values. Its step and its errors are added to the decisions."""
-        mask, decisions = mask_for(self._route, item.message, item.context.failed_message), item.context.decisions
+    def _note_reason(self, pending: Unplanned, fate: Fate) -> str:
+        """Adds the step and the errors of a fate to the decisions, and returns its reason. Hidden values are masked."""
+        mask = mask_for(self._route, pending.message, pending.context.failed_message)
+        decisions = pending.context.decisions
         decisions.step = fate.step or ""
         decisions.errors = tuple(replace(error, message=mask.values(error.message)) for error in fate.errors)
         return mask.values(fate.reason) if fate.has_values else fate.reason

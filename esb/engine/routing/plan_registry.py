@@ -1,5 +1,6 @@
-"""Finds the planner of a message. A message is always planned by the configuration that accepted it, however old that
-is."""
+"""Finds the planner of a message.
+
+A message is always planned by the configuration that accepted it, however old that is."""
 
 from __future__ import annotations
 
@@ -52,8 +53,9 @@ class RoutePlanners(dict[str, Planner]):
 
 
 async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneInfo) -> RoutePlanners:
-    """Compiles the planners of every route that this machine can run. Raises ConfigError with all problems at once.
-    Other tasks run between two routes."""
+    """Compiles the planners of every route that this machine can run.
+
+    Other tasks run between two routes. Raises ConfigError with all problems at once."""
     planners = RoutePlanners(compiler.stack)
     following: dict[str, dict[str, Planner]] = {name: {} for name in config.routes}
     problems: list[Problem] = []
@@ -66,9 +68,9 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
         except ConfigError as error:
             problems.extend(error.problems)
         else:
-            found = following[spec.name].get
+            find_following = following[spec.name].get
             planners[spec.name] = Planner(
-                compiled, config, zone, routes=found, warnings=warnings, stand_in=compiler.compile_stand_in
+                compiled, config, zone, routes=find_following, warnings=warnings, stand_in=compiler.compile_stand_in
             )
         await asyncio.sleep(0)
     if problems:
@@ -81,7 +83,10 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
 
 
 def _choose_threads(planners: Mapping[str, Planner], handovers: RouteGraph) -> None:
-    """A route plans the routes that it hands messages to, so their steps decide too."""
+    """Decides for each planner whether it runs in threads or on the event loop.
+
+    A route plans the routes that it hands messages to, so their steps decide too. Any other following route is planned
+    later."""
     routes = {name: planner.route for name, planner in planners.items()}
     blocking = handovers.feeding(name for name, route in routes.items() if _has_blocking_step(route))
     bound = handovers.feeding(name for name, route in routes.items() if _needs_loop(route))
@@ -108,6 +113,7 @@ def warn_of_blocked_loop(planner: Planner) -> None:
 
 
 def _add_keepers(planners: Mapping[str, Planner], handovers: RouteGraph, cache: KeptWork) -> None:
+    """Lets the planners whose messages wait in the store cache their work. Only handovers are part of a plan."""
     outward = handovers.feeding(name for name, planner in planners.items() if _sees_outside(planner.route))
     for name, planner in planners.items():
         if _can_keep_work(planner.route):
@@ -120,6 +126,7 @@ def _sees_outside(route: CompiledRoute) -> bool:
 
 
 def _can_keep_work(route: CompiledRoute) -> bool:
+    """Whether messages of the route wait in the store, for a turn or for responses."""
     return has_order(route.spec) or (not route.is_unstored and any(step.kind == "remote" for step in route.steps))
 
 
@@ -160,18 +167,17 @@ class PlanRegistry:
         """Stores the text of a configuration. Call this before a message refers to its hash."""
         stored = await self._store.read(engine_queries.definition, config.hash)
         if stored is None or await asyncio.to_thread(lacks_included_companions, stored, config):
-            await self._store.write(
-                partial(
-                    save_definition, name=config.hash, kind="table", body=await asyncio.to_thread(encode_config, config)
-                )
-            )
+            body = await asyncio.to_thread(encode_config, config)
+            await self._store.write(partial(save_definition, name=config.hash, kind="table", body=body))
 
     def activate(self, config: Config, registry: Registry, planners: RoutePlanners) -> None:
         """Makes this the running configuration, which accepts new messages."""
         self._store.kept.clear()
         if self._planners:
             self.add_older(self._config, self._planners)
-        self._config, self._registry, self._planners = config, registry, planners
+        self._config = config
+        self._registry = registry
+        self._planners = planners
 
     def add_older(self, config: Config, planners: RoutePlanners) -> None:
         """Adds the planners of a configuration that does not run, or no longer, for its messages."""
@@ -188,8 +194,7 @@ class PlanRegistry:
             await planners.steps.aclose()
 
     def current(self, route: str) -> Planner | None:
-        """The running configuration's planner of a route; None for an unknown route, or one that this machine cannot
-        run."""
+        """The planner of a route in the running configuration; None if the route is unknown or cannot run here."""
         return self._planners.get(route)
 
     def all(self) -> Mapping[str, Planner]:
@@ -204,18 +209,23 @@ class PlanRegistry:
             # Two rebuilds at once would write the same files, and one of them would read a broken configuration.
             async with self._rebuilding:
                 if config_hash not in self._older:
-                    self.add_older(*await self._rebuild(config_hash))
+                    config, planners = await self._rebuild(config_hash)
+                    self.add_older(config, planners)
         return self._older[config_hash].get(route)
 
     def is_stopped(self, route: str, config_hash: str) -> bool:
-        """Whether this machine cannot run a route, so that its messages wait. For an older configuration call `planner`
-        first."""
-        current = config_hash in ("", self._config.hash)
-        return route in (self._config.stopped_routes if current else self._stopped.get(config_hash, {}))
+        """Whether this machine cannot run a route, so that its messages wait.
+
+        For an older configuration call `planner` first."""
+        if config_hash in ("", self._config.hash):
+            return route in self._config.stopped_routes
+        return route in self._stopped.get(config_hash, {})
 
     async def _rebuild(self, config_hash: str) -> tuple[Config, RoutePlanners]:
-        """Builds an older configuration from its stored text; without planners when that is no longer possible. Raises
-        OSError for a temporary lack of resources."""
+        """Builds an older configuration and its planners from the stored text.
+
+        There are no planners when that text cannot be loaded any more. Raises OSError for a temporary lack of
+        resources."""
         unavailable = replace(self._config, hash=config_hash, stopped_routes={}), RoutePlanners(AsyncExitStack())
         stored = await self._store.read(engine_queries.definition, config_hash)
         if stored is None:
@@ -232,7 +242,9 @@ class PlanRegistry:
 
 
 class PlannerChoice:
-    """Lets the running configuration plan every message. The one of a feature may put a second one on trial."""
+    """Chooses the configuration that plans a message: always the running one.
+
+    A feature may replace this object, to put a second configuration on trial."""
 
     def __init__(self, running: RunningConfig, planners: PlanRegistry) -> None:
         self._running = running

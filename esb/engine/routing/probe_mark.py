@@ -25,12 +25,14 @@ NOT_SENT = "probe: not sent"
 
 
 class ProbeMark(Struct, frozen=True):
-    """The mark of a test message. `name`: the probe. `to`: for each target the one that gets its deliveries, which may
-    be itself; deliveries to other targets are dropped. `within`: deliveries expire after that many seconds."""
+    """The mark of a test message."""
 
     name: str
+    """The name of the probe."""
     to: Mapping[str, str] = {}
+    """For each target the one that gets its deliveries, which may be itself. Deliveries to others are dropped."""
     within: float = 30.0
+    """The lifetime of the deliveries, in seconds."""
 
     @property
     def headers(self) -> dict[str, str]:
@@ -51,7 +53,7 @@ def mark_headers(headers: Mapping[str, str]) -> dict[str, str]:
 
 def probe_targets(headers: Mapping[str, str]) -> dict[str, str]:
     """For each target, the target that gets its test deliveries."""
-    return dict(item.split("=", 1) for item in headers.get(TARGETS_HEADER, "").split())
+    return dict(pair.split("=", 1) for pair in headers.get(TARGETS_HEADER, "").split())
 
 
 def probe_target(
@@ -64,7 +66,7 @@ def probe_target(
 
 def mark_delivery(delivery: NewDelivery, target: str, headers: Mapping[str, str]) -> NewDelivery:
     """A test delivery with the mark in its headers. It is dropped when the mark names no target for it."""
-    own = None if delivery.headers is None else {**delivery.headers, **mark_headers(headers)}
+    marked_headers = None if delivery.headers is None else {**delivery.headers, **mark_headers(headers)}
     if probe_targets(headers).get(target) == delivery.target:
-        return replace(delivery, headers=own, expires=delivery.due + float(headers[_TIMEOUT_HEADER]))
-    return replace(delivery, headers=own, state="dropped", reason=NOT_SENT)
+        return replace(delivery, headers=marked_headers, expires=delivery.due + float(headers[_TIMEOUT_HEADER]))
+    return replace(delivery, headers=marked_headers, state="dropped", reason=NOT_SENT)

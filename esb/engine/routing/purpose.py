@@ -20,15 +20,18 @@ T = TypeVar("T")
 
 
 class MissedRow(Struct, frozen=True):
-    """A row that a message lacks: the section of its table, and the values that were looked for, by column. For
-    the cases of a route they are the variables of expressions."""
+    """A row that a message has looked for in vain."""
 
     section: Place
+    """The section of its table."""
     values: Mapping[str, Any]
+    """The values that were looked for, by column. For the cases of a route they are the variables of expressions."""
 
 
 class Purpose(Struct, frozen=True, kw_only=True):
-    """The defaults are those of a real message that passes its steps for the first time."""
+    """The reason why steps run, as the effects that they may have.
+
+    The defaults are those of a real message that passes its steps for the first time."""
 
     counts: bool = True
     """The message adds to statistics, such as the uses of a table's rows."""
@@ -47,6 +50,7 @@ class Purpose(Struct, frozen=True, kw_only=True):
     passed_steps: list[tuple[Place, Message]] | None = None
     """Collects the place and the input of each step that runs in any route, while two configurations are compared."""
     tried_doubt: Doubt | None = None
+    """The doubt whose rows are left out or repeated in this plan."""
     row_times: int = 0
     """The read of that doubt gives its rows so many times, to find out whether they change the result."""
 
@@ -75,7 +79,8 @@ def previewing() -> Iterator[None]:
 
 def call_as_repeat(call: Callable[..., T], *arguments: Any) -> T:
     """Calls a function that runs steps which the message has passed before."""
-    return call_with(PURPOSE, replace(PURPOSE.get(), is_repeat=True, counts=False, logs=False), call, *arguments)
+    purpose = replace(PURPOSE.get(), is_repeat=True, counts=False, logs=False)
+    return call_with(PURPOSE, purpose, call, *arguments)
 
 
 def is_live_record(record: logging.LogRecord) -> bool:

@@ -18,28 +18,31 @@ from esb.plugin.expiry import expiry_of
 def watch_properties(properties: SenderProperties, message: Message, delivery: NewDelivery) -> NewDelivery:
     """Notes the properties that the delivery leaves out. Marks a delivery that can outlive its sender's expiration."""
     source = message.source
-    for item in properties.left_out:
-        if source.get(item.field) and item.recipient == delivery.target:
-            meaning = f"a message is relayed without its {item.field}"
-            place = f"target.{item.target}"
-            note_guess(meaning, PASS_HINT, place, is_notice=True, is_information=not item.ends_replies)
+    for omission in properties.left_out:
+        if source.get(omission.field) and omission.recipient == delivery.target:
+            meaning = f"a message is relayed without its {omission.field}"
+            place = f"target.{omission.target}"
+            note_guess(meaning, PASS_HINT, place, is_notice=True, is_information=not omission.ends_replies)
     for field in properties.expirations:
         if source.get(field) not in (None, ""):
             with suppress(MessageError):  # a route that does not use the expiration must not fail by it
-                end = expiry_of(source[field], message)
-                if end is not None and (delivery.expires is None or end < delivery.expires):
-                    return replace(delivery, values={**delivery.values, STALE_KEY: f"{end:.2f} {field}"})
+                expires_at = expiry_of(source[field], message)
+                if expires_at is not None and (delivery.expires is None or expires_at < delivery.expires):
+                    return replace(delivery, values={**delivery.values, STALE_KEY: f"{expires_at:.2f} {field}"})
     return delivery
 
 
 def note_if_stale(row: StoredDelivery, sent_at: float) -> None:
     """Notes a marked delivery that was sent too late. That is no problem if it has its own expiry, or is a replay."""
-    end, _, field = row.values[STALE_KEY].partition(" ")
-    if sent_at > float(end):
+    expires_at, _, field = row.values[STALE_KEY].partition(" ")
+    if sent_at > float(expires_at):
         work = replace(WORK.get(), place=("route", row.route), route=row.route, uid=row.uid)
-        call_with(WORK, work, _note_stale, field, row.expires is not None or row.round > 0 or row.made == "replay")
+        is_intended = row.expires is not None or row.round > 0 or row.made == "replay"
+        call_with(WORK, work, _note_stale, field, is_intended)
 
 
-def _note_stale(field: str, is_chosen: bool) -> None:
+def _note_stale(field: str, is_intended: bool) -> None:
     remedy = f'add the step {{ expire = "{{source.{field}}}" }}, or set your own limit with `expires`'
-    note_guess("a message is delivered after its sender's expiration", remedy, is_notice=True, is_information=is_chosen)
+    note_guess(
+        "a message is delivered after its sender's expiration", remedy, is_notice=True, is_information=is_intended
+    )

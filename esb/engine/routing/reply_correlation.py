@@ -1,5 +1,4 @@
-"""Replies to senders that wait for the outcome of their message: builds the replies and passes them to the waiting
-requests."""
+"""Builds the replies for senders that wait for the outcome of their message, and passes them to their requests."""
 
 from __future__ import annotations
 
@@ -44,8 +43,10 @@ def delivered_reply(spec: ReplySpec, uid: str, receipt: Receipt | None) -> Reply
 
 
 def failed_reply(uid: str, state: str, reason: str) -> Reply:
-    """The reply when the message will not be delivered: 502 with the id, never another 5xx, after which senders would
-    repeat the message. The words of a target are not for the sender."""
+    """The reply when the message will not be delivered: 502 with the id.
+
+    After any other 5xx senders would repeat the message. The words of a target are left out: they are not for the
+    sender."""
     problem = {"type": "urn:esb:D460", "title": "not delivered", "status": 502, "code": "D460"}
     body = _json({**problem, "id": uid, "state": state, "detail": without_words(reason)[:200]})
     return Reply(status=502, body=body, media_type="application/problem+json")
@@ -53,11 +54,15 @@ def failed_reply(uid: str, state: str, reason: str) -> Reply:
 
 def refusal_answer(refusal: Invalid) -> Answer:
     """The reply `reply N` after the commit. It has the fields of a refusal before the commit."""
-    code, status, title = refusal.code, refusal.status, "the message is refused"
-    errors = [
-        {"code": item.code, "message": without_words(item.message), **({"path": item.place} if item.place else {})}
-        for item in refusal.errors
-    ]
+    code = refusal.code
+    status = refusal.status
+    title = "the message is refused"
+    errors = []
+    for error in refusal.errors:
+        fields = {"code": error.code, "message": without_words(error.message)}
+        if error.place:
+            fields["path"] = error.place
+        errors.append(fields)
     problem = {"type": f"urn:esb:{code}", "title": title, "status": status, "code": code}
     body = _json({**problem, "detail": without_words(str(refusal)), "errors": errors})
     return Answer(status=status, body=body, media_type="application/problem+json", reason=title)
@@ -71,10 +76,12 @@ def unanswered_reply(uid: str, status: int, **fields: str) -> Reply:
 
 
 def gateway_timeout_reply(uid: str, *, is_unsent: bool = False) -> Reply:
-    """The `open_reply` for a request that is passed on. Its caller knows only the backend, and would take a 202 for
-    the backend's success. It is not invited to retry, but told whether the backend may have the request."""
+    """The 504 that replaces `open_reply` for a request that is passed on.
+
+    Its caller knows only the backend, and would take a 202 for the backend's success. The reply invites no retry, but
+    says whether the backend may have the request."""
     outcome = "not delivered" if is_unsent else "unknown"
-    return replace(unanswered_reply(uid, 504, outcome=outcome), headers=open_reply(uid).headers)
+    return replace(unanswered_reply(uid, status=504, outcome=outcome), headers=open_reply(uid).headers)
 
 
 def as_expired(reply: Reply) -> Reply:
@@ -105,14 +112,17 @@ def final_reply(uid: str, state: str, reason: str) -> Reply:
 
 
 def limit_deliveries(spec: ReplySpec, accepted_at: float, deliveries: Sequence[NewDelivery]) -> Sequence[NewDelivery]:
-    """The deliveries of a message. The one that the sender waits for expires with the reply's timeout, unless the route
-    delivers late ones all the same."""
+    """Lets the delivery that the sender waits for expire with the reply's timeout.
+
+    Nothing changes for a route that also delivers late."""
     if spec.kind != "from" or spec.late == "deliver":
         return deliveries
-    ends = accepted_at + spec.timeout
+    deadline = accepted_at + spec.timeout
     return [
-        replace(item, expires=min(ends, item.expires or ends)) if _is_awaited(spec, item) else item
-        for item in deliveries
+        replace(delivery, expires=min(deadline, delivery.expires or deadline))
+        if _is_awaited(spec, delivery)
+        else delivery
+        for delivery in deliveries
     ]
 
 
@@ -122,48 +132,51 @@ def _is_awaited(spec: ReplySpec, delivery: NewDelivery) -> bool:
     return delivery.target == spec.target or (route is not None and route == requested_route(spec.target or ""))
 
 
-def limit_made_messages(spec: ReplySpec, accepted_at: float, made: Sequence[NewMessage]) -> Sequence[NewMessage]:
+def limit_made_messages(
+    spec: ReplySpec, accepted_at: float, made_messages: Sequence[NewMessage]
+) -> Sequence[NewMessage]:
     """Applies `limit_deliveries` to the messages that were made of a message."""
     if spec.kind != "from" or spec.late == "deliver":
-        return made
-    return [
-        replace(
-            new,
-            deliveries=limit_deliveries(spec, accepted_at, new.deliveries),
-            made_messages=limit_made_messages(spec, accepted_at, new.made_messages),
-        )
-        if new.made != "tap"
-        else new
-        for new in made
-    ]
+        return made_messages
+    limited = []
+    for message in made_messages:
+        if message.made == "tap":
+            limited.append(message)
+            continue
+        deliveries = limit_deliveries(spec, accepted_at, message.deliveries)
+        children = limit_made_messages(spec, accepted_at, message.made_messages)
+        limited.append(replace(message, deliveries=deliveries, made_messages=children))
+    return limited
 
 
 def immediate_reply(
-    spec: ReplySpec, uid: str, planned: NewMessage | Progress, made: Sequence[NewMessage]
+    spec: ReplySpec, uid: str, planned: NewMessage | Progress, made_messages: Sequence[NewMessage]
 ) -> Reply | None:
-    """The reply that is known as soon as a message is planned; None while the reply may still come, also from a message
-    `made` of it."""
-    family = list(_family(made))
+    """The reply that is known as soon as a message is planned.
+
+    Returns None while the reply may still come, also from one of the `made_messages`."""
+    descendants = list(_descendants(made_messages))
     if spec.kind == "from" and planned.state in ("open", "done"):
-        stuck = next((new for new in family if new.state in HELD_STATES), None)
-        sent = {item.target for new in family for item in new.deliveries}
-        if any(new.stage for new in family) or spec.target in sent:
+        held = next((message for message in descendants if message.state in HELD_STATES), None)
+        targets = {delivery.target for message in descendants for delivery in message.deliveries}
+        if any(message.stage for message in descendants) or spec.target in targets:
             return None
-        if stuck is not None and requested_route(spec.target or "") in (None, stuck.route):
-            return failed_reply(uid, stuck.state, stuck.reason)
+        if held is not None and requested_route(spec.target or "") in (None, held.route):
+            return failed_reply(uid, held.state, held.reason)
         if requested_route(spec.target or "") is not None:
             return None
-    answers = spec.kind == "from" and any(item.target == spec.target for item in planned.deliveries)
-    if answers or (planned.state == "open" and planned.deliveries):
+    will_respond = spec.kind == "from" and any(delivery.target == spec.target for delivery in planned.deliveries)
+    if will_respond or (planned.state == "open" and planned.deliveries):
         return None
     return final_reply(uid, planned.state, planned.reason)
 
 
-def _family(made: Sequence[NewMessage]) -> Iterator[NewMessage]:
-    for new in made:
-        if new.made not in ("tap", "call"):
-            yield new
-            yield from _family(new.made_messages)
+def _descendants(messages: Sequence[NewMessage]) -> Iterator[NewMessage]:
+    """Yields these messages and all that were made of them, except copies and calls, which give no reply."""
+    for message in messages:
+        if message.made not in ("tap", "call"):
+            yield message
+            yield from _descendants(message.made_messages)
 
 
 def open_reply(uid: str) -> Reply:
@@ -197,21 +210,20 @@ class PendingReplies:
 
     async def wait(self, future: asyncio.Future[Reply], uid: str, seconds: float) -> Reply:
         """Waits for the reply. Returns 202 when the time is over first."""
-        clock: asyncio.Future[Any] = asyncio.ensure_future(self._clock.sleep(seconds))
+        timer: asyncio.Future[Any] = asyncio.ensure_future(self._clock.sleep(seconds))
         answer: asyncio.Future[Any] = future
         try:
-            await asyncio.wait({answer, clock}, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait({answer, timer}, return_when=asyncio.FIRST_COMPLETED)
             return future.result() if future.done() else open_reply(uid)
         finally:
-            clock.cancel()
+            timer.cancel()
 
     @staticmethod
     def duplicate_reply(uid: str, state: str) -> Reply:
-        """The reply to a repeated message whose first copy is stored. One that waits for an operator counts as
-        accepted."""
+        """The reply to a repeated message whose first copy is stored. An unmatched message counts as accepted."""
         if state == "unmatched":
             return Reply(status=202, body=_json({"id": uid, "state": state}), headers={"location": f"/messages/{uid}"})
-        return final_reply(uid, state, "")
+        return final_reply(uid, state, reason="")
 
     def is_awaited(self, uid: str) -> bool:
         """Whether a request still waits for this message."""
@@ -226,20 +238,23 @@ class PendingReplies:
     def on_outcome(
         self, routes: Mapping[str, ReplySpec], row: SettledDelivery, reply: Reply | None, state: str
     ) -> None:
-        """Handles a committed delivery outcome. The waiting sender gets its reply when the target that it waits for has
-        the message, when all targets have it, or when a delivery is dead. `state` is the message's."""
+        """Replies to the waiting sender if this committed outcome of a delivery decides its reply.
+
+        That is so when the awaited target has the message, when all targets have it, or when a delivery is dead.
+        `state` is that of the message."""
         spec = reply_spec_for(routes, row)
         if spec is None:
             return
         if reply is not None and (spec.target is not None or reply.status == 502 or state == "done"):
             self.resolve(row.uid, reply)
         elif state != "open":
-            self.resolve(row.uid, final_reply(row.uid, state, ""))
+            self.resolve(row.uid, final_reply(row.uid, state, reason=""))
 
 
 class Senders:
-    """The replies that the senders of each route wait for. The store uses it when a reply comes from a message that was
-    made of theirs."""
+    """The replies that the senders of each route wait for.
+
+    The store uses it when a reply comes from a message that was made of theirs."""
 
     def __init__(self, routes: Mapping[str, ReplySpec]) -> None:
         self._routes = dict(routes)  # a copy, since the store reads it from its own thread
@@ -268,11 +283,12 @@ class SettledDelivery(Protocol):
 
 
 def reply_spec_for(routes: Mapping[str, ReplySpec], row: SettledDelivery) -> ReplySpec | None:
-    """The reply that a delivery may decide; None when no sender waits for it. A delivery of a message that was made of
-    another one also counts for the sender of the original."""
+    """The reply that a delivery may decide; None when no sender waits for it.
+
+    A delivery of a message that was made of another one also counts for the sender of the original."""
     if row.made in AWAITED_ORIGINS:
-        found = next((spec for spec in routes.values() if spec.kind == "from" and spec.target == row.target), None)
-        if found is not None:
-            return found
+        for awaited in routes.values():
+            if awaited.kind == "from" and awaited.target == row.target:
+                return awaited
     spec = routes.get(row.route)
     return spec if spec is not None and spec.kind != "stored" and spec.target in (None, row.target) else None

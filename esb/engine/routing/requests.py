@@ -58,8 +58,9 @@ class StepCall(Generic[T]):
 
 @dataclass(eq=False, repr=False)
 class AnsweredStep:
-    """A RemoteStep with its replies. It is pure like any other step. A reply may have a further page if all `reads`
-    stay on its first."""
+    """A RemoteStep with its replies, which is pure like any other step.
+
+    A reply may have a further page if all `_reads` stay on its first page."""
 
     _step: RemoteStep
     _answers: Mapping[str, Answer]
@@ -76,15 +77,16 @@ class AnsweredStep:
 
     def explain_result(self, message: Message) -> str:
         """For `esb explain`: which targets replied, and why the others did not."""
-        texts = (f"{name} {'answered' if item.found else item.missing}" for name, item in self._answers.items())
+        texts = (f"{name} {'answered' if answer.found else answer.missing}" for name, answer in self._answers.items())
         return ", ".join(texts)
 
 
 def call_step(
     planner: Planner, stop: int, message: Message, call: Callable[[Message], T], decisions: DecisionLog
 ) -> T | None:
-    """Calls a function of a staged step, with the `if` and the error handling of any other step. None means that
-    the message skips the step. Raises PlanEnded or Invalid."""
+    """Calls a function of a staged step, with the `if` and the error handling of any other step.
+
+    Returns None when the message skips the step. Raises PlanEnded or Invalid."""
     stand_in = StepCall(call)
     context = PlanContext(decisions, message.raw, message.headers)
     planner.steps.run([replace(planner.route.steps[stop], step=stand_in)], [message], context)
@@ -99,7 +101,8 @@ def plan_request(
     """Plans a request of a staged step as a delivery with this number. Raises PlanEnded or Invalid."""
     message = question.message
     context = PlanContext(DecisionLog(), message.raw, stored_headers, first_step=number)
-    target = planner.route.steps[stop].request_targets[question.target]
+    step = planner.route.steps[stop]
+    target = step.request_targets[question.target]
     work = planner.work_on(message.uid, context.decisions.keep_doubt)
     if requested_route(question.target) is None:
         call_with(WORK, work, planner.recipients.add_delivery, target, message, context)
@@ -109,26 +112,27 @@ def plan_request(
         delivery = NewDelivery(target=question.target, body=body, due=message.accepted_at, media=media)
     if delivery.target != question.target:  # the stand-in of a test message accepts deliveries, but does not reply
         delivery = replace(delivery, target=question.target, state="dropped", reason=NOT_SENT)
-    limits = [time for time in (delivery.expires, until) if time is not None]
+    deadlines = [time for time in (delivery.expires, until) if time is not None]
     if not message.hops and planner.route.reading.applies_to(message.source):  # also in the queue of a broker
-        limits.append(message.accepted_at + planner.route.reading.timeout_s)
-    delivery = replace(delivery, nr=number, expires=min(limits, default=None))
-    if target.responds_once and not planner.route.steps[stop].serial:
-        asked = sum(question.target in step.request_targets for step in planner.route.steps[: stop + 1])
-        name = f"{message.uid}.{question.target}.q{asked}"
-        delivery = replace(delivery, values={**delivery.values, REQUEST_ID_KEY: name})
-    if question.promise or question.target in planner.route.steps[stop].spec.promises:
+        deadlines.append(message.accepted_at + planner.route.reading.timeout_s)
+    delivery = replace(delivery, nr=number, expires=min(deadlines, default=None))
+    if target.responds_once and not step.serial:
+        times_asked = sum(question.target in earlier.request_targets for earlier in planner.route.steps[: stop + 1])
+        request_id = f"{message.uid}.{question.target}.q{times_asked}"
+        delivery = replace(delivery, values={**delivery.values, REQUEST_ID_KEY: request_id})
+    if question.promise or question.target in step.spec.promises:
         delivery = replace(delivery, values={**delivery.values, REPEATABLE_KEY: ""})
-    beside = planner.recipients.make_copies(context) if context.copies else ()
+    copies = planner.recipients.make_copies(context) if context.copies else ()
     if context.decisions.doubts:
         planner.doubts.require_none(context.decisions.doubts, message)
-    return PlannedRequest(delivery, [replace(copy, uid=derived_uid(copy.uid, question.target)) for copy in beside])
+    return PlannedRequest(delivery, [replace(copy, uid=derived_uid(copy.uid, question.target)) for copy in copies])
 
 
 def plan_route_request(planner: Planner, route: str, message: Message, number: int) -> NewMessage:
     """Plans the message by which the request with this number enters a route. Raises PlanEnded or Invalid."""
     context = PlanContext(DecisionLog(), message.raw, message.headers)
-    return replace(planner.plan_in_route(route, message, context, ("call", route, str(number)), "call"), part=number)
+    record = planner.plan_in_route(route, message, context, uid_parts=("call", route, str(number)), made="call")
+    return replace(record, part=number)
 
 
 def apply_answers(
@@ -154,12 +158,14 @@ def _with_answers(planner: Planner, stop: int, answers: Mapping[str, Answer]) ->
 def message_before(
     planner: Planner, stop: int, message: Message, begin: int = 0, answers: Mapping[int, Mapping[str, Answer]] = {}
 ) -> Message:
-    """The message in front of a staged step. The steps before it run again, since they are pure; steps that send
-    requests get their stored `answers`."""
+    """Computes the message as it arrives at a staged step.
+
+    The steps before it run again, since they are pure. Steps that send requests get their stored `answers`."""
     context = PlanContext(DecisionLog(), message.raw, message.headers)
-    steps = [
-        _with_answers(planner, at, answers.get(at, {})) if step.kind == "remote" else step
-        for at, step in enumerate(planner.route.steps[begin:stop], begin)
-        if step.kind not in STAGED_KINDS or step.kind == "remote"
-    ]
+    steps = []
+    for index, step in enumerate(planner.route.steps[begin:stop], begin):
+        if step.kind == "remote":
+            steps.append(_with_answers(planner, index, answers.get(index, {})))
+        elif step.kind not in STAGED_KINDS:
+            steps.append(step)
     return call_as_repeat(planner.steps.run, steps, [message], context)[0]

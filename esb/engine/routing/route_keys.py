@@ -6,9 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from esb.config.sections.part_keys import has_order
-from esb.engine.routing.compiled_route import (
-    CompiledRoute,
-)
+from esb.engine.routing.compiled_route import CompiledRoute
 from esb.engine.routing.message_keys import (
     SPLIT_HINT,
     fill_business_keys,
@@ -17,20 +15,17 @@ from esb.engine.routing.message_keys import (
     fill_present_keys,
     fill_turn,
 )
-from esb.engine.routing.step_runner import (
-    PlanContext,
-    StepRunner,
-)
-from esb.engine.store.records import (
-    Turn,
-)
+from esb.engine.routing.step_runner import PlanContext, StepRunner
+from esb.engine.store.records import Turn
 from esb.errors import MessageError
 from esb.expressions.key_template import KeyTemplate
 from esb.message.message import PROBE_HEADER, Message, MessageScope
 
 
 class RouteKeys:
-    """The options `once`, `keys` and `order_by` of one route. `of_whole` and `of_parts` say whether there are any."""
+    """Evaluates the options `once`, `keys` and `order_by` of one route.
+
+    `of_whole` says whether a message has any of them, and `of_parts` whether its parts have."""
 
     def __init__(self, route: CompiledRoute, steps: StepRunner, scope: Callable[[Message], MessageScope]) -> None:
         self._route = route
@@ -41,23 +36,27 @@ class RouteKeys:
         self.of_parts = route.part_once is not None or bool(route.part_keys) or has_order(route.spec)
 
     def fill_whole(self, message: Message, once: str | None, context: PlanContext) -> str | None:
-        """Returns the idempotency key, and sets the business keys and the turn in the context. `once` is the key of
-        the source. A missing field is bad data."""
+        """Returns the idempotency key, and sets the business keys and the turn in the context.
+
+        `once` is the key of the source. A missing field is bad data."""
         scope = self._scope(message)
-        route, hint = self._route, "" if self._route.split_index is None else SPLIT_HINT
+        route = self._route
+        hint = "" if route.split_index is None else SPLIT_HINT
         try:
-            context.turn = self._turn_of_whole(message, context, hint)
+            context.turn = self._turn_of_whole(message, context, hint=hint)
             if route.once is not None:
                 key = fill_once(route.once, scope, hint)
-                once, context.other_key = key.text, key.other
+                once = key.text
+                context.other_key = key.other
             context.keys = fill_business_keys(route.keys, scope, hint)
         except MessageError as error:
-            raise self._steps.bad_data_error(error, None) from error
+            raise self._steps.bad_data_error(error) from error
         return once
 
     def fill_part(self, part: Message, fields: dict[str, Any], context: PlanContext) -> None:
-        """Adds the keys of a part to the `fields` of its record, as far as they can be computed, and sets its turn in
-        the context. Raises MessageError."""
+        """Adds the keys of a part to the `fields` of its record, and sets its turn in the context.
+
+        Raises MessageError. The business keys that could be computed are added even then."""
         if self._route.part_keys:
             try:
                 fields["keys"] = fill_business_keys(self._route.part_keys, self._scope(part))
@@ -69,26 +68,35 @@ class RouteKeys:
         context.turn = self._turn_of_part(part, context)
 
     def _turn_of_part(self, part: Message, context: PlanContext) -> Turn | None:
-        """Parts without a key of their own follow each other within the turn of their message. Raises MessageError."""
-        line, text = f"{self._spec.name} part", self._route.part_order_by
-        if text is not None:
-            return self._fill_turn(line, text, part, context)
-        whole, *_ = context.place
-        return None if self._route.order_by is None else Turn(f"{line} of", whole or "", self._spec.when_stuck)
+        """The turn of a part; None without an order.
+
+        Parts without a key of their own follow each other within the turn of their message. Raises MessageError."""
+        line = f"{self._spec.name} part"
+        template = self._route.part_order_by
+        if template is not None:
+            return self._fill_turn(line, template, part, context)
+        if self._route.order_by is None:
+            return None
+        parent_uid, _, _ = context.position
+        return Turn(f"{line} of", key=parent_uid or "", mode=self._spec.when_stuck)
 
     def _turn_of_whole(self, message: Message, context: PlanContext, hint: str) -> Turn | None:
-        """Where only parts have keys, their messages must come to the split in order. Raises MessageError."""
+        """The turn of a whole message; None without an order.
+
+        Where only parts have keys, their messages must come to the split in order. Raises MessageError."""
         route = self._route
         if route.order_by is not None:
-            return self._fill_turn(self._spec.name, route.order_by, message, context, hint)
+            return self._fill_turn(self._spec.name, route.order_by, message, context, hint=hint)
         waits_before_split = route.part_order_by is not None and route.stops[0] != route.split_index
-        return Turn(f"{self._spec.name} split", "", "split") if waits_before_split else None
+        return Turn(f"{self._spec.name} split", key="", mode="split") if waits_before_split else None
 
     def _fill_turn(
-        self, line: str, text: KeyTemplate, message: Message, context: PlanContext, hint: str = ""
+        self, line: str, template: KeyTemplate, message: Message, context: PlanContext, hint: str = ""
     ) -> Turn | None:
-        """A test message takes no turn: it must not hold up real ones."""
-        turn = fill_turn(line, text, self._scope(message), self._spec, hint)
+        """Computes a turn, and informs the listener.
+
+        A test message takes no turn: it must not hold up real ones."""
+        turn = fill_turn(line, template, self._scope(message), route=self._spec, hint=hint)
         if context.listener is not None:
-            context.listener.on_turn(message, text.text, turn.key)
+            context.listener.on_turn(message, template.text, turn.key)
         return None if PROBE_HEADER in context.headers else turn

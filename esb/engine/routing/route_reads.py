@@ -22,13 +22,17 @@ _NEW_BODIES: Final = ("read", "tree", "mapped", "parts", "unwrapped")
 
 
 class Point(NamedTuple):
-    """The reads at one point. `name` is for the log. A step and the cases have a `place`."""
+    """One point of a route at which expressions read the body."""
 
     name: str
+    """The name in the log."""
     reads: tuple[Read, ...]
     body: BodyUse
+    """All uses of the body that a message has here."""
     place: Place
+    """The place of a step or of the cases; empty for other points."""
     is_condition: bool
+    """Whether the reads only choose the way of a message."""
 
 
 Bodies = tuple[BodyUse, ...]
@@ -36,20 +40,22 @@ Bodies = tuple[BodyUse, ...]
 
 
 class RouteReads:
-    """The `points` of one route."""
+    """Follows the body through one route, and collects the `points` at which it is read."""
 
     def __init__(self, route: CompiledRoute) -> None:
         self.points: dict[PointKey, Point] = {}
         self._route = route
-        leading, rest = route.steps[: route.prefix_length], route.steps[route.prefix_length :]
-        bodies, keys = self._follow(leading, (BodyUse(),)), [route.once, route.order_by, *route.keys.values()]
+        leading = route.steps[: route.prefix_length]
+        rest = route.steps[route.prefix_length :]
+        bodies = self._follow(leading, (BodyUse(),))
+        keys = [route.once, route.order_by, *route.keys.values()]
         self._add(id(rest[0]) if rest else CASES, "keys", _reads_of(keys), bodies)
         bodies = self._follow(rest, bodies)
         reads = _reads_of(islice(route.router.programs, _MAX_CASES))
-        self._add(CASES, "cases", reads, bodies, route.spec.place, is_condition=bool(reads))
-        self._send(route.always, bodies)
+        self._add(CASES, "cases", reads, bodies, place=route.spec.place, is_condition=bool(reads))
+        self._add_recipients(route.always, bodies)
         for case in route.cases[:_MAX_CASES]:
-            self._send(case.to, self._follow(case.steps, bodies))
+            self._add_recipients(case.to, self._follow(case.steps, bodies))
 
     def _add(
         self,
@@ -61,48 +67,58 @@ class RouteReads:
         *,
         is_condition: bool = False,
     ) -> None:
+        """Adds reads to a point, and to each body that a message may have there."""
         for body in bodies:
             body.add(reads)
-        known = self.points.get(key)
-        reads = reads if known is None else tuple(dict.fromkeys((*known.reads, *reads)))
-        self.points[key] = Point(name, reads, bodies[-1] if known is None else known.body, place, is_condition)
+        earlier = self.points.get(key)
+        if earlier is not None:
+            reads = tuple(dict.fromkeys((*earlier.reads, *reads)))
+        body = bodies[-1] if earlier is None else earlier.body
+        self.points[key] = Point(name, reads=reads, body=body, place=place, is_condition=is_condition)
 
     def _follow(self, steps: Sequence[CompiledStep], bodies: Bodies) -> Bodies:
-        """The bodies after these steps."""
+        """Adds the points of these steps, and returns the bodies that a message may have after them."""
         for step in steps:
             place = step.spec.place
             if step.condition is not None:
-                self._add(id(step.condition), step.name, _reads_of([step.condition]), bodies, place, is_condition=True)
-            self._add(id(step), step.name, step.reads, bodies, place, is_condition=_only_decides(step))
+                self._add(
+                    id(step.condition), step.name, _reads_of([step.condition]), bodies, place=place, is_condition=True
+                )
+            self._add(id(step), step.name, step.reads, bodies, place=place, is_condition=_only_decides(step))
             for target in step.request_targets.values():
-                self._deliver(target, bodies)
+                self._add_target(target, bodies)
             after = [body for inner in step.inner for body in self._follow(inner, bodies)]
-            is_new = not step.inner and (step.effect.body in _NEW_BODIES or step.kind == "fold")
-            made = self._part(step) if step.kind == "split" else BodyUse((), typed_reads(step.members.tree_types))
-            unchanged = bodies if step.condition is not None or not (is_new or after) else ()
-            bodies = tuple(dict.fromkeys((*unchanged, *after, *([made] if is_new else ()))))
+            makes_body = not step.inner and (step.effect.body in _NEW_BODIES or step.kind == "fold")
+            if makes_body and step.kind == "split":
+                after.append(self._body_of_parts(step))
+            elif makes_body:
+                after.append(BodyUse((), typed_reads(step.members.tree_types)))
+            unchanged = bodies if step.condition is not None or not after else ()
+            bodies = tuple(dict.fromkeys((*unchanged, *after)))
         return bodies
 
-    def _part(self, split: CompiledStep) -> BodyUse:
+    def _body_of_parts(self, split: CompiledStep) -> BodyUse:
+        """The body behind a split, with the reads of its keys and of the `types` that apply to parts."""
         route = self._route
         reads = _reads_of([route.part_once, route.part_order_by, *route.part_keys.values()])
         types = route.steps[route.steps.index(split) - 1].members.tree_types if route.streaming else None
-        return BodyUse(reads, typed_reads(types, tuple(filter(None, split.step.path.split(".")))))
+        path = tuple(filter(None, split.step.path.split(".")))
+        return BodyUse(reads, typed_reads(types, path))
 
-    def _send(self, recipients: Iterable[RecipientItem], bodies: Bodies) -> None:
+    def _add_recipients(self, recipients: Iterable[RecipientItem], bodies: Bodies) -> None:
         for to in recipients:
             if isinstance(to, CompiledChoice):
                 self._add(id(to), "to", _reads_of([to.names]), bodies)
-                self._send(to.allowed.values(), bodies)
+                self._add_recipients(to.allowed.values(), bodies)
                 continue
             after = self._follow(to.steps, bodies)
             if to.target is not None:
-                self._deliver(to.target, after)
+                self._add_target(to.target, after)
             elif to.topic is not None:
                 self._add(id(to), to.name, _reads_of([to.topic.partition_by]), after)
 
-    def _deliver(self, target: CompiledTarget, bodies: Bodies) -> None:
-        reads = _reads_of([target.order_by, *(item.program for item in target.placeholders)])
+    def _add_target(self, target: CompiledTarget, bodies: Bodies) -> None:
+        reads = _reads_of([target.order_by, *(placeholder.program for placeholder in target.placeholders)])
         self._add(target.name, f"target {target.name}", reads, self._follow(target.steps, bodies))
 
 
@@ -114,9 +130,13 @@ def _only_decides(step: CompiledStep) -> bool:
 
 
 def _reads_of(texts: Iterable[Program | TemplateProgram | KeyTemplate | None]) -> tuple[Read, ...]:
+    """The fields of the body that these expressions and templates read."""
     collector = ReadCollector()
-    for text in (text for text in texts if text is not None):
-        for program in (text,) if isinstance(text, Program) else text.segments:
+    for text in texts:
+        if text is None:
+            continue
+        segments = (text,) if isinstance(text, Program) else text.segments
+        for program in segments:
             if not isinstance(program, str):
                 collector.use(program.tree)
     return collector.reads

@@ -31,16 +31,21 @@ class RowCounter:
         self._counts: dict[Any, int] = defaultdict(int)
 
     def count(self, key: Any) -> None:
+        """Counts one use of a row, unless the message is only tried or planned again."""
         if PURPOSE.get().counts:
             self._counts[key] += 1
 
     def take(self) -> dict[Any, int]:
-        counts, self._counts = self._counts, defaultdict(int)
+        """Returns the counts, and begins again at zero."""
+        counts = self._counts
+        self._counts = defaultdict(int)
         return counts.copy()  # a thread may still count in it
 
 
 def note_missed(section: Place, values: Mapping[str, Any]) -> None:
-    if (missed := PURPOSE.get().missed_rows) is not None:
+    """Records a missed row, if a dry run collects them. Only the latest ones stay."""
+    missed = PURPOSE.get().missed_rows
+    if missed is not None:
         missed.append(MissedRow(section, values))
         del missed[:-MAX_MISSED]
 

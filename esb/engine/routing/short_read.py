@@ -32,20 +32,22 @@ class WholeTreeNeeded(Exception):
 
 
 def with_short_read(route: CompiledRoute, config: Config, environment: Environment) -> CompiledRoute:
-    """The route with its `short_read`, if it can have one. A mask searches the whole tree for hidden values."""
+    """Returns the route with its `short_read`, if it can have one.
+
+    A route with hidden fields has none, since a mask searches the whole tree."""
     read = route.steps[0] if route.steps else None
     if read is None or read.kind != "read" or read.condition is not None or not _is_shipped(read.spec):
         return route
     for_paths = CodecMembers.of(read.step.codec).for_paths
     if for_paths is None or read.members.tree_types or route.taps or route.mask.has_fields:
         return route
-    uses = _Uses(read, config, environment)
+    collector = _PathCollector(read, config, environment)
     try:
-        uses.add_route(route)
+        collector.add_route(route)
     except (WholeTreeNeeded, ExpressionProblems):
         return route
     reader = copy(read.step)
-    reader.codec = for_paths(uses.paths)
+    reader.codec = for_paths(collector.paths)
     return route if reader.codec is None else replace(route, short_read=replace(read, step=reader))
 
 
@@ -63,7 +65,7 @@ def _is_shipped(step: StepSpec) -> bool:
     return is_shipped_file(getattr(step.component.open, "__module__", ""))
 
 
-class _Uses(StepReads):
+class _PathCollector(StepReads):
     """Collects `paths` for `CodecMembers.for_paths`. Its methods raise WholeTreeNeeded."""
 
     def __init__(self, read: CompiledStep, config: Config, environment: Environment) -> None:
@@ -73,29 +75,32 @@ class _Uses(StepReads):
         self._own_modules = ("esb.", type(read.step.codec).__module__)
 
     def add_route(self, route: CompiledRoute) -> None:
+        """Adds the paths that a route uses behind its read."""
         self._add_texts([route.once, route.order_by, *route.keys.values(), *route.router.programs])
         is_mapped = self._add_steps(route.steps[1:], is_mapped=False)
         self._add_recipients(route.always, is_mapped=is_mapped)
         for case in route.cases:
-            self._add_recipients(case.to, is_mapped=self._add_steps(case.steps, is_mapped=is_mapped))
+            is_mapped_in_case = self._add_steps(case.steps, is_mapped=is_mapped)
+            self._add_recipients(case.to, is_mapped=is_mapped_in_case)
         if self.has_skipped_maps:
             raise WholeTreeNeeded
 
-    def _add_recipients(self, items: Iterable[RecipientItem], *, is_mapped: bool) -> None:
-        """Another route and a topic get bytes."""
-        for to in items:
+    def _add_recipients(self, recipients: Iterable[RecipientItem], *, is_mapped: bool) -> None:
+        """Adds the paths that the items of a `to` use. Another route and a topic get bytes, and so need no tree."""
+        for to in recipients:
             if isinstance(to, CompiledChoice):
                 self._add_texts([to.names])
                 self._add_recipients(to.allowed.values(), is_mapped=is_mapped)
                 continue
-            self._add_steps((*to.steps, *(to.target.steps if to.target else ())), is_mapped=is_mapped)
+            target_steps = () if to.target is None else to.target.steps
+            self._add_steps((*to.steps, *target_steps), is_mapped=is_mapped)
             if to.target is not None:
-                self._add_texts([to.target.order_by, *(item.program for item in to.target.placeholders)])
+                self._add_texts([to.target.order_by, *(placeholder.program for placeholder in to.target.placeholders)])
             if to.topic is not None:
                 self._add_texts([to.topic.partition_by])
 
     def _add_steps(self, steps: Sequence[CompiledStep], *, is_mapped: bool) -> bool:
-        """Returns whether a map has certainly replaced the body after these steps."""
+        """Adds the paths of these steps. Returns whether a map has certainly replaced the body after them."""
         for step in steps:
             if step.kind != "pure" or step.foreign or not uses_only_its_paths(step.spec):
                 raise WholeTreeNeeded
@@ -112,7 +117,9 @@ class _Uses(StepReads):
         return is_mapped
 
     def _add_edits(self, texts: Iterable[str]) -> None:
-        for path in (TreePath.parse(text, ("body", "header", "local"), choices=True) for text in texts):
+        """Adds the first name of each path of the body that a step changes."""
+        for text in texts:
+            path = TreePath.parse(text, ("body", "header", "local"), choices=True)
             if path.root == "body":
                 if not path.steps or not isinstance(path.steps[0], str):
                     raise WholeTreeNeeded
@@ -126,14 +133,15 @@ class _Uses(StepReads):
     def _follow_text(
         self, text: str, variables: Variables, types: Mapping[str, str] = {}, *, is_list: bool = False
     ) -> Value:
-        """Raises ExpressionProblems: an unknown expression may use anything."""
+        """Adds the paths of an expression's text. Raises ExpressionProblems: an unknown expression may use anything."""
         return self.follow(self._environment.compile(text, types).tree, variables)
 
     def follow(self, node: Any, variables: Variables) -> Value:
         """Adds the paths of an expression, in which a constant name must follow each `body`."""
         waiting = [node]
         while waiting:
-            match node := waiting.pop():
+            node = waiting.pop()
+            match node:
                 case (
                     Select(operand=Name(name=root), field=path)
                     | Index(operand=Name(name=root), index=Constant(value=str(path)))
@@ -152,9 +160,13 @@ class _Uses(StepReads):
         return COMPUTED
 
     def _wants_scope(self, name: str) -> bool:
-        return (function := self._environment.functions.get(name)) is not None and function.wants_scope
+        function = self._environment.functions.get(name)
+        return function is not None and function.wants_scope
 
     def _is_known(self, name: str) -> bool:
-        """Whether a function is of esb, and takes no field from the scope, or of the codec, which answers for it."""
+        """Whether a function needs no field that the short read leaves out.
+
+        A function of esb takes no field from the scope, and the codec provides for its own functions."""
         call = getattr(self._environment.functions.get(name), "call", None)
-        return str(getattr(getattr(call, "func", call), "__module__", "")).startswith(self._own_modules)
+        function = getattr(call, "func", call)  # within a partial
+        return str(getattr(function, "__module__", "")).startswith(self._own_modules)

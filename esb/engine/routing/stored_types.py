@@ -30,12 +30,20 @@ _UNTYPED: Final = frozenset((str, int, bool, Decimal, type(None)))
 
 
 def types_of(tree: Any) -> list[Any] | None:
-    """Whether a value may repeat, and then the types of its branches, or its class and its mark. None without types."""
+    """Collects the types of a tree; None if it has none.
+
+    The list begins with whether the value may repeat. The types of its branches follow, or its class and its mark."""
     if isinstance(tree, (dict, list)):
         items = tree.items() if isinstance(tree, dict) else enumerate(tree)
-        below = {key: found for key, item in items if type(item) not in _UNTYPED and (found := types_of(item))}
+        branch_types = {}
+        for key, branch in items:
+            if type(branch) in _UNTYPED:
+                continue
+            types = types_of(branch)
+            if types:
+                branch_types[key] = types
         repeats = may_repeat(tree)
-        return [repeats, below] if below or repeats is not None else None
+        return [repeats, branch_types] if branch_types or repeats is not None else None
     if type(tree) is SchemaText:
         return [may_repeat(tree), TYPED_TEXTS.index(DeclaredText), getattr(tree, "mark", ""), True]
     kind = TimeText if isinstance(tree, date) else type(tree)
@@ -50,7 +58,8 @@ def with_types(tree: Any, types: list[Any]) -> Any:
         if isinstance(tree, DeclaredText) and mark[0]:
             tree.mark = mark[0]
     elif isinstance(tree, (dict, list)) and not mark:
-        for key in filter(kind.__contains__, tree if isinstance(tree, dict) else range(len(tree))):
+        keys = tree if isinstance(tree, dict) else range(len(tree))
+        for key in filter(kind.__contains__, keys):
             tree[key] = with_types(tree[key], kind[key])
     return tree if repeats is None else with_repeat(tree, repeats)
 
@@ -62,11 +71,15 @@ def encode_types(tree: Any, marks: Marks) -> bytes:
 
 
 def restore_types(tree: Any, types: bytes, marks: Marks) -> Any:
-    """A decoded tree with the result of `encode_types`. A tree with marks and without types is of an earlier version:
-    its texts are cells of the file, or a step may have converted them."""
+    """Gives a decoded tree the result of `encode_types`.
+
+    A tree with marks and without types is of an earlier version: its texts are cells of the file, or a step may have
+    converted them."""
     if types:
         return with_types(tree, msgspec.msgpack.decode(types))
-    return with_decimal_mark(tree, marks[0] or ("?" if marks[1] in (",", "?") else ""))
+    own, copied = marks
+    is_unclear = not own and copied in (",", "?")
+    return with_decimal_mark(tree, "?" if is_unclear else own)
 
 
 class ItemArray:
@@ -79,12 +92,15 @@ class ItemArray:
     def piece(self, values: Iterable[bytes], *, is_last: bool = True) -> bytes:
         """The next bytes of the array."""
         pieces = []
-        for data, _, types in (value.partition(TYPES_MARK) for value in values):
+        for value in values:
+            data, _, types = value.partition(TYPES_MARK)
             pieces += [b"," if self._count else b"[", data]
             if types:
                 self._types[self._count] = msgspec.Raw(types)
             self._count += 1
-        return b"".join([*pieces, b"" if not is_last else b"]" if self._count else b"[]"])
+        if is_last:
+            pieces.append(b"]" if self._count else b"[]")
+        return b"".join(pieces)
 
     def types(self) -> bytes:
         """The types of the array, as `encode_types` gives them."""

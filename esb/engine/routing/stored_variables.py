@@ -69,12 +69,15 @@ def stored_variables(source: Mapping[str, Any], made: str) -> Mapping[str, Any]:
 
 
 def _tagged(value: Any) -> Any:
-    """A value of MessagePack. Each list begins with a tag: "" for a list, else the name of a type."""
+    """Converts a value into one that MessagePack can hold. Raises MessageError.
+
+    Each list begins with a tag: "" for a list, else the name of a type."""
     if type(value) in _NATIVE or (type(value) is int and -(2**63) <= value < 2**63):
         return value
     match value:
         case Mapping():
-            if (repeats := may_repeat(value)) is not None:
+            repeats = may_repeat(value)
+            if repeats is not None:
                 return ["typed", _tagged({str(key): item for key, item in value.items()}), [repeats, {}]]
             if all(isinstance(key, str) for key in value):
                 return {key: _tagged(item) for key, item in value.items()}
@@ -84,9 +87,10 @@ def _tagged(value: Any) -> Any:
         case Optional():
             return ["optional", value.has_value, _tagged(value.value)]
         case datetime() if value.tzinfo is not None:
-            zone, offset = zone_of(value), value.utcoffset() or timedelta(0)
-            named = zone.key if isinstance(zone, ZoneInfo) else ""
-            stored = ["timestamp", str(timestamp_ns(value)), named, offset.total_seconds(), zone is not UTC]
+            zone = zone_of(value)
+            offset = value.utcoffset() or timedelta(0)
+            zone_name = zone.key if isinstance(zone, ZoneInfo) else ""
+            stored = ["timestamp", str(timestamp_ns(value)), zone_name, offset.total_seconds(), zone is not UTC]
             return [*stored, True] if is_written_in_zone(value) else stored
         case CalendarDuration():
             return ["days", str(duration_ns(value)), value.calendar_days]
@@ -103,12 +107,15 @@ def _tagged(value: Any) -> Any:
         case TypeName():
             return ["type", value.name]
         case str():
-            return ["typed", str(value), types] if (types := types_of(value)) else str(value)
+            types = types_of(value)
+            return ["typed", str(value), types] if types else str(value)
     raise MessageError(f"a variable holds a {type(value).__name__}, which cannot be stored", code="M820")
 
 
 def _timestamp(nanoseconds: str, zone: str, offset_s: float, has_zone: bool, is_written: bool = False) -> datetime:
-    moment, offset = timestamp_from_ns(int(nanoseconds)), timezone(timedelta(seconds=offset_s))
+    """Restores a timestamp from its stored fields."""
+    moment = timestamp_from_ns(int(nanoseconds))
+    offset = timezone(timedelta(seconds=offset_s))
     if has_zone or is_written:
         return in_zone(moment, ZoneInfo(zone) if zone else offset, is_written=is_written)
     return moment.astimezone(offset) if offset_s else moment
@@ -134,6 +141,10 @@ _READERS: Final[Mapping[str, Callable[..., Any]]] = {
 
 
 def _untagged(value: Any) -> Any:
+    """Restores a value from the result of `_tagged`."""
     if type(value) is dict:
         return {key: _untagged(item) for key, item in value.items()}
-    return _READERS[value[0]](*value[1:]) if type(value) is list else value
+    if type(value) is list:
+        tag, *fields = value
+        return _READERS[tag](*fields)
+    return value

@@ -1,5 +1,6 @@
-"""Builds the events that a route publishes. An event is a message of its topic. It is done at its commit and stays in
-the store for the subscribers."""
+"""Builds the events that a route publishes.
+
+An event is a message of its topic. It is done at its commit, and stays in the store for the subscribers."""
 
 from __future__ import annotations
 
@@ -15,11 +16,13 @@ from esb.message.topic_names import TOPIC_PREFIX
 
 
 class CompiledTopic(Struct, frozen=True, kw_only=True):
-    """A topic, compiled for planning. `partition_by` evaluates to an event's key; `about` names the subscribers."""
+    """A topic, compiled for planning."""
 
     name: str
     about: str
+    """The text that is stored with each event, and names the subscribers."""
     partition_by: KeyTemplate | None = None
+    """Evaluates to the key of an event."""
 
 
 def build_event(

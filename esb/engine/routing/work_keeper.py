@@ -1,4 +1,6 @@
-"""Gives the plans and trees of a route to the cache of its store, with their inputs and their size in memory."""
+"""Caches the plans and trees of waiting messages, so that their steps need not run again after the commit.
+
+Each entry has the inputs for which it is valid, and an estimate of its memory."""
 
 from __future__ import annotations
 
@@ -32,36 +34,38 @@ _to_json = msgspec.json.Encoder(enc_hook=repr).encode
 
 
 class WorkKeeper:
-    """Keeps the work of one route. With `sees_outside` its messages pass a step that may read the results of earlier
-    messages, so that work from before a turn is of no use."""
+    """Caches the work of one route.
+
+    With `sees_outside` its messages pass a step that may read the results of earlier messages, so that work from before
+    a turn is of no use."""
 
     def __init__(self, route: CompiledRoute, cache: KeptWork, *, sees_outside: bool) -> None:
         self._sees_outside = sees_outside
         self._cache = cache
         self._has_foreign_steps = any(step.foreign for step in all_steps(route))
 
-    def with_work(self, item: Unplanned, new: NewMessage) -> NewMessage:
-        """The plan with the work that its message needs again after the commit."""
-        if not PURPOSE.get().counts or (item.key is not None and item.context.decisions.doubts):
-            return new  # a notice from before `once` gets the id of its message only when the steps run again
-        if new.turn is not None and self._sees_outside:
-            return new
-        if new.waits_with_plan and new.made in (*_FROM_BYTES, "part"):
-            row = replace(as_stored(new, None), stage=PLAN_IN_TURN)
-            kept = self._cache.reserve(replace(new, turn=None), inputs_of(row), _plan_bytes(new))
-            return replace(new, kept=kept)
-        if Stage.parse(new.stage).kind != "remote":
-            return new
-        if item.row is not None:
-            row = replace(item.row, stage=new.stage, trace=new.trace)
-        elif new.made in _FROM_BYTES and not item.context.first_step:
-            row = as_stored(new, None)
+    def with_work(self, pending: Unplanned, record: NewMessage) -> NewMessage:
+        """Returns the record with a cache entry for the work that its message needs again after the commit."""
+        if not PURPOSE.get().counts or (pending.key is not None and pending.context.decisions.doubts):
+            return record  # a notice from before `once` gets the id of its message only when the steps run again
+        if record.turn is not None and self._sees_outside:
+            return record
+        if record.waits_with_plan and record.made in (*_FROM_BYTES, "part"):
+            row = replace(as_stored(record, None), stage=PLAN_IN_TURN)
+            entry = self._cache.reserve(replace(record, turn=None), inputs_of(row), _plan_bytes(record))
+            return replace(record, kept=entry)
+        if Stage.parse(record.stage).kind != "remote":
+            return record
+        if pending.row is not None:
+            row = replace(pending.row, stage=record.stage, trace=record.trace)
+        elif record.made in _FROM_BYTES and not pending.context.first_step:
+            row = as_stored(record, None)
         else:
-            return new
-        return replace(new, kept=self.keep_message(row, item.messages[0]))
+            return record
+        return replace(record, kept=self.keep_message(row, pending.messages[0]))
 
     def keep_message(self, row: OpenMessage, message: Message) -> Kept | None:
-        """An entry for a message in front of the step of its row. None: the cache is full."""
+        """Reserves a cache entry for a message in front of the step of its row. None: it cannot be cached."""
         if not self._cache.has_room(row.size * _DOCUMENT_PER_BYTE):
             return None
         if self._has_foreign_steps:  # such a step may fill the same map for each message
@@ -69,8 +73,11 @@ class WorkKeeper:
                 message = replace(message, **_copy_trees(message))
             except (TypeError, RecursionError):
                 return None
-        answers = sum(len(one.body) + _RECORD_BYTES for step in row.answers.values() for one in step.values())
-        return self._cache.reserve(message, inputs_of(row), _message_bytes(message) + answers)
+        size = _message_bytes(message)
+        for answers in row.answers.values():
+            for answer in answers.values():
+                size += len(answer.body) + _RECORD_BYTES
+        return self._cache.reserve(message, inputs_of(row), size)
 
 
 def _copy_trees(message: Message) -> dict[str, Any]:
@@ -81,8 +88,9 @@ def _copy_trees(message: Message) -> dict[str, Any]:
 
 
 def inputs_of(row: OpenMessage) -> object:
-    """The values that decide the result of the steps before the stage of a row. A body in a file is left out: only a
-    release changes it, and that replaces the work."""
+    """The values that decide the result of the steps before the stage of a row.
+
+    A body in a file is left out: only a release changes it, and that replaces the work."""
     return (
         (row.uid, row.made, row.route, row.config_hash, row.stage, row.accepted_at, row.caller),
         (row.headers, row.source, row.media, row.size),
@@ -92,17 +100,19 @@ def inputs_of(row: OpenMessage) -> object:
     )
 
 
-def _plan_bytes(new: NewMessage) -> int:
-    values: list[object] = [new.body.data, new.headers, new.source, new.trace, new.keys]
-    for item in new.deliveries:
-        values += (item.values, item.headers, item.body and item.body.data)
-    if new.answer is not None:
-        values.append(new.answer.body)
-    records = _RECORD_BYTES * (1 + len(new.deliveries))
-    return records + _estimate_bytes(values) + sum(map(_plan_bytes, new.made_messages))
+def _plan_bytes(plan: NewMessage) -> int:
+    """Estimates the memory of a plan, with the messages that were made of it."""
+    values: list[object] = [plan.body.data, plan.headers, plan.source, plan.trace, plan.keys]
+    for delivery in plan.deliveries:
+        values += (delivery.values, delivery.headers, delivery.body and delivery.body.data)
+    if plan.answer is not None:
+        values.append(plan.answer.body)
+    records = _RECORD_BYTES * (1 + len(plan.deliveries))
+    return records + _estimate_bytes(values) + sum(map(_plan_bytes, plan.made_messages))
 
 
 def _message_bytes(message: Message) -> int:
+    """Estimates the memory of a message, with the document that its codec has parsed."""
     origin = message.origin
     values = [message.raw, message.body, message.tree, message.local, message.parent, message.headers, message.source]
     if origin is None:

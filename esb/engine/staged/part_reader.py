@@ -567,7 +567,7 @@ class PartReader:
         return is_finished
 
     def _plan_parts(self, parts: Sequence[Unplanned]) -> list[NewMessage]:
-        return self._planner.plan_parts(parts, self._take_turns)
+        return self._planner.plan_parts(parts, self._limit_time)
 
     def _plan_rows(self, alike: AlikeRows, items: list[Any]) -> list[Row]:
         """Rows share the plan of the model if they can. Without a model the last row may become one."""
@@ -619,7 +619,7 @@ class PartReader:
     def _has_new_about(self, part: Part) -> bool:
         return part.about is not self._about and bool(part.about or self._about)
 
-    def _take_turns(self, parts: Sequence[Unplanned]) -> Iterator[Unplanned]:
+    def _limit_time(self, parts: Sequence[Unplanned]) -> Iterator[Unplanned]:
         """Gives each part the rest of its own time limit, which holds for all its steps together."""
         call = self._watchdog.thread_call
         meter, renew = call.meter, call.renew
