@@ -119,7 +119,7 @@ class HiddenValues:
 def _list_reading_steps(route: CompiledRoute) -> list[CompiledStep]:
     """The steps that may read a stored body.
 
-    Those of asked and tapped targets count only where no other reads or decrypts: no body can be decrypted twice."""
+    Steps of asked and tapped targets count only where no other reads or decrypts: no body can be decrypted twice."""
     steps = list(all_steps(route, without=BY_STEPS))
     return steps if any(step.effect.body in ("read", "unwrapped") for step in steps) else list(all_steps(route))
 
