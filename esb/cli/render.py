@@ -11,9 +11,13 @@ from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option
 from esb.cli.output import print_response
 from esb.cli.terminal import print_document, print_json, print_text
+from esb.clock import SystemClock
 from esb.config.tools.effective_toml import format_config
 from esb.config.tools.effective_values import effective_config, flatten
-from esb.config.tools.graph import build_graph, format_dot
+from esb.config.tools.graph import build_graph
+from esb.config.tools.graph_dot import format_dot
+from esb.config.tools.systems import build_systems
+from esb.engine.routing.component_services import BusServices
 
 
 @click.command(epilog="Example: esb render; esb render --env prod; esb render --json")
@@ -40,5 +44,8 @@ def show_graph(file: Path | None, as_dot: bool, as_json: bool) -> None:
     """Draw a graph of the configuration: systems, the routes between them, their contracts and owners."""
     if as_dot and as_json:
         raise click.UsageError("use either --dot or --json")
-    found = build_graph(load_config(file)[0])
-    print_response(found, as_json, lambda graph: print_text(format_dot(graph).removesuffix("\n")))
+    config, registry = load_config(file)
+    graph = build_graph(config)
+    system_map = build_systems(config, BusServices(config, registry, SystemClock()).context)
+    response = {**msgspec.structs.asdict(graph), "system_map": system_map}
+    print_response(response, as_json, lambda _: print_text(format_dot(config, graph, system_map).removesuffix("\n")))

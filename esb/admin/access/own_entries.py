@@ -6,10 +6,14 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any, Final
 
+from msgspec import convert
+
 from esb.admin.access.named_routes import has_other_backlog, read_routes
 from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit
 from esb.admin.monitoring.incidents import route_of
+from esb.admin.serializers import to_plain
 from esb.admin.store import dead_letter_queries, part_activity
+from esb.config.tools.systems import SystemMap, limit_systems
 
 _STATUS_FIELDS: Final = (
     "bus",
@@ -118,6 +122,25 @@ async def in_traffic(limit: Limit, request: Fields, response: Fields) -> Fields:
         "links": [item for item in response["links"] if item["name"].partition(" ")[0] in limit.routes],
         "minutes": dict(minutes),
         "failing": _of_components(limit, response["failing"], "name"),
+    }
+
+
+async def in_graph(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """The caller's routes with their own systems. A handover to another route is left out."""
+    others = {f"route:{route['name']}" for route in response["routes"] if route["name"] not in limit.routes}
+    routes = [
+        {**route, "to": {name: labels for name, labels in route["to"].items() if name not in others}}
+        for route in of_routes(limit, response["routes"])
+    ]
+    ends = {name for route in routes for name in (*route["sources"], *route["to"])}
+    system_map = limit_systems(convert(response["system_map"], SystemMap), limit.routes)
+    ends.update(use.target for route in system_map.routes for use in route.uses)
+    return {
+        "systems": [end for end in response["systems"] if end["name"] in ends],
+        "routes": routes,
+        "endings": of_routes(limit, response["endings"], "route"),
+        "sources": {name: sources for name, sources in response["sources"].items() if name in limit.routes},
+        "system_map": to_plain(system_map),
     }
 
 

@@ -82,7 +82,14 @@ MONITORING_ENDPOINTS: Final = (
         handler=read_summary,
         scope=scopes.SEE_SUMMARY,
     ),
-    Endpoint(method="GET", path="/graph", about="Which systems the routes connect", handler=read_graph, ask="one"),
+    Endpoint(
+        method="GET",
+        path="/graph",
+        about="Which systems the routes connect",
+        handler=read_graph,
+        ask="one",
+        scope=scopes.SEE_GRAPH,
+    ),
     Endpoint(method="GET", path="/account", about="Checks the accounting", handler=check_accounting),
     Endpoint(
         method="GET",

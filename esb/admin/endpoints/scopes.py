@@ -11,6 +11,7 @@ from esb.admin.access.route_scope import RouteScope
 SEE_HEALTH: Final = RouteScope(("see",), keep=own.in_health)
 SEE_STATUS: Final = RouteScope(("see",), keep=own.in_status, is_mixed=True)
 SEE_TRAFFIC: Final = RouteScope(("see",), keep=own.in_traffic)
+SEE_GRAPH: Final = RouteScope(("see",), keep=own.in_graph)
 SEE_SUMMARY: Final = RouteScope(("see",), keep=own.in_summary)
 SEE_ACTIVITY: Final = RouteScope(("see",), named.of_shown_part, own.in_activity)
 SEE_LAST_ANSWER: Final = RouteScope(("see",), named.of_own_target, own.in_last_answer)

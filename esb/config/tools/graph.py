@@ -1,9 +1,8 @@
-"""The graph of a configuration: which systems are connected by which routes, with contracts and owners."""
+"""The graph of a configuration: its sources, routes and targets, with contracts and owners."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
 
 from msgspec import Struct
 
@@ -13,12 +12,11 @@ from esb.config.ways import BY_STEPS, BY_TARGETS, links_of_step, steps_of, targe
 from esb.groups import group_pairs
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 
-LINE_BREAK: Final = "\n"
-
 
 class System(Struct, frozen=True):
-    """A system outside of the bus, or a topic: the origin of a source, or a target. `members` are the targets of a
-    group."""
+    """A source, a target or a topic, under the name that scripts know. `systems.py` says which are one system.
+
+    `members` are the targets of a group."""
 
     name: str
     kind: str
@@ -64,7 +62,7 @@ def build_graph(config: Config) -> Graph:
     systems = [System(name, f"from {kind}") for name, kind in callers.items() if not name.startswith(TOPIC_PREFIX)]
     systems += [System(f"{TOPIC_PREFIX}{name}", "topic", *_topic_about(config, name)) for name in topics]
     systems += [
-        System(name, f"to {target.component.name}", target.about or _describe_end(target), target.owner, target.members)
+        System(name, f"to {target.component.name}", target.about or describe_end(target), target.owner, target.members)
         for name, target in config.targets.items()
     ]
     return Graph(
@@ -111,7 +109,7 @@ def _label_receivers(route: RouteSpec, steps: Sequence[StepSpec], config: Config
         yield from ((name, step.component.name) for _, name in links_of_step(step))
 
 
-def _describe_end(spec: ComponentSpec) -> str:
+def describe_end(spec: ComponentSpec) -> str:
     """The remote side of a component as the configuration writes it: `http POST /orders`."""
     return f"{spec.component.name} {spec.main_value}"
 
@@ -119,7 +117,7 @@ def _describe_end(spec: ComponentSpec) -> str:
 def _source_ends(source: SourceSpec, topics: Sequence[str]) -> list[str]:
     """The systems that a source receives from. For a subscription these are all topics that match its pattern."""
     if "subscription" not in source.traits:
-        return [_describe_end(source)]
+        return [describe_end(source)]
     pattern = source.options.topic
     return [f"{TOPIC_PREFIX}{name}" for name in topics if topic_matches(pattern, name)] or [f"{TOPIC_PREFIX}{pattern}"]
 
@@ -127,40 +125,3 @@ def _source_ends(source: SourceSpec, topics: Sequence[str]) -> list[str]:
 def _topic_about(config: Config, topic: str) -> tuple[str, str]:
     spec = config.topics.get(topic, TopicSpec())
     return spec.about, spec.owner
-
-
-def format_dot(graph: Graph) -> str:
-    """The graph in the DOT language of Graphviz: systems are boxes, routes ellipses, contracts notes at their
-    routes."""
-    return "\n".join(["digraph esb {", "  rankdir = LR", *(f"  {line}" for line in _dot_lines(graph)), "}\n"])
-
-
-def _dot_lines(graph: Graph) -> Iterator[str]:
-    for system in graph.systems:
-        label = _quote(system.name, system.about, system.owner, separator=LINE_BREAK)
-        shape = "cds" if system.kind == "topic" else "box"
-        yield f"{_node(system.kind.partition(' ')[0], system.name)} [shape = {shape}, label = {label}]"
-        yield from (f"{_quote('to', system.name)} -> {_quote('to', name)} [style = dashed]" for name in system.members)
-    for contract in graph.contracts:
-        yield f"{_quote('contract', contract)} [shape = note, label = {_quote(contract)}]"
-    for links in graph.routes:
-        route = _quote("route", links.name)
-        review = links.review_by and f"review by {links.review_by}"
-        label = _quote(links.name, links.about, links.owner, links.contact, links.runbook, review, separator=LINE_BREAK)
-        yield f"{route} [shape = ellipse, label = {label}]"
-        yield from (f"{_node('from', source)} -> {route}" for source in links.sources)
-        yield from (f"{_quote('contract', name)} -> {route} [style = dotted]" for name in links.contracts)
-        for end, cases in links.to.items():
-            yield f"{route} -> {_node('to', end)}" + (f" [label = {_quote(*cases, separator=', ')}]" if cases else "")
-
-
-def _node(side: str, name: str) -> str:
-    """The id of the node of a system, a route or a topic."""
-    kind = next((kind for kind in ("route", "topic") if name.startswith(f"{kind}:")), "")
-    return _quote(kind, name.removeprefix(f"{kind}:")) if kind else _quote(side, name)
-
-
-def _quote(*parts: str, separator: str = " ") -> str:
-    """A quoted string of Graphviz. Empty parts are left out."""
-    text = separator.join(filter(None, parts)).replace("\\", "\\\\").replace('"', '\\"')
-    return '"' + text.replace("\n", "\\n") + '"'

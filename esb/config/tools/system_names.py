@@ -19,6 +19,7 @@ from esb.config.lint.remotes import ContextOf, remotes_of
 from esb.config.model import ComponentSpec, Config, Place
 from esb.config.sections.lookups import POSTGRES_PREFIXES, SQLITE_PREFIX, LookupQuery, postgres_servers, read_queries
 from esb.errors import OptionError
+from esb.message.masking import mask
 from esb.network.options import PORT_PREFIX
 from esb.plugin.reach import Reach
 from esb.plugin.remote import Remote
@@ -32,6 +33,8 @@ _LOOPBACK_HOSTS: Final = ("127.0.0.1", "::1")
 _WEB_PORTS: Final = (80, 443)
 _URL: Final = re.compile(r"[a-zA-Z][\w+.-]*://\S+")
 _HOST_AND_PORT: Final = re.compile(r"[\w.-]+:[0-9]{1,5}")
+_ODBC_SERVER: Final = re.compile(r"[:;]\s*(?:server|servername|host|dsn)\s*=\s*([\w.,:\\ -]+)", re.IGNORECASE)
+_ODBC_QUOTED: Final = re.compile(r"\{(?:[^}]|\}\})*\}")
 
 
 class System(Struct, frozen=True):
@@ -63,7 +66,7 @@ def name_systems(config: Config, context_of: ContextOf) -> dict[Place, System]:
     clusters = _join_clusters(end.system for place, end in ends.items() if place not in named)
     systems = {}
     for place, end in ends.items():
-        unnamed = clusters.get(end.system.name, end.system)
+        unnamed = clusters.get(end.system.name, end.system) if end.system.servers else end.system
         if unnamed.name in connections:
             unnamed = replace(unnamed, name=f"{unnamed.name} ({unnamed.kind})")
         systems[place] = named.get(place) or _find_connection(end, connections.values()) or unnamed
@@ -73,7 +76,11 @@ def name_systems(config: Config, context_of: ContextOf) -> dict[Place, System]:
 def _leaves_bus(spec: ComponentSpec) -> bool:
     if "subscription" in spec.traits:
         return spec.options.bus is not None
-    return not spec.target_names and "internal" not in spec.traits
+    if spec.target_names or "internal" in spec.traits:
+        return False
+    component = spec.component
+    has_address = component.calls or component.reach or component.locations or _parse_servers(str(spec.main_value))
+    return bool(has_address) or component.kind == "source" or not component.trusted
 
 
 def _read_end(spec: ComponentSpec, config: Config, context_of: ContextOf) -> _End:
@@ -117,15 +124,19 @@ def _parse_servers(address: str) -> list[Remote]:
     if _HOST_AND_PORT.fullmatch(address):
         return [Remote.of_url(f"//{address}")]
     url = _find_url(address)
-    scheme, _, rest = url.partition("://")
-    return [Remote.of_url(f"{scheme}://{rest.rpartition('@')[2]}")] if url else []
+    login = url.partition("://")[2].rpartition("@")[0]
+    is_ambiguous = any(sign in login for sign in "/?#")  # the part that looks like a host may be a password
+    return [Remote.of_url(url)] if url and not is_ambiguous else []
 
 
 def _at_unknown_server(adapter: str, address: str, place: Place) -> _End:
-    """A bucket has its name. Any other address may be a login, so the system is named after its user."""
-    bucket = Remote.of_url(address).host
-    name = f"{adapter} {bucket}" if bucket else f"{adapter} of {place[0]} {place[1]}"
-    return _End(System(name, "unknown", adapter), address)
+    """Names a bucket, or the server or data source of ODBC.
+
+    Any other address may be a login, so its system is named after the section that has it."""
+    odbc = _ODBC_SERVER.search(_ODBC_QUOTED.sub("", address)) if address.startswith("odbc:") else None
+    known = odbc[1].strip().lower() if odbc else Remote.of_url(address).host
+    name = known or f"of {place[0]} {place[1]}"
+    return _End(System(f"{adapter} {name}", "unknown", adapter), address)
 
 
 def _at_listener(spec: ComponentSpec) -> _End | None:
@@ -190,7 +201,10 @@ def _without_address(spec: ComponentSpec) -> _End:
 def _read_lookup(query: LookupQuery, config: Config) -> _End:
     if query.url.startswith(SQLITE_PREFIX):
         return _at_file("sql", _absolute(config.folder / query.url.removeprefix(SQLITE_PREFIX)), config)
-    remotes = postgres_servers(query.url) if query.url.startswith(POSTGRES_PREFIXES) else []
+    remotes: list[Remote] = []
+    if query.url.startswith(POSTGRES_PREFIXES):
+        with suppress(ValueError):  # the query reports it
+            remotes = postgres_servers(query.url)
     return _at_servers("sql", remotes, query.url) or _at_unknown_server("sql", query.url, ("lookup", query.name))
 
 
@@ -200,8 +214,10 @@ def _read_connection(name: str, config: Config, ends: dict[Place, _End]) -> _End
     uses = [ends[place] for place in spec.uses if place in ends]
     servers = {server for end in uses for server in end.system.servers}
     if not uses:
-        servers = {_spell_server(remote) for remote in _parse_servers(spec.address) if remote.host}
-    system = System(name, "connection", spec.adapter, spec.about, tuple(sorted(servers)))
+        url = _find_url(spec.address)
+        servers = {server for end in ends.values() if _is_within(end.address, url) for server in end.system.servers}
+        servers = servers or {_spell_server(remote) for remote in _parse_servers(spec.address) if remote.host}
+    system = System(name, "connection", spec.adapter, mask(spec.about), tuple(sorted(servers)))
     if servers or any(end.system.kind != "local" for end in uses):
         return _End(system, _find_url(spec.address) or spec.address)
     folder = config.source_map.folder(("connection", name))
@@ -214,13 +230,18 @@ def _find_connection(end: _End, connections: Iterable[_End]) -> System | None:
     above = []
     beside = []
     for connection in connections:
-        if end.address and f"{end.address}/".startswith(f"{connection.address.rstrip('/')}/"):
+        shares_server = not set(end.system.servers).isdisjoint(connection.system.servers)
+        if _is_within(end.address, connection.address) and (shares_server or not end.system.servers):
             above.append(connection)
-        elif set(end.system.servers) & set(connection.system.servers):
+        elif shares_server:
             beside.append(connection)
     if above:
         return max(above, key=lambda connection: len(connection.address)).system
     return beside[0].system if len(beside) == 1 else None
+
+
+def _is_within(address: str, base: str) -> bool:
+    return bool(address and base) and f"{address}/".startswith(f"{base.rstrip('/')}/")
 
 
 def _join_clusters(systems: Iterable[System]) -> dict[str, System]:

@@ -28,6 +28,7 @@ Role = Literal["from", "to", "copy", "request", "question", "lookup"]
 arrived (`ask_first`), or uses rows that were read from it."""
 ASKING: Final[tuple[Role, ...]] = ("request", "question", "lookup")
 
+_HOME_OF_USER: Final = re.compile(r"~[^/]+")
 _LOOKUP_CALL: Final = re.compile(r"""\blookup\(\s*["']([^"']+)""")
 
 
@@ -42,6 +43,8 @@ class Use(Struct, frozen=True):
     """The message or its sender waits for the answer."""
     has_standby: bool = False
     """The target is in a group that has a member at another system."""
+    position: int = 0
+    """The position of a source in the route's `from`."""
 
 
 class Onward(Struct, frozen=True):
@@ -145,9 +148,9 @@ def limit_systems(whole: SystemMap, visible: Collection[str]) -> SystemMap:
 
 
 def _list_uses(route: RouteSpec, config: Config, systems: Mapping[Place, System]) -> Iterator[Use]:
-    for source in route.sources:
+    for position, source in enumerate(route.sources):
         if source.place in systems:
-            yield Use(systems[source.place].name, "from")
+            yield Use(systems[source.place].name, "from", position=position)
     for link, name in dict.fromkeys(links_of(route, config.targets)):
         if link != "member" and name in config.targets:
             is_awaited = link == "request" or (link == "to" and _awaits(route, name))
@@ -169,9 +172,13 @@ def _uses_of_target(use: Use, config: Config, systems: Mapping[Place, System]) -
     target = config.targets[use.target]
     if target.place in systems:
         yield replace(use, system=systems[target.place].name)
+    shadows = getattr(target.options, "shares", ()) if target.option("compare") else ()
     of_members: list[Use] = []
     for member in config.find_targets(target.members):
-        of_members += _uses_of_target(replace(use, target=member.name), config, systems)
+        if member.name in shadows:
+            yield from _uses_of_target(Use("", "copy", member.name), config, systems)
+        else:
+            of_members += _uses_of_target(replace(use, target=member.name), config, systems)
     has_standby = len({member.system for member in of_members if member.role == use.role}) > 1
     yield from (replace(member, has_standby=has_standby) for member in of_members)
     if target.ask_first is not None and target.ask_first.target in config.targets and use.role != "question":
@@ -222,7 +229,8 @@ def _name_location(source: SourceSpec) -> str:
             return f"{key} {name}"
     for location in source.component.locations(source.options) if source.component.locations else ():
         if "files" in source.traits:
-            return f"folder {location.name.rpartition('/')[0].removesuffix('/**')}"
+            folder = location.name.rpartition("/")[0].removesuffix("/**")
+            return f"folder {_HOME_OF_USER.sub('~', folder)}"
         if location.name:
             return location.name
     return source.component.name
@@ -234,18 +242,20 @@ class _Network:
     def __init__(self, routes: Sequence[RouteSystems], joins: Sequence[Join]) -> None:
         self._routes = {route.name: route for route in routes}
         self._joins = joins
-        self._behind = {name: self._reach([name]) for name in self._routes}
+        self._behind = {name: list(shortest_paths([name], self._following)) for name in self._routes}
         self._before = group_pairs((other, name) for name, behind in self._behind.items() for other in behind)
 
     def with_far_systems(self, route: RouteSystems) -> RouteSystems:
         """The route with its four lists of systems."""
         behind = self._behind[route.name]
+        called = [other for name in behind for other in self._following(name, ("call",))]
+        answering = {use.system for name in called for use in self._routes[name].uses if use.is_awaited}
         return replace(
             route,
             takes_from=self._systems(self._before[route.name], ("from",)),
             sends_to=self._systems(behind, ("to",)),
             copies_to=self._systems(behind, ("copy",)),
-            asks=self._systems(behind, ASKING),
+            asks=sorted(answering.union(self._systems(behind, ASKING))),
         )
 
     def list_arrows(self) -> list[Arrow]:
@@ -294,9 +304,6 @@ class _Network:
 
     def _systems(self, routes: Iterable[str], roles: Collection[Role]) -> list[str]:
         return sorted({use.system for name in routes for use in self._routes[name].uses if use.role in roles})
-
-    def _reach(self, starts: Iterable[str]) -> list[str]:
-        return list(shortest_paths(starts, self._following))
 
     def _following(self, name: str, edges: Collection[Edge] = get_args(Edge)) -> list[str]:
         return [onward.route for onward in self._routes[name].onward if onward.edge in edges]

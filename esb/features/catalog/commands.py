@@ -16,6 +16,7 @@ from esb.cli.output import CommandError, print_response
 from esb.cli.terminal import print_line
 from esb.clock import SystemClock
 from esb.config.locations import write_files
+from esb.config.tools.systems import build_systems
 from esb.engine.routing.component_services import BusServices
 from esb.errors import EsbError, describe
 from esb.features.catalog.site import GENERATOR, STATIC_FILES, Catalog, registry_files
@@ -40,7 +41,9 @@ def catalog(folder: Path, paths: Sequence[Path], as_json: bool) -> None:
     try:
         catalogs = _name_buses([_load_catalog(path) for path in paths] or [_load_catalog(None)])
         files = dict(registry_files(catalogs) if len(catalogs) > 1 else next(iter(catalogs.values())).files())
-        routes = [route for name, item in catalogs.items() for route in item.list_routes(name)]
+        routes = [
+            route for name, item in catalogs.items() for route in item.list_routes(name, among_buses=len(catalogs) > 1)
+        ]
     except EsbError as error:
         raise CommandError(str(error), 2) from error
     try:
@@ -53,7 +56,8 @@ def catalog(folder: Path, paths: Sequence[Path], as_json: bool) -> None:
 
 def _load_catalog(path: Path | None) -> Catalog:
     config, registry = load_config(path, tested=True)
-    return Catalog(config, BusServices(config, registry, SystemClock()).contract)
+    services = BusServices(config, registry, SystemClock())
+    return Catalog(config, services.contract, build_systems(config, services.context))
 
 
 def _name_buses(catalogs: Sequence[Catalog]) -> dict[str, Catalog]:

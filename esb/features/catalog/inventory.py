@@ -4,20 +4,20 @@ the handling of errors in words."""
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from typing import Final
-from urllib.parse import urlsplit
 
 from msgspec import Struct
 
 from esb.config.contracts.contract import Contract
 from esb.config.contracts.versions import VersionedContract
 from esb.config.lint.review_days import review_day
-from esb.config.model import ComponentSpec, Config, OutcomeSpec, RouteSpec, TargetSpec
+from esb.config.model import Config, OutcomeSpec, RouteSpec, TargetSpec
 from esb.config.policies.alerts import AlertSpec
 from esb.config.policies.retry import RetryPolicy
 from esb.config.sections.class_retention import find_classes
 from esb.config.tools.graph import build_graph
+from esb.config.tools.system_names import LOCALHOST, System
+from esb.config.tools.systems import SystemMap
 from esb.config.ways import targets_of
 from esb.features.policy.policy_file import RuleWaiver, has_policy, read_policy
 from esb.groups import group_pairs
@@ -119,6 +119,7 @@ class RouteEntry(Struct, frozen=True, kw_only=True):
     about: str
     owner: str
     systems: Sequence[str]
+    servers: Sequence[str]
     classes: Sequence[str]
     service_levels: Sequence[str]
     days: Sequence[tuple[str, str]]
@@ -152,27 +153,29 @@ def _group(routes: Sequence[RouteEntry], names: Callable[[RouteEntry], Iterable[
     return dict(sorted(groups.items()))
 
 
-def list_routes(bus: str, config: Config, load_contract: Callable[[str], Contract]) -> list[RouteEntry]:
+def list_routes(
+    bus: str, config: Config, load_contract: Callable[[str], Contract], system_map: SystemMap, *, among_buses: bool
+) -> list[RouteEntry]:
     """The entries of one configuration. Raises ConfigError for a contract or a policy that cannot be read."""
     graph = build_graph(config)
     contracts = {name: load_contract(name) for name in graph.contracts}
     classes = find_classes(config, config.folder / "contracts")
     waivers = read_policy(config).waivers if has_policy(config) else ()
+    systems = {system.name: system for system in system_map.systems}
+    used = {route.name: {use.system for use in route.uses} for route in system_map.routes}
     entries = []
     for links in graph.routes:
         route = config.routes[links.name]
         targets = [target.name for target in targets_of(config, [route])]
-        ends = [
-            *(item for item in route.sources if "subscription" not in item.traits),
-            *map(config.targets.get, targets),
-        ]
+        own = [systems[name] for name in used[route.name] if systems[name].kind != "timer"]
         entries.append(
             RouteEntry(
                 bus=bus,
                 name=route.name,
                 about=route.about,
                 owner=route.owner,
-                systems=sorted({_name_system(bus, end) for end in ends if end and not end.target_names}),
+                systems=sorted({_name_among_buses(bus, system) if among_buses else system.name for system in own}),
+                servers=sorted({server for system in own for server in system.servers}),
                 classes=sorted(classes[route.name]),
                 service_levels=list(dict.fromkeys(_list_levels(route, targets, config))),
                 days=sorted(set(_list_days(route, [contracts[name] for name in links.contracts], config, waivers))),
@@ -183,14 +186,10 @@ def list_routes(bus: str, config: Config, load_contract: Callable[[str], Contrac
     return entries
 
 
-def _name_system(bus: str, spec: ComponentSpec) -> str:
-    """The host of an address, which is the same system in each bus. Anything else belongs to its bus."""
-    text = without_logins(str(spec.main_value))
-    with suppress(ValueError):
-        address = urlsplit(next((word for word in text.split() if "://" in word), ""))
-        if address.hostname and address.hostname not in ("localhost", "127.0.0.1", "::1"):
-            return address.hostname
-    return f"{spec.component.name} {text} ({bus})"
+def _name_among_buses(bus: str, system: System) -> str:
+    """The server, since each bus may have another name for it. Anything else belongs to its bus."""
+    remote = [server for server in system.servers if server.partition(":")[0] != LOCALHOST]
+    return remote[0] if remote else f"{system.name} ({bus})"
 
 
 def _list_levels(route: RouteSpec, targets: Sequence[str], config: Config) -> Iterator[str]:

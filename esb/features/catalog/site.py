@@ -20,6 +20,7 @@ from esb.config.passed_writes import find_unrepeated
 from esb.config.route_graph import RouteGraph
 from esb.config.tools.describe import describe_case, describe_route, describe_step
 from esb.config.tools.graph import RouteLinks, build_graph
+from esb.config.tools.systems import SystemMap
 from esb.features.catalog.inventory import (
     RouteEntry,
     Rule,
@@ -129,7 +130,9 @@ def page_name(kind: str, name: str) -> str:
 def registry_files(catalogs: Mapping[str, Catalog]) -> Iterator[tuple[str, bytes]]:
     """The site of several buses, given by their names: the registry, and the catalog of each in a folder."""
     folders = {name: page_name("bus", name).removesuffix(".html") + "/" for name in catalogs}
-    inventory = build_inventory([route for name, item in catalogs.items() for route in item.list_routes(name)])
+    inventory = build_inventory(
+        [route for name, item in catalogs.items() for route in item.list_routes(name, among_buses=True)]
+    )
     configs = {name: item.config for name, item in catalogs.items()}
     values = {"configs": configs, "folders": folders, "inventory": inventory, "page_name": page_name}
     yield "index.html", render("catalog/buses.html", now=0, zone=UTC, **values).encode()
@@ -141,8 +144,9 @@ def registry_files(catalogs: Mapping[str, Catalog]) -> Iterator[tuple[str, bytes
 class Catalog:
     """The site of one configuration. `load_contract` gives a contract by its name."""
 
-    def __init__(self, config: Config, load_contract: Callable[[str], Contract]) -> None:
+    def __init__(self, config: Config, load_contract: Callable[[str], Contract], system_map: SystemMap) -> None:
         self.config = config
+        self._system_map = system_map
         self._load_contract = load_contract
         self._unrepeated = find_unrepeated(config)
         self._graph = graph = build_graph(config)
@@ -152,15 +156,15 @@ class Catalog:
             (name, route.name) for route in graph.routes for name in dict.fromkeys(route.sources)
         )
 
-    def list_routes(self, bus: str) -> list[RouteEntry]:
-        """Its entries of a registry in which it has this name."""
-        return list_routes(bus, self.config, self._load_contract)
+    def list_routes(self, bus: str, *, among_buses: bool = False) -> list[RouteEntry]:
+        """Its entries of a registry in which it has this name, alone or `among_buses`."""
+        return list_routes(bus, self.config, self._load_contract, self._system_map, among_buses=among_buses)
 
     def files(self) -> Iterator[tuple[str, bytes]]:
         """Each file with its name. Raises ConfigError for a contract that cannot be read."""
         owners = sorted({*self._graph.owners, *(item.owner for item in self._graph.systems if item.owner)})
         inventory = build_inventory(self.list_routes(self.config.bus.name))
-        ends = {"senders": self._senders, "receivers": self._receivers}
+        ends = {"senders": self._senders, "receivers": self._receivers, "system_map": self._system_map}
         yield "index.html", self._render("index", **ends, owners=owners, inventory=inventory, folders={})
         for links in self._graph.routes:
             yield page_name("route", links.name), self._render_route(links)
@@ -185,7 +189,7 @@ class Catalog:
             picture=self._draw(route, links),
             box_size=(BOX_WIDTH, BOX_HEIGHT),
             callers=self._senders.get(f"route:{route.name}", ()),
-            next_routes=RouteGraph(config.routes, without=("topic",)).following(route.name),
+            next_routes=RouteGraph(config.routes).following(route.name),
             always=describe_route(route)["to"],
             steps=[describe_step(step) for step in route.do],
             cases=[

@@ -228,7 +228,7 @@ async def test_a_page_of_another_route_or_of_the_whole_bus_is_refused(bus: PageB
     own, other = (await ids_of(bus, "shop"))[0], (await ids_of(bus, "payroll"))[0]
     token = await sign_in(bus.client, "", "all")
     assert OWN in await bus.text(f"/ui/messages/{own}")
-    for path in (f"messages/{other}", "held/dead?route=payroll", "system", "audit", "map"):
+    for path in (f"messages/{other}", "held/dead?route=payroll", "system", "audit"):
         await bus.text(f"/ui/{path}", 403)
     assert (await bus.client.post("/ui/routes/payroll/pause", data={"csrf": token, "reason": "x"})).status == 403
 

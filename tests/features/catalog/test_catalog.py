@@ -100,6 +100,13 @@ def test_a_new_run_removes_only_its_own_pages(tmp_path: Path):
     assert {page.stem for page in tmp_path.glob("site/route-*")} == {"route-backup", "route-notes", "route-orders"}
 
 
+def test_the_company_counts_its_connections_and_callers_as_systems(tmp_path: Path):
+    assert write_catalog(tmp_path, ROOT / "examples/company/routes.toml").exit_code == 0
+    page = words(tmp_path / "site/index.html").replace(" ,", ",")
+    assert "Systems 4" in page
+    assert "No input: freight-bills, tracking Deliveries wait: shipments" in page
+
+
 def test_another_site_is_not_overwritten(tmp_path: Path):
     (tmp_path / "site").mkdir()
     (tmp_path / "site/index.html").write_text("mine")
@@ -180,7 +187,7 @@ def test_several_configurations_make_one_registry(tmp_path: Path):
     assert [name for name, item in routes.items() if item["classes"] == ["phi"]] == ["lab/results", "lab/charges"]
     page = words(tmp_path / "site/index.html").replace(" ,", ",")
     assert "erp.example.org shop/orders, lab/charges phi lab@example.org, sales@example.org" in page
-    assert "file archive (lab) lab/notes" in page
+    assert "folder archive (lab) lab/notes" in page
     assert "lab/results 50/s for each caller" in page
     assert "lab/charges a message expires after 2h; an alert when a delivery waits for 15m at billing" in page
     assert "2030-03-31 last day of POST /v1/results lab/results lab@example.org 2031-05-01 review lab/results" in page
