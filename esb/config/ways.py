@@ -59,6 +59,31 @@ def ways_of(route: RouteSpec, targets: Targets) -> Iterator[Way]:
             yield Way(to, before, before + _steps_of_target(to.name, targets))
 
 
+def ways_aside(route: RouteSpec, targets: Targets) -> Iterator[Way]:
+    """The way of each copy and request, as if its step were an item of a `to`. That of a request begins at its step."""
+    yield from _ways_from(route.do, (), targets)
+    for case in route.cases:
+        yield from _ways_from(case.do, route.do, targets)
+    for way in ways_of(route, targets):
+        shared = len(way.before) - len(way.to.do)
+        yield from _ways_from(way.steps[shared:], way.steps[:shared], targets)
+
+
+def _ways_from(
+    steps: Sequence[StepSpec], earlier: tuple[StepSpec, ...], targets: Targets, passed: tuple[str, ...] = ()
+) -> Iterator[Way]:
+    for step in steps:
+        for inner in step.inner:
+            yield from _ways_from(inner, earlier, targets, passed)
+        for link, name in links_of_step(step):
+            if name in targets and name not in passed:
+                before = earlier if link == "copy" else ()
+                of_target = _steps_of_target(name, targets)
+                yield Way(RecipientSpec(place=step.place, target=name), before, before + of_target)
+                yield from _ways_from(of_target, before, targets, (*passed, name))
+        earlier += (step,)
+
+
 def steps_of(route: RouteSpec, targets: Targets, *, without: Collection[Link] = ()) -> list[StepSpec]:
     """Every step that the planning of a message can run, also for its copies and requests.
 
@@ -84,7 +109,7 @@ def steps_after_do(route: RouteSpec, targets: Targets) -> list[StepSpec]:
 
 def steps_of_routes(config: Config) -> list[StepSpec]:
     """The steps that any route can run."""
-    return [step for route in config.routes.values() for step in steps_of(route, config.targets, without=BY_STEPS)]
+    return [step for route in config.routes.values() for step in steps_of(route, config.targets)]
 
 
 def steps_of_config(config: Config) -> list[StepSpec]:

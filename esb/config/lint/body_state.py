@@ -38,7 +38,7 @@ from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import each_of_step
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import with_inner_steps
+from esb.config.ways import links_of_step, with_inner_steps
 from esb.expressions.operator_types import describe_type
 from esb.message.arrays import ALWAYS
 from esb.message.item_scope import ONE_ITEM
@@ -101,6 +101,8 @@ class BodyFlow:
         self._header_once_places = header_once_places
         self.seen: dict[tuple[str, Place], BodyState] = {}
         """The body at each step and each text, by the route and the place."""
+        self.sending_steps: list[tuple[StepSpec, BodyState]] = []
+        """The steps that send copies or requests, each with the body in front of it."""
         reads = (step for step in with_inner_steps(route.do) if step.effect.shape)
         self._schema_reads = [step for step in reads if not fields.paths_of_contract(str(step.effect.shape))]
         """A field list is the user's own word, and is left out."""
@@ -135,9 +137,10 @@ class BodyFlow:
         for choice in dict.fromkeys(to.choice for to in items if to.choice is not None):
             self._check_text(choice.selector, (*choice.place, choice.key), body, template=True)
         for to in items:
-            self._check_recipient(to, body)
+            self.check_recipient(to, body)
 
-    def _check_recipient(self, to: RecipientSpec, body: BodyState) -> None:
+    def check_recipient(self, to: RecipientSpec, body: BodyState) -> None:
+        """Follows the body through the steps of one recipient and of its target."""
         target = self._config.targets.get(to.target or "")
         received, body = body, self._apply_steps(to.do, body)
         if target is None:
@@ -147,7 +150,7 @@ class BodyFlow:
             if topic.partition_by is not None:
                 here: Place = ("topic", str(to.topic), "partition_by")
                 self._check_target_field(to, f"topic {to.topic}", topic.partition_by, here, body)
-            return self._check_output(to, body)
+            return self.check_output(to, body)
         sent = self._apply_unchecked(target.do[:-1] if target.accepts else (), body)
         self._contract_flow.check(to, sent.fields, sent.output)
         body = self._apply_steps(target.do, body)
@@ -158,14 +161,16 @@ class BodyFlow:
             self._check_target_field(to, target.name, text, place, body)
         for request in target.request_maps:
             self._check_map(request, to.place, body)
-        return self._check_output(to, body)
+        return self.check_output(to, body)
 
     def _check_target_field(self, to: RecipientSpec, name: str, text: Template, place: Place, body: BodyState) -> None:
         """Checks a text that a target or a topic evaluates itself."""
         if field := self._unread_field(text, body, template=True):
             message = f"{self._prefix}{name} uses {field}, but the body has not been read"
             targets, hint = self._config.targets, 'add { read = "json" } (or xml, csv) to do'
-            if name in targets and any(target.dead_letters == self._route.name for target in targets.values()):
+            if to not in self._route.recipients:
+                hint += ", before this step"
+            elif name in targets and any(target.dead_letters == self._route.name for target in targets.values()):
                 hint += f" of [target.{name}]"  # the route of the copies may not be in the file
             if isinstance(text, FolderTemplate):  # earlier releases have started with it
                 self._diagnostics.warn(to.place, "W962", f"{message}, so each message fails", hint)
@@ -201,6 +206,8 @@ class BodyFlow:
                 self._check_text(step.condition, (*step.place, "if"), body, template=False)
                 self._check_condition(step.condition, (*step.place, "if"))
             self._check_step(step, body)
+            if any(links_of_step(step)):
+                self.sending_steps.append((step, body))
             after = self._apply_step(step, body) if not step.inner else self._apply_inner(step, body)
             body = (
                 after
@@ -507,7 +514,7 @@ class BodyFlow:
         fields = [field for program in self._expressions.parse_all(text, template) for field in sorted(program.fields)]
         return next((field for field in fields if field.startswith(("body.", "body["))), "")
 
-    def _check_output(self, to: RecipientSpec, body: BodyState) -> None:
+    def check_output(self, to: RecipientSpec, body: BodyState) -> None:
         """A mapped body needs a write. A changed one is written in the format of the last read, which is worth a
         warning."""
         name = to.target or to.name.replace(":", " ")

@@ -12,7 +12,7 @@ from esb.config.model import ComponentSpec, Config, Place, StepSpec, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.unavailable import used_maps
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
-from esb.config.ways import ways_of, with_inner_steps
+from esb.config.ways import ways_aside, ways_of, with_inner_steps
 from esb.expressions.double_escapes import ESCAPES, double_escapes
 from esb.expressions.syntax_tree import Constant
 from esb.plugin.option_types import QUOTING, RequestTemplate, Template
@@ -51,10 +51,11 @@ def _escaped_places(config: Config, components: Sequence[ComponentSpec]) -> Iter
 
 
 def _ways(config: Config) -> Iterator[Sequence[StepSpec]]:
-    """The steps from the start of each route to each of its recipients."""
+    """The steps from the start of each route to each of its recipients, also those of copies and requests."""
     for route in config.routes.values():
         yield route.do
         yield from (way.steps for way in ways_of(route, config.targets))
+        yield from (way.steps for way in ways_aside(route, config.targets))
 
 
 def _sent_as_json(step: StepSpec, config: Config) -> Iterator[Place]:

@@ -15,7 +15,7 @@ from esb.config.model import Config, Place, RouteSpec, SourceSpec, StepSpec
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.toml.diagnostics import Diagnostics, closest_name, suggest_name
-from esb.config.ways import BY_STEPS, steps_of, with_inner_steps
+from esb.config.ways import steps_of, with_inner_steps
 from esb.errors import Problem
 from esb.expressions import Program
 from esb.expressions.syntax_tree import field_text
@@ -169,7 +169,7 @@ class GivenFields:
             names.add(ANY_FIELD)
         for sender in senders:
             names.update(() if sender.name in seen else self._source_fields(sender, seen))
-        names.update(*(step.added_fields for step in steps_of(route, config.targets, without=BY_STEPS)))
+        names.update(*(step.added_fields for step in steps_of(route, config.targets)))
         return names | {WAIVED_KEY} | ({SOURCE_KEY} if len(route.sources) > 1 else set())
 
 

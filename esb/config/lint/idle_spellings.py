@@ -10,7 +10,7 @@ from esb.config.model import Config, Place, RouteSpec, StepSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.unavailable import used_maps
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
-from esb.config.ways import BY_STEPS, steps_of
+from esb.config.ways import steps_of
 from esb.expressions.syntax_tree import Index, Name, Select
 
 _KINDS: Final = {"dates": "date", "true": "bool", "false": "bool"}
@@ -22,7 +22,7 @@ def check_idle_spellings(config: Config, diagnostics: Diagnostics, expressions: 
     """Warns of each such option. The write of a target gets the values of all its routes."""
     is_idle: dict[Place, bool] = {}
     for route in config.routes.values():
-        steps = list(steps_of(route, config.targets, without=BY_STEPS))
+        steps = steps_of(route, config.targets)
         for write in (step for step in steps if step.effect.body == "written"):
             for key in _KINDS.keys() & write.options.codec_options.keys():
                 is_typed = _may_read(_KINDS[key], route, steps) or _may_compute(steps, config, expressions)

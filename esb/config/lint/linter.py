@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from esb.config.contracts.known_fields import KnownFields
 from esb.config.lint.assumed_meanings import check_assumed_meanings
+from esb.config.lint.bodies_aside import BodiesAside
 from esb.config.lint.body_state import BodyFlow, BodyState, option_place
 from esb.config.lint.dead_cases import CaseReachability
 from esb.config.lint.escaped_values import check_escaped_values
@@ -280,15 +281,24 @@ class Linter:
         check_stateful(self._config, route, self._diagnostics)
         if route.name in self._config.stopped_routes:
             return
-        # `BodyFlow.check` follows only `to`.
-        targets = {("target", name) for name in receivers_of(self._config, [route], without=OUTSIDE_TO)}
-        if not ({route.place} | targets) & self._context.incomplete:
-            flow = BodyFlow(
-                self._config, route, self._diagnostics, self._expressions, self._fields, self._header_once_places
-            )
-            flow.check()
-            self._bodies |= flow.seen
+        self._check_bodies(route)
         ReplyRules(self._config, route, self._diagnostics).check()
+
+    def _check_bodies(self, route: RouteSpec) -> None:
+        """Follows the body to each `to`, and then into copies and requests. An incomplete section has an error."""
+        config = self._config
+        incomplete = self._context.incomplete
+        targets = {("target", name) for name in receivers_of(config, [route], without=OUTSIDE_TO)}
+        if route.place in incomplete or targets & incomplete:
+            return
+
+        def new_flow() -> BodyFlow:
+            return BodyFlow(config, route, self._diagnostics, self._expressions, self._fields, self._header_once_places)
+
+        flow = new_flow()
+        flow.check()
+        self._bodies |= flow.seen
+        BodiesAside(config, self._diagnostics, new_flow, incomplete).check(flow)
 
     def _check_varies(self, key: str, text: str | None, place: Place) -> None:
         """Reports a key that is the same for every message: all messages would count as one."""

@@ -14,7 +14,7 @@ from esb.config.lint.variables import route_readings
 from esb.config.model import Config, Place, RouteSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
-from esb.config.ways import BY_STEPS, steps_of
+from esb.config.ways import steps_of
 from esb.expressions import Program
 from esb.expressions.operator_types import NUMERIC, is_cel_arithmetic, is_text_cast, meaning_of_plus, source_text
 from esb.expressions.operators import ORDER_FUNCTIONS
@@ -53,7 +53,7 @@ def check_spelt_values(config: Config, diagnostics: Diagnostics, expressions: Ex
 
 
 def _writes_own_days(route: RouteSpec, config: Config) -> bool:
-    steps = steps_of(route, config.targets, without=BY_STEPS) if config.format == 1 else ()
+    steps = steps_of(route, config.targets) if config.format == 1 else ()
     return any(step.effect.body == "written" and "own days" in step.codec_traits for step in steps)
 
 

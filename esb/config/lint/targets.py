@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from esb.config.lint.body_state import expressions_in, option_place
-from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec, TargetSpec
+from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
 from esb.config.sections.target_references import order_origin, slip_stops
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import ways_of, with_inner_steps
+from esb.config.ways import Way, ways_aside, ways_of, with_inner_steps
 from esb.errors import ExpressionError
 from esb.expressions.program import Program
 from esb.plugin.option_types import Expression
@@ -74,25 +74,41 @@ def check_send_times(config: Config, diagnostics: Diagnostics) -> None:
                 message = f'route "{route.name}": {name} before a split has no effect on the parts'
                 place, hint = (*step.place, name), "move it after the split"
                 diagnostics.add_for_step(place, "E366", message, hint, is_inner=step not in before, key=True)
-        for to, steps, passed in ways_of(route, config.targets):
-            if to.topic is not None and any(_timings(with_inner_steps(steps))):
-                message = f'route "{route.name}": delay and expire have no effect on a published event'
-                hint = "remove them, or move them to the subscribing routes"
-                diagnostics.add_for_step(to.place, "E607", message, hint, is_inner=not any(_timings(steps)))
-            target = config.targets.get(to.target or "")
-            if target is None or not target.keeps_order:
-                continue
-            is_delayed = "delays" in _timings(with_inner_steps(passed))
-            if target.overwrites is not None and (is_delayed or (to.choice is not None and to.choice.slip)):
-                cause = "delay" if is_delayed else "slip"
-                message = f'route "{route.name}": with {cause} an old value can overwrite a new one at {target.name}'
-                hint = f'remove {cause}, or write order_by = "none" in the target if the order does not matter'
-                diagnostics.warn(to.place, "W780", message, hint)
-            elif is_delayed:
-                message = f'route "{route.name}": delay cannot be combined with the order_by of {target.name}'
-                message += order_origin(target)
-                is_inner = "delays" not in _timings(passed)
-                diagnostics.add_for_step(to.place, "E367", message, "remove delay or order_by", is_inner=is_inner)
+    _check_each_way(config, diagnostics, _check_times_of_way)
+
+
+def _check_each_way(
+    config: Config, diagnostics: Diagnostics, check: Callable[[Config, RouteSpec, Way, Diagnostics], None]
+) -> None:
+    """Runs a check for each item of a `to`, each copy and each request."""
+    for route in config.routes.values():
+        for way in ways_of(route, config.targets):
+            check(config, route, way, diagnostics)
+        for way in ways_aside(route, config.targets):
+            with diagnostics.behind_step(way.to.name):
+                check(config, route, way, diagnostics)
+
+
+def _check_times_of_way(config: Config, route: RouteSpec, way: Way, diagnostics: Diagnostics) -> None:
+    to, steps, passed = way
+    if to.topic is not None and any(_timings(with_inner_steps(steps))):
+        message = f'route "{route.name}": delay and expire have no effect on a published event'
+        hint = "remove them, or move them to the subscribing routes"
+        diagnostics.add_for_step(to.place, "E607", message, hint, is_inner=not any(_timings(steps)))
+    target = config.targets.get(to.target or "")
+    if target is None or not target.keeps_order:
+        return
+    is_delayed = "delays" in _timings(with_inner_steps(passed))
+    if target.overwrites is not None and (is_delayed or (to.choice is not None and to.choice.slip)):
+        cause = "delay" if is_delayed else "slip"
+        message = f'route "{route.name}": with {cause} an old value can overwrite a new one at {target.name}'
+        hint = f'remove {cause}, or write order_by = "none" in the target if the order does not matter'
+        diagnostics.warn(to.place, "W780", message, hint)
+    elif is_delayed:
+        message = f'route "{route.name}": delay cannot be combined with the order_by of {target.name}'
+        message += order_origin(target)
+        is_inner = "delays" not in _timings(passed)
+        diagnostics.add_for_step(to.place, "E367", message, "remove delay or order_by", is_inner=is_inner)
 
 
 def _check_times_of_groups(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
@@ -206,15 +222,14 @@ def check_shared_lines(config: Config, diagnostics: Diagnostics) -> None:
 
 def check_packed_bodies(config: Config, diagnostics: Diagnostics) -> None:
     """Reports targets that append such bodies or send them in batches, and rows of them that no step writes."""
-    for route in config.routes.values():
-        for to, _, steps in ways_of(route, config.targets):
-            if (target := config.targets.get(to.target or "")) is not None:
-                _check_steps(steps, route, to, target, diagnostics)
+    _check_each_way(config, diagnostics, _check_packed_body)
 
 
-def _check_steps(
-    steps: Sequence[StepSpec], route: RouteSpec, to: RecipientSpec, target: TargetSpec, diagnostics: Diagnostics
-) -> None:
+def _check_packed_body(config: Config, route: RouteSpec, way: Way, diagnostics: Diagnostics) -> None:
+    to, _, steps = way
+    target = config.targets.get(to.name)
+    if target is None:
+        return
     shaping = [step for step in steps if step.effect.body != "same"]
     last = next((step for step in _last_shaping(steps) if "packed" in step.codec_traits), None)
     if last is None:

@@ -10,7 +10,7 @@ from esb.config.passed_logins import named_logins, passed_logins, used_targets
 from esb.config.reading_routes import find_reading
 from esb.config.route_groups import chosen_node
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import BY_STEPS, OUTSIDE_TO, links_of_step, steps_of, targets_of
+from esb.config.ways import OUTSIDE_TO, links_of_step, steps_of, targets_of
 
 _KEEP = 'write keep = "undelivered" in from'
 
@@ -48,7 +48,7 @@ def _check_source(config: Config, route: RouteSpec, source: SourceSpec, diagnost
 
 
 def _set_headers(config: Config, route: RouteSpec) -> set[str]:
-    steps = steps_of(route, config.targets, without=BY_STEPS)
+    steps = steps_of(route, config.targets)
     return {path.lower().removeprefix("header.") for step in steps for path in step.effect.sets}
 
 

@@ -11,7 +11,7 @@ from esb.config.model import Config, StepSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
-from esb.config.ways import OUTSIDE_TO, targets_of
+from esb.config.ways import targets_of
 from esb.expressions.syntax_tree import Call, Constant, Index, Macro, Name, Select, chain_start, children
 from esb.groups import group_pairs
 from esb.plugin.option_types import FolderTemplate, NameTemplate, TopicTemplate
@@ -32,8 +32,10 @@ def check_untyped_columns(config: Config, diagnostics: Diagnostics, expressions:
         return
     readings = group_pairs((route.name, reading) for route, reading in route_readings(config))
     for name, found in readings.items():
+        # A request or a question may have none of the columns.
         has_table = any(
-            "typed columns" in target.traits for target in targets_of(config, [config.routes[name]], without=OUTSIDE_TO)
+            "typed columns" in target.traits
+            for target in targets_of(config, [config.routes[name]], without=("request", "question"))
         )
         for at, (step, *_) in enumerate(found):
             if isinstance(step, StepSpec) and step.effect.body == "read":

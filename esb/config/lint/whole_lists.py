@@ -25,8 +25,8 @@ def check_whole_lists(config: Config, diagnostics: Diagnostics) -> None:
     graph = RouteGraph(config.routes)
     for target in (target for target in config.targets.values() if "whole lists" in target.traits):
         for place, (thing, remedy) in dict.fromkeys(_obstacles(config, target)):
-            message = f'target "{target.name}" takes whole lists, which cannot be combined with {thing}'
-            diagnostics.add(place, "E993", message, remedy or "remove it")
+            diagnostics.add(place, "E993", _describe_obstacle(target, thing), remedy or "remove it")
+        _check_sending_steps(config, target, diagnostics)
         senders = [name for name, it in config.routes.items() if _sends_lists(config, it, target)]
         if senders and not meet_at_one_node(config, graph.feeding(senders)):
             message = f'target "{target.name}": an old list can replace a later one that another node has accepted'
@@ -39,6 +39,21 @@ def check_whole_lists(config: Config, diagnostics: Diagnostics) -> None:
                 f'in [route.{route.name}], or order_by = "none" if the order does not matter'
             )
             diagnostics.warn(route.place, "W784", message, hint, key=True)
+
+
+def _check_sending_steps(config: Config, target: TargetSpec, diagnostics: Diagnostics) -> None:
+    """Reports each step that sends to the target. It is a warning among the steps of a tapped or asked target."""
+    for route in config.routes.values():
+        own_steps = steps_of(route, config.targets, without=BY_STEPS)
+        for step in steps_of(route, config.targets):
+            if any(name == target.name for _, name in links_of_step(step)):
+                message = _describe_obstacle(target, f"the step {step.component.name}")
+                hint = "name the target in to"
+                diagnostics.add_for_step(step.place, "E993", message, hint, is_inner=step not in own_steps)
+
+
+def _describe_obstacle(target: TargetSpec, thing: str) -> str:
+    return f'target "{target.name}" takes whole lists, which cannot be combined with {thing}'
 
 
 def _sends_lists(config: Config, route: RouteSpec, target: TargetSpec) -> bool:
@@ -57,7 +72,7 @@ def _two_writes(config: Config, graph: RouteGraph, route: RouteSpec) -> Iterator
         earlier = map(config.routes.__getitem__, graph.feeding([route.name]))
         if any(it.is_unordered or (first.name in asked and has_order(it)) for it in earlier):
             continue
-        for second in (*config.find_targets(asked), *targets_of(config, [route], without=OUTSIDE_TO)):
+        for second in targets_of(config, [route], without=("question",)):  # a question only reads
             has_same_key = first.overwrites is not None and first.overwrites == second.overwrites
             if second is not first and not has_same_key and _tables(first) & _tables(second):
                 yield first.name, second.name
@@ -78,9 +93,6 @@ def _obstacles(config: Config, target: TargetSpec) -> Iterator[tuple[Place, Obst
             yield other.place, (f'target "{other.name}"', "send the list to it directly")
     graph = RouteGraph(config.routes)
     for route in config.routes.values():
-        for step in steps_of(route, config.targets, without=BY_STEPS):
-            if any(name == target.name for _, name in links_of_step(step)):
-                yield step.place, (f"the step {step.component.name}", "name the target in to")
         if not _sends_lists(config, route, target):
             continue
         if (split := find_split(route)) is not None:

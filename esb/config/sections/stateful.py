@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from esb.config.model import Config, RouteSpec, StepSpec
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import steps_after_do, with_inner_steps
+from esb.config.ways import steps_after_do, ways_aside, with_inner_steps
 from esb.plugin.remote_steps import requested_route
 
 PARTS_KEY = "split"
@@ -38,18 +40,11 @@ def is_stateful(route: RouteSpec) -> bool:
 def check_stateful(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
     """Reports steps that cannot run from the store at their place."""
     prefix = f'route "{route.name}": '
-    loops = [step for step in with_inner_steps(route.do) if step.inner and step.component.asks]
-    looped = {step.place for step in with_inner_steps(loops)}
     within_do = [step for outer in route.do for inner in outer.inner for step in with_inner_steps(inner)]
-    outside = within_do + steps_after_do(route, config.targets)
-    for step in with_inner_steps(outside):
-        if runs_from_store(step):
-            name = step.component.name
-            message = f"{prefix}{name} works only in the do of the route itself"
-            hint = f"move {name} to [route.{route.name}] do, or to another route and send the messages there"
-            if step.callees and step.place in looped:
-                hint = _REPEATED_REQUESTS.format(target=step.callees[0])
-            diagnostics.add_for_step((*step.place, name), "E340", message, hint, is_inner=step not in outside)
+    _check_outside_do(route, within_do + steps_after_do(route, config.targets), diagnostics)
+    for way in ways_aside(route, config.targets):
+        with diagnostics.behind_step(way.to.name):
+            _check_outside_do(route, config.targets[way.to.name].do, diagnostics)
     _check_pages(config, route, diagnostics)
     splits = [index for index, step in enumerate(route.do) if step.effect.body == "parts"]
     for index in splits[1:]:
@@ -68,6 +63,18 @@ def check_stateful(config: Config, route: RouteSpec, diagnostics: Diagnostics) -
             diagnostics.add(
                 (*step.place, step.component.name), "E661", message, 'write bad = "quarantine" beside it, or "dead"'
             )
+
+
+def _check_outside_do(route: RouteSpec, outside: Sequence[StepSpec], diagnostics: Diagnostics) -> None:
+    """Reports each step that runs from the store, among these steps that are not directly in the route's `do`."""
+    for step in filter(runs_from_store, with_inner_steps(outside)):
+        name = step.component.name
+        message = f'route "{route.name}": {name} works only in the do of the route itself'
+        hint = f"move {name} to [route.{route.name}] do, or to another route and send the messages there"
+        loops = [outer for outer in with_inner_steps(route.do) if outer.inner and outer.component.asks]
+        if step.callees and any(step.place == looped.place for looped in with_inner_steps(loops)):
+            hint = _REPEATED_REQUESTS.format(target=step.callees[0])
+        diagnostics.add_for_step((*step.place, name), "E340", message, hint, is_inner=step not in outside)
 
 
 def _check_pages(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from esb.config.map_fields import Computed, Each, MapSpec
 from esb.config.model import Place, RouteSpec, StepSpec, TargetSpec
 from esb.config.route_graph import RouteGraph
-from esb.config.ways import BY_STEPS, AnyStep, links_of, steps_of, with_inner_steps
+from esb.config.ways import AnyStep, links_of, steps_of, with_inner_steps
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.remote_steps import ROUTE_PREFIX
 
@@ -52,7 +52,7 @@ def required_places(
 ) -> Iterator[Place]:
     """Every section that planning a message of the route depends on. It goes on without its copies."""
     yield route.place
-    for step in steps_of(route, targets, without=BY_STEPS):
+    for step in steps_of(route, targets, without=("copy",)):
         yield step.place[:2]
         if step.effect.lookup is not None:
             yield ("lookup", step.effect.lookup)

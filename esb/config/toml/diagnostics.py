@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import difflib
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -315,6 +316,16 @@ class Diagnostics:
         else:
             self.add(place, code, message, hint, key=key)
 
+    @contextmanager
+    def behind_step(self, target: str) -> Iterator[None]:
+        """Turns the errors that are added within into warnings, for a target that a step taps or asks.
+
+        Earlier releases have started such a file. W301 is dropped: a copy or a request needs no write of its own."""
+        first = len(self.problems)
+        yield
+        added = [problem for problem in self.problems[first:] if problem.code != "W301"]
+        self.problems[first:] = [_as_warning(problem, target) for problem in added]
+
     @property
     def errors(self) -> list[Problem]:
         """The errors in the configuration itself, without the problems of this machine."""
@@ -326,6 +337,13 @@ class Diagnostics:
         ordered = sorted(self.problems, key=lambda found: (found.file or "", found.line or 0, found.column or 0))
         first = set(self.source_map.without_repeats(ordered))
         return [item for item in dict.fromkeys(ordered) if item in first or item.severity != "error"]
+
+
+def _as_warning(problem: Problem, target: str) -> Problem:
+    if problem.severity != "error":
+        return problem
+    message = f'{problem.message}, where a step sends to target "{target}" ({problem.code})'
+    return replace(problem, code="W369", message=message, severity="warning")
 
 
 def _section_of(what: str, name: str) -> str:

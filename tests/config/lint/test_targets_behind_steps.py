@@ -1,0 +1,71 @@
+"""The checks of a target hold also where a step taps or asks it. They only warn there, and shorten no retention."""
+
+from __future__ import annotations
+
+import pytest
+from support.small_configs import BEGIN, WHOLE, found
+
+READ = '{ read = "json" }'
+TAP = '{ tap = "side" }'
+ASK = '{ ask = ["side"], into = "local.answers" }'
+ENRICH = '{ enrich = "side", with = "{body}", into = "local.answer" }'
+LINKS = {"tap": TAP, "ask": ASK, "tap of a tapped target": '{ tap = "relay" }'}
+LINKS["tap of an asked target"] = ASK.replace("side", "relay")
+SIDE = 'http = "POST http://127.0.0.1:9/side"\nid_header = "Idempotency-Key"\nonly_reads = false\n'
+BY_ID = SIDE.replace("/side", "/{body.id}")
+
+
+def config(side: str, *steps: str, to: str = "erp") -> str:
+    targets = f"[target.side]\n{side}\n[target.relay]\n{SIDE}do = [{TAP}]\n[map.small]\nid = 'body.id'\n"
+    do = ", ".join(filter(None, steps))
+    return f'{BEGIN}{targets}[route.r]\nfrom = {{ memory = "in" }}\ndo = [{do}]\nto = ["{to}"]\n'
+
+
+def findings(text: str, **files: str) -> list[tuple[str, str]]:
+    return [(problem.code, problem.message) for problem in found(text, **files) if problem.code not in WHOLE]
+
+
+FAULTS = [
+    ("E178", BY_ID, ""),
+    ("E178", 'failover = ["member", "erp"]\n[target.member]\n' + BY_ID, ""),
+    ("E178", SIDE + 'do = [{ write = "json" }]', ""),
+    ("E179", SIDE + f"do = [{READ}]", READ),
+    ("E175", SIDE + 'do = [{ map = "small" }]', READ),
+    ("E340", SIDE + 'do = [{ split = "body.rows" }]', READ),
+    ("E367", SIDE + 'order_by = "all"\ndo = [{ delay = "1m" }]', ""),
+]
+
+
+@pytest.mark.parametrize(("code", "side", "before"), FAULTS, ids=[code for code, *_ in FAULTS])
+def test_an_error_of_a_target_in_to_is_a_warning_behind_a_step(code: str, side: str, before: str) -> None:
+    assert code in dict(findings(config(side, before, to="side")))
+    for link, step in LINKS.items():
+        problems = dict(findings(config(side, before, step)))
+        assert problems["W369"].endswith(f"({code})"), link
+        assert "side" in problems["W369"], link
+        assert not [other for other in problems if other.startswith("E")], link
+
+
+@pytest.mark.parametrize("step", [*LINKS.values(), ENRICH])
+def test_a_changed_body_goes_to_a_tapped_or_asked_target_without_a_warning(step: str) -> None:
+    assert findings(config(BY_ID, READ, '{ set = { "body.id" = "1" } }', step, '{ write = "json" }')) == []
+
+
+def test_a_request_with_its_own_content_needs_no_read() -> None:
+    assert findings(config(BY_ID, ENRICH.replace("{body}", "{ {'id': message.id} }"))) == []
+
+
+def test_a_mapped_body_can_be_the_content_of_a_request_but_no_copy() -> None:
+    side = SIDE + 'do = [{ write = "json" }]'
+    assert findings(config(side, READ, '{ map = "small" }', ENRICH, '{ write = "json" }')) == []
+    assert "E175" in dict(findings(config(side, READ, '{ map = "small" }', TAP, '{ write = "json" }')))["W369"]
+
+
+def test_targets_that_tap_each_other_are_followed_once() -> None:
+    assert findings(config(SIDE + 'do = [{ tap = "relay" }]', TAP)) == []
+
+
+@pytest.mark.parametrize("step", [TAP, ENRICH])
+def test_a_plain_secret_in_the_steps_of_such_a_target_is_found(step: str) -> None:
+    side = SIDE + """do = [{ set = { "header.x-api-key" = '"abc"' } }]"""
+    assert "W326" in dict(findings(config(side, READ, step)))
