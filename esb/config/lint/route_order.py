@@ -16,7 +16,7 @@ from esb.config.sections.overwrites import MESSAGE_ID, find_overwritten, key_val
 from esb.config.sections.part_keys import find_split, has_order
 from esb.config.sections.stateful import joins_parts
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import ways_of, with_inner_steps
+from esb.config.ways import ways_aside, ways_of, with_inner_steps
 from esb.expressions.secret_references import BRACED_REFERENCE
 from esb.groups import group_pairs
 from esb.message.topic_names import topic_matches
@@ -38,7 +38,8 @@ class Way(Struct, frozen=True):
     steps: tuple[StepSpec, ...] = ()
     wait: StepSpec | None = None
     guard: str = ""
-    is_request: bool = False
+    is_aside: bool = False
+    """It is a request or a copy, for which only the order of its target counts."""
 
     def after(self, steps: Sequence[StepSpec]) -> Way:
         waits = (step for step in steps if step.callees or step.effect.after_commit)
@@ -140,14 +141,14 @@ def _check_ways(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> N
         guards, way = {way.guard for way in found}, next((way for way in found if way.wait), found[0])
         if target.is_unordered or (len(guards) == 1 and "" not in guards):
             continue
-        if way.wait is not None and (target.keeps_order or (asked and not way.is_request)):
+        if way.wait is not None and (target.keeps_order or (asked and not way.is_aside)):
             whose = f"of target {target.name}" if target.keeps_order else "of its source"
             fault = f"a later message can overtake one that waits at {way.wait.component.name}, in spite of the order"
             message, key = f"{fault} {whose}", _key_at_arrival(target, way) or asked
-        elif target.overwrites is not None and not way.is_request and _waits_for_nodes(config, route, ways):
+        elif target.overwrites is not None and not way.is_aside and _waits_for_nodes(config, route, ways):
             fault = "a later message can overtake one that waits for the other nodes at once, in spite of the order"
             message, key = f"{fault} of target {target.name}", _key_at_arrival(target, way)
-        elif asked and not (target.keeps_order or way.is_request or "ordered" in target.traits):
+        elif asked and not (target.keeps_order or way.is_aside or "ordered" in target.traits):
             message, key = f"the order of its source ends at target {target.name}, which has no order_by", asked
         else:
             continue
@@ -176,7 +177,7 @@ def _check_shared_places(config: Config, diagnostics: Diagnostics) -> None:
         guards = {target.name: {way.guard for name, way in ways if name == target.name} for target in targets}
         used, routes = [target for target in targets if guards[target.name]], set[str]().union(*guards.values())
         is_waived = all(name and config.routes[name].is_unordered for name in routes)
-        is_sent = any(name in guards and not way.is_request for name, way in ways)  # not only a saga and its undo
+        is_sent = any(name in guards and not way.is_aside for name, way in ways)  # not only a saga and its undo
         if len(used) > 1 and is_sent and not is_waived and (len(routes) > 1 or "" in routes):
             message = f'targets "{used[0].name}" and "{used[1].name}" change one place, and have no common order'
             hint = f"send to both from one route with order_by, {_ANY_ORDER}"
@@ -208,13 +209,16 @@ def _ways(config: Config, route: RouteSpec, way: Way, seen: set[tuple[str, str, 
     if (mark := (route.name, way.guard, way.wait is None)) in seen:
         return
     seen.add(mark)
+    at_entry = way
     for step in route.do:
         for name in step.callees:
-            yield from _ways_to(config, name, replace(way, is_request=True), seen)
+            yield from _ways_to(config, name, replace(way, is_aside=True), seen)
         way = way.after([step])
     for steps, recipients in route.branches:
         for to in recipients:
             yield from _ways_to(config, to.name, way.after([*steps, *to.do]), seen)
+    for aside in ways_aside(route, config.targets):
+        yield aside.to.name, replace(at_entry.after(aside.before), is_aside=True)
 
 
 def _ways_to(config: Config, name: str, way: Way, seen: set[tuple[str, str, bool]]) -> Iterator[tuple[str, Way]]:
@@ -237,7 +241,7 @@ def _asked_order(config: Config, source: SourceSpec) -> str | None:
 
 def _key_at_arrival(target: TargetSpec, way: Way) -> str | None:
     """The target's key, if a message has its fields from its arrival or its split on."""
-    key = None if way.is_request else _target_key(target)
+    key = None if way.is_aside else _target_key(target)
     fields = set(_FIELD.findall(key or ""))
     if any(root not in ("body", "header") for root, _ in fields):
         return None
