@@ -18,6 +18,7 @@ from esb.config.lint.remotes import ContextOf, remotes_of
 from esb.config.model import ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.unavailable import each_of_step, protects_fields
+from esb.config.ways import with_linked_targets
 from esb.errors import EsbError, Problem, join_first
 from esb.message.shapes.walks import places_of
 from esb.plugin.option_types import Template
@@ -73,6 +74,9 @@ class UnencryptedFields:
 
     def _follow_recipient(self, to: RecipientSpec, state: Classified, way: _Way) -> None:
         state = self._after_steps(to.do, state, way)
+        if to.response is not None:  # it has another body, and the variables of its request
+            variables = {keys: label for keys, label in state.labels.items() if keys[0] == "local"}
+            self._follow_route(self._config.routes.get(to.response), Classified(variables), way.through)
         if to.topic is None:
             return self._send(to.name, to.place, state, way)
         for name in self._graph.subscribers(to.topic):
@@ -86,11 +90,13 @@ class UnencryptedFields:
         if (target := self._config.targets.get(name)) is None or f"target {name}" in way.through:
             return None
         state = self._after_steps(target.do, state, replace(way, through=(*way.through, f"target {name}")))
-        for part in (target, *self._config.find_targets(target.linked_targets)):
+        for part in self._config.find_targets(with_linked_targets([name], self._config.targets)):
             labels = state.exposed(("body", "header"), _expressions(part))
             if labels and not all(remote.is_encrypted for remote in remotes_of(part, self._context_of)):
                 self._found.setdefault((place, part.name), set()).update(labels)
-        return self._follow_route(self._config.routes.get(target.dead_letters or ""), state, way.through)
+            if part is target or target.component.shadow_targets is not None:  # a shadow has its own deliveries
+                self._follow_route(self._config.routes.get(part.dead_letters or ""), state, way.through)
+        return None
 
     def _after_steps(self, steps: Sequence[StepSpec], state: Classified, way: _Way) -> Classified:
         for step in steps:

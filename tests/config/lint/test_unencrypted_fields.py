@@ -182,3 +182,11 @@ def test_the_name_and_the_number_of_an_hl7_field_are_the_same_field(tmp_path: Pa
 
 def test_the_copy_of_a_dead_letter_is_followed(tmp_path: Path) -> None:
     assert warned(tmp_path, target='file = "out"\ndead_letters = "failed"', more=f"[target.failed]\n{PLAIN}") == [BOTH]
+
+
+def test_a_variable_keeps_its_class_in_the_route_of_the_response(tmp_path: Path) -> None:
+    steps = CHECKED + ', { set = { "local.iban" = "body.iban" } }'
+    more = '[target.bank]\nhttp = "POST https://bank.example.org/"\n[route.b]\nfrom = { route = true }\nto = ["erp"]'
+    to = '{ target = "bank", response = "route:b" }'
+    assert warned(tmp_path, steps, to=to, more=more) == []
+    assert warned(tmp_path, steps, 'http = "POST http://erp.example.org/{local.iban}"', to=to, more=more) == [IBAN]
