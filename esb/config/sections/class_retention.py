@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import cache, partial
 from pathlib import Path
 
 from msgspec.structs import asdict, replace
@@ -12,26 +13,50 @@ from msgspec.structs import asdict, replace
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.contracts.folder import ContractFolder
 from esb.config.contracts.sensitive_fields import contract_classes
-from esb.config.model import Config, RouteSpec
+from esb.config.model import ClassRetention, Config, Retention, RouteSpec, StepSpec
 from esb.config.route_graph import RouteGraph, shortest_paths
-from esb.config.sections.topics import publications
+from esb.config.sections.topics import limit_retention, publications
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import BY_STEPS, OUTSIDE_TO, receivers_of, steps_of
+from esb.config.ways import BY_STEPS, OUTSIDE_TO, receivers_of, steps_of, ways_aside, with_inner_steps
 from esb.errors import EsbError
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 
 
 def with_class_retention(config: Config, contracts: Path, diagnostics: Diagnostics) -> Config:
-    """The configuration with the limits of each route and topic. Warns of a class that none has."""
+    """The configuration with the limits of each route and topic. Warns of a limit that does not apply."""
     by_class = {name: item for name, item in asdict(config.defaults.retain_by_class).items() if item is not None}
     if not by_class:
         return config
     classes = find_classes(config, contracts)
-    for name in sorted(by_class.keys() - set[str]().union(*classes.values())):
+    used = set[str]().union(*classes.values())
+    for route, contract, name in _classes_aside(config, contracts):
+        used.add(name)
+        if name in by_class and name not in classes[route.name] and _is_longer(route.retain, by_class[name]):
+            message = (
+                f'route "{route.name}": the limit for {name} does not apply: only a copy or request has {contract}'
+            )
+            hint = f"add a check with a contract that has the class, or give the route retain with the times of {name}"
+            diagnostics.warn(route.place, "W810", message, hint, key=True)
+    for name in sorted(by_class.keys() - used):
         message, hint = f"no route has data of the class {name}", "add a check with a contract that has the class"
         diagnostics.warn(("defaults", "retain_by_class", name), "W810", message, hint, key=True)
     limits = {name: tuple(by_class[kind] for kind in sorted(own & by_class.keys())) for name, own in classes.items()}
     return replace(config, class_limits={name: found for name, found in limits.items() if found})
+
+
+def _classes_aside(config: Config, contracts: Path) -> Iterator[tuple[RouteSpec, str, str]]:
+    """The route, the contract and the class for each check among the steps of a tapped or asked target."""
+    folder = ContractFolder(contracts, compiled=config.compiled_schemas)
+    classes_of = cache(partial(_read_classes, folder))
+    for route in config.routes.values():
+        for way in ways_aside(route, config.targets):
+            for contract in _checked_by(with_inner_steps(config.targets[way.to.name].do)):
+                yield from ((route, contract, name) for name in sorted(classes_of(contract)))
+
+
+def _is_longer(retain: Retention, limit: ClassRetention) -> bool:
+    """Whether the limit would shorten one of these times."""
+    return limit_retention(retain, limit) != limit_retention(retain, ClassRetention())
 
 
 def find_classes(config: Config, contracts: Path) -> Mapping[str, set[str]]:
@@ -55,7 +80,10 @@ def contracts_of(config: Config, route: RouteSpec) -> list[str]:
     """The contracts that the messages of a route must meet.
 
     Those of copies and requests are left out: their classes would shorten the retention of stored messages."""
-    steps = steps_of(route, config.targets, without=BY_STEPS)
+    return _checked_by(steps_of(route, config.targets, without=BY_STEPS))
+
+
+def _checked_by(steps: Iterable[StepSpec]) -> list[str]:
     return list(dict.fromkeys(str(step.effect.contract) for step in steps if step.effect.is_check))
 
 

@@ -45,11 +45,11 @@ def retention_by_name(config: Config) -> dict[str, Retention]:
     topics = {f"{TOPIC_PREFIX}{name}": Retention(body=spec.keep) for name, spec in config.topics.items()}
     times = {**{name: route.retain for name, route in config.routes.items()}, **topics}
     for name, limits in config.class_limits.items():
-        times[name] = reduce(_limited, limits, times.get(name, Retention()))
+        times[name] = reduce(limit_retention, limits, times.get(name, Retention()))
     return times
 
 
-def _limited(retain: Retention, limit: ClassRetention) -> Retention:
+def limit_retention(retain: Retention, limit: ClassRetention) -> Retention:
     """The shorter times. No body outlasts the class's journey, and no sent record its body unless the class says so."""
 
     def shortest(*times: Any) -> Any:

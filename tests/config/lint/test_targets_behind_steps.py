@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
-from support.small_configs import BEGIN, WHOLE, found
+from support.small_configs import BEGIN, WHOLE, found, loaded, registry, written
+
+from esb.config.loader import load
+from esb.features.policy.verdict import list_checked
 
 READ = '{ read = "json" }'
 TAP = '{ tap = "side" }'
@@ -27,7 +32,7 @@ def findings(text: str, **files: str) -> list[tuple[str, str]]:
 
 FAULTS = [
     ("E178", BY_ID, ""),
-    ("E178", 'failover = ["member", "erp"]\n[target.member]\n' + BY_ID, ""),
+    ("E178", 'any_of = ["member", "erp"]\n[target.member]\n' + BY_ID, ""),
     ("E178", SIDE + 'do = [{ write = "json" }]', ""),
     ("E179", SIDE + f"do = [{READ}]", READ),
     ("E175", SIDE + 'do = [{ map = "small" }]', READ),
@@ -69,3 +74,47 @@ def test_targets_that_tap_each_other_are_followed_once() -> None:
 def test_a_plain_secret_in_the_steps_of_such_a_target_is_found(step: str) -> None:
     side = SIDE + """do = [{ set = { "header.x-api-key" = '"abc"' } }]"""
     assert "W326" in dict(findings(config(side, READ, step)))
+
+
+def test_an_ordered_target_behind_a_tap_needs_the_order_of_a_route_that_waits() -> None:
+    side = SIDE + 'order_by = "all"'
+    request = ENRICH.replace("side", "erp")
+    assert "W784" in dict(findings(config(side, READ, request, TAP)))
+    assert "W784" not in dict(findings(config(side, READ, TAP, request)))
+
+
+PERSON = {"contracts__person@1": '[field]\nname = { type = "text", class = "pii" }\n'}
+ACCEPTS = SIDE + 'accepts = "person@1"\n'
+LIMIT = '[defaults.retain_by_class]\npii = { body = "1d" }\n'
+
+
+@pytest.mark.parametrize("step", LINKS.values())
+def test_the_contract_of_such_a_target_shortens_no_retention_but_warns(step: str) -> None:
+    text = config(ACCEPTS, READ, step) + LIMIT
+    assert loaded(text, **PERSON).class_limits == {}
+    [(code, message)] = findings(text, **PERSON)
+    assert code == "W810"
+    assert 'route "r"' in message
+
+
+def test_a_check_or_a_short_retention_ends_the_warning_of_a_class() -> None:
+    checked = config(ACCEPTS, READ, '{ check = "person@1" }', TAP) + LIMIT
+    assert findings(checked, **PERSON) == []
+    assert findings(config(ACCEPTS, READ, TAP) + 'retain = { body = "1d" }\n' + LIMIT, **PERSON) == []
+
+
+@pytest.mark.parametrize(("step", "limited"), [(TAP, {"r", "late"}), (ASK, {"r"})])
+def test_a_class_follows_the_dead_letters_of_a_copy_but_not_of_a_request(step: str, limited: set[str]) -> None:
+    text = config(SIDE + 'dead_letters = "route:late"', READ, '{ check = "person@1" }', step)
+    text += '[route.late]\nfrom = { route = true }\nto = ["erp"]\n' + LIMIT
+    assert loaded(text, **PERSON).class_limits.keys() == limited
+
+
+@pytest.mark.parametrize("step", [TAP, ASK])
+def test_house_rules_do_not_take_the_steps_of_such_a_target_for_those_of_the_route(tmp_path: Path, step: str) -> None:
+    text = config(ACCEPTS + 'do = [{ remove = ["body.card"] }]', READ, step)
+    subjects = list_checked(load(written(tmp_path, text, **PERSON), registry()))
+    [route] = [subject.scope["route"] for subject in subjects if subject.at == "route.r"]
+    assert route["steps"] == ["read", "tap" if step == TAP else "ask"]
+    assert route["contracts"] == route["classes"] == []
+    assert [target["name"] for target in route["targets"]] == ["erp", "side"]
