@@ -102,6 +102,7 @@ class Site(Struct, frozen=True, kw_only=True):
     call: Callable[[Principal, Endpoint, Mapping[str, Any]], Awaitable[tuple[int, Any]]]
     now: Callable[[], float]
     zone: Callable[[], tzinfo]
+    environment: str = ""
 
 
 class AdminApi:
@@ -120,6 +121,7 @@ class AdminApi:
     def _set_access(self, config: Config, key: str | None, hosts: frozenset[str], failed: Counter) -> None:
         clock = SystemClock()
         self._name = config.bus.name
+        self._environment = config.environment
         self._hosts = hosts
         self._audit = PayloadAudit(self._record, clock)
         self._refusals = RefusalAudit(RefusalJournal(self._record, clock))
@@ -154,6 +156,7 @@ class AdminApi:
             call=self._call,
             now=lambda: control.current_time,
             zone=lambda: bus_time_zone(control.config),
+            environment=self._environment,
         )
 
     async def _call(self, caller: Principal, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:

@@ -9,7 +9,7 @@ from email.message import EmailMessage
 from operator import itemgetter
 from typing import Any, Final
 
-from msgspec import Struct, convert, to_builtins
+from msgspec import UNSET, Struct, UnsetType, convert, to_builtins
 
 from esb.admin.api.addresses import page_address
 from esb.admin.messages.waiting_reasons import code_title
@@ -57,6 +57,7 @@ class Notification(Struct, frozen=True, kw_only=True):
     id: str
     event: Event
     bus: str
+    environment: str | UnsetType = UNSET
     incident: str
     subject: str
     severity: str
@@ -73,9 +74,14 @@ class Notification(Struct, frozen=True, kw_only=True):
     link: str = ""
 
     @property
+    def full_title(self) -> str:
+        """The title behind the name of the environment, if there is one."""
+        return self.title if self.environment is UNSET else f"[{self.environment}] {self.title}"
+
+    @property
     def headline(self) -> str:
         """One line with the bus, the event and the title."""
-        return one_line(f"[{self.bus}] {self.event.upper()}: {self.title}", _MAX_SUMMARY_CHARS)
+        return one_line(f"[{self.bus}] {self.event.upper()}: {self.full_title}", _MAX_SUMMARY_CHARS)
 
 
 def list_owners(findings: Sequence[Finding], config: Config) -> list[str]:
@@ -113,6 +119,7 @@ def describe_incident(
         id=f"{incident.id}.{notice.channel}.{notice.event}.{notice.at * 1000:.0f}",
         event=notice.event,
         bus=config.bus.name,
+        environment=config.environment or UNSET,
         incident=incident.id,
         subject=incident.subject,
         severity=leading.severity,
@@ -137,6 +144,7 @@ def describe_test(channel: str, config: Config, now: float) -> Notification:
         id=f"{name}.{channel}",
         event="test",
         bus=config.bus.name,
+        environment=config.environment or UNSET,
         incident=name,
         subject=f"notify.{channel}",
         severity="attention",
@@ -173,7 +181,7 @@ def pagerduty_bodies(item: Notification, routing_key: str) -> list[dict[str, Any
     if item.event == "resolved":
         return [resolve]
     payload = {
-        "summary": one_line(f"[{item.bus}] {item.title}", _MAX_SUMMARY_CHARS),
+        "summary": one_line(f"[{item.bus}] {item.full_title}", _MAX_SUMMARY_CHARS),
         "source": item.bus,
         "severity": "info" if item.event == "test" else "critical" if item.severity == "failing" else "warning",
         "timestamp": item.since,
@@ -197,5 +205,5 @@ def compose_mail(item: Notification, sender: str, recipients: Sequence[str], dat
     mail["Message-ID"] = f"<{item.id}@{item.bus}.invalid>"
     mail["References"] = f"<{item.incident}@{item.bus}.invalid>"
     mail["Auto-Submitted"] = "auto-generated"
-    mail.set_content("\n".join([item.title, "", *_list_lines(item)]), cte="quoted-printable")
+    mail.set_content("\n".join([item.full_title, "", *_list_lines(item)]), cte="quoted-printable")
     return mail

@@ -103,7 +103,9 @@ _HEADINGS: Final = {403: "Not allowed", 404: "Not found", 503: "The bus is not r
 def add_pages(app: web.Application, site: Site) -> None:
     """Adds all pages, their static files and the sign-in form to an application."""
     live, notices = LivePages(site), dict[str, Notice]()
-    app[RENDER_FORM] = lambda form: render("sign_in.html", now=0, zone=UTC, **asdict(form))
+    app[RENDER_FORM] = lambda form: render(
+        "sign_in.html", now=0, zone=UTC, environment=site.environment, **asdict(form)
+    )
     app.on_shutdown.append(live.close)
     for page in list_pages():
         app.router.add_route(page.method, page.path, _handler(site, page, live, notices))

@@ -30,6 +30,7 @@ from esb.admin.endpoints import Endpoint
 from esb.admin.request_parsing import DraftOutdated
 from esb.cli.init import machine_zone
 from esb.clock import SystemClock
+from esb.config.file_paths import current_environment
 from esb.config.loader import load
 from esb.config.locations import read_disk_texts
 from esb.config.model import Config
@@ -137,7 +138,9 @@ async def _guard_request(request: web.Request, handler: Handler) -> web.StreamRe
 
 def _build_application(file: Path, route: str, process: TrialProcess) -> web.Application:
     work, clock = FolderWork(file, process), SystemClock()
-    site = Site(name=file.absolute().parent.name, call=work.call, now=time, zone=lambda: UTC)
+    site = Site(
+        name=file.absolute().parent.name, call=work.call, now=time, zone=lambda: UTC, environment=current_environment()
+    )
 
     async def begin(request: web.Request) -> web.Response:
         return web.Response(status=303, headers={"Location": url(HOME, route=route)})

@@ -231,7 +231,13 @@ class WorkersApi(AdminApi):
         self._zone = bus_time_zone(config)
 
     def _site(self) -> Site:
-        return Site(name=self._name, call=self._call, now=SystemClock().now, zone=lambda: self._zone)
+        return Site(
+            name=self._name,
+            call=self._call,
+            now=SystemClock().now,
+            zone=lambda: self._zone,
+            environment=self._environment,
+        )
 
     async def _query(self, endpoint: Endpoint, fields: Mapping[str, Any], scope: str) -> tuple[int, Any]:
         if endpoint.request is BackupRequest:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from support.certificates import Authority
 from support.http_peer import Close, Silence, answer, peer
 from support.paths import ROOT
@@ -16,6 +17,7 @@ from support.smtp_server import smtp_server
 
 from esb.config.loader import load
 from esb.config.model import Config
+from esb.config.policies.alerts import CHANNEL_KINDS
 from esb.features.alerts.channels import NotSent, send_notification
 from esb.features.alerts.notification import describe_incident, describe_test, page_link
 from esb.features.alerts.records import AlertIncident, Event, Finding, Notice
@@ -135,6 +137,20 @@ async def test_a_mail_goes_to_the_owners_after_starttls_and_login(tmp_path: Path
     assert (envelope.rcpt_tos, envelope.has_login) == (["sales@example.org", "erp@example.org"], True)
     assert box.mail()["Subject"] == "[plant] OPENED: Target erp fails"
     assert all(text in box.mail().get_content() for text in ("Müller", "esb waiting --target erp", LINK, "wiki"))
+
+
+@pytest.mark.parametrize("kind", CHANNEL_KINDS)
+async def test_each_kind_of_channel_names_the_environment(tmp_path: Path, kind: str) -> None:
+    async with smtp_server() as box, peer(answer(200)) as server:
+        url = server.url("/")
+        channel, expected = {
+            "webhook": (f'webhook = "{url}"', '"environment":"prod"'),
+            "slack": ('slack = "secret:key"', "[plant] OPENED: [prod] Target erp fails"),
+            "pagerduty": (f'pagerduty = "secret:key"\nurl = "{url}"', "[plant] [prod] Target erp fails"),
+            "smtp": (MAIL.format(box.port) + "starttls = false", "[plant] OPENED: [prod] Target erp fails"),
+        }[kind]
+        await send(replace(configure(tmp_path, channel, key=url), environment="prod"))
+    assert expected in (box.mail()["Subject"] if kind == "smtp" else server.seen[0].body.decode())
 
 
 async def test_a_mail_that_the_server_refuses_or_cannot_encrypt_is_not_sent(tmp_path: Path) -> None:
