@@ -127,7 +127,11 @@ def build_systems(config: Config, context_of: ContextOf) -> SystemMap:
     routes = []
     for name, route in config.routes.items():
         onward = [Onward(other, edge) for edge, graph in graphs.items() for other in graph.following(name)]
-        routes.append(RouteSystems(name, list(_list_uses(route, config, systems)), onward))
+        uses = list(_list_uses(route, config, systems))
+        copied = config.find_targets(use.target for use in uses if use.role == "copy")
+        onward += [Onward(target.dead_letters, "dead") for target in copied if target.dead_letters is not None]
+        running = [entry for entry in dict.fromkeys(onward) if entry.route in config.routes]
+        routes.append(RouteSystems(name, uses, running))
     return _complete(systems.values(), routes, _find_joins(config, systems, routes))
 
 
@@ -302,10 +306,10 @@ class _Network:
         outputs = [use for use in route.uses if use.role != "from"]
         return outputs if outputs or route.onward else [Use("", "to")]
 
-    def _systems(self, routes: Iterable[str], roles: Collection[Role]) -> list[str]:
+    def _systems(self, routes: Iterable[str], roles: tuple[Role, ...]) -> list[str]:
         return sorted({use.system for name in routes for use in self._routes[name].uses if use.role in roles})
 
-    def _following(self, name: str, edges: Collection[Edge] = get_args(Edge)) -> list[str]:
+    def _following(self, name: str, edges: tuple[Edge, ...] = get_args(Edge)) -> list[str]:
         return [onward.route for onward in self._routes[name].onward if onward.edge in edges]
 
     def _callers(self, name: str) -> list[str]:

@@ -175,6 +175,18 @@ def test_a_queue_appears_once_and_joins_its_routes(config, company):
     assert "from kafka" not in dot
 
 
+def test_the_dead_letters_of_a_copy_come_from_the_system_of_its_route():
+    config = loaded(f"""{HEAD}
+[target]
+out = {{ file = "out" }}
+audit = {{ file = "audit", dead_letters = "route:lost" }}
+[route]
+lost = {{ from = {{ route = true }}, to = "out" }}
+orders = {{ from = {{ http = "POST /a" }}, do = [{{ tap = "audit" }}], to = "out" }}
+""")
+    assert build_systems(config, context_of(config)).routes[0].takes_from == ["callers"]
+
+
 def test_a_route_goes_on_with_the_last_rows_of_a_lookup(tmp_path):
     text = f"""{HEAD}
 [lookup.items]
