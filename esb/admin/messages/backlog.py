@@ -174,7 +174,7 @@ class Backlog:
         found, config = Counter[str](), self._config
         for name, count in await self._query(waiting_queries.count_in_turn):
             routes = RouteGraph(config.routes, without=("topic",)).reached([name])
-            found.update((target.name, count) for target in targets_of(config, routes))
+            found.update({target.name: count for target in targets_of(config, routes)})
         return found
 
     def measure_pace(self, target: str, halt: Halt | None) -> PaceJson:
