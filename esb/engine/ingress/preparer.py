@@ -311,7 +311,7 @@ class Preparer:
         message = self._build_message(incoming, data, now)
         payload = body.sha256 or incoming.sha256 or hashlib.sha256(data).digest()
         kind = "body" if incoming.source_id is None else "claim"
-        key = payload if incoming.source_id is None else incoming.source_id
+        key: bytes | str = payload if incoming.source_id is None else incoming.source_id
         crashes = self._store.crashes.count(kind, key)
         if crashes >= MAX_CRASHES:
             raise Invalid(f"poison: the process died {crashes} times while this message was planned", code="M295")

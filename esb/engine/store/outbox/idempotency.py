@@ -60,12 +60,12 @@ DUPLICATE_STATES: Mapping[str, MessageState] = {"drop": "dropped", "park": "unma
 
 _ENTRY = Columns("""l.sha256, l.message, coalesce(m.state, l.state) AS state, l.answer_body, l.expires,
 coalesce(m.id, 0) AS row""")
-_FIND = f"""SELECT {_ENTRY} FROM ledger l LEFT JOIN message m ON m.id = {row_of("l.message")}
+_FIND_ENTRY = f"""SELECT {_ENTRY} FROM ledger l LEFT JOIN message m ON m.id = {row_of("l.message")}
 WHERE l.scope = ? AND l.key = ?"""
 _EXPIRY = "SELECT expires FROM ledger WHERE scope = ? AND key = ? AND message = ?"
 _GROUP_KEY = "SELECT node, sha256, expires FROM keyring WHERE scope = ? AND key = ?"
-_KNOWN = "SELECT l.scope, l.key FROM {} CROSS JOIN ledger l ON l.scope = column1 AND l.key = column2"
-_WRITE = BulkInsert(
+_KNOWN_KEYS = "SELECT l.scope, l.key FROM {} CROSS JOIN ledger l ON l.scope = column1 AND l.key = column2"
+_SAVE_ENTRIES = BulkInsert(
     "ledger (scope, key, sha256, message, message_row, expires, state)",
     """ON CONFLICT (scope, key) DO UPDATE SET sha256 = excluded.sha256, message = excluded.message,
 message_row = excluded.message_row, state = excluded.state, answer_body = NULL, expires = excluded.expires""",
@@ -73,7 +73,7 @@ message_row = excluded.message_row, state = excluded.state, answer_body = NULL, 
 _END_STATES = "UPDATE ledger SET state = m.state FROM message m WHERE m.id IN (SELECT value FROM json_each(?)) AND"
 _END_OF_KEYS = f"{_END_STATES} ledger.message = m.uid AND {IS_KEY} AND ledger.state <> 'unsent'"
 _END_OF_SOURCE_IDS = f"{_END_STATES} message_row = m.id AND ledger.state <> m.state"
-_REPLY = f"""UPDATE ledger SET answer_body = :value
+_SAVE_REPLY = f"""UPDATE ledger SET answer_body = :value
 WHERE (message = :key AND {IS_KEY}) OR message_row = {row_of(":key")}"""
 _END = f"""SELECT m.state, m.reason, l.answer_body FROM message m LEFT JOIN ledger l ON l.message = m.uid AND {IS_KEY}
 WHERE m.id = {ROW_OF_UID} AND m.state <> 'open'"""
@@ -83,7 +83,7 @@ _OF_MESSAGE, _DELIVERY_BODY = DELIVERY_CELLS.positions("message", "body")
 ScopedKey = tuple[str, str]
 """The name of an entry in the ledger: its scope and its key."""
 KeyRow = tuple[str, str, bytes | None, str, int | None, float, str]
-"""The cells of an entry, in the order of `_WRITE`."""
+"""The cells of an entry, in the order of `_SAVE_ENTRIES`."""
 
 
 def stored_body(db: sqlite3.Connection, uid: str) -> NewBody | None:
@@ -189,7 +189,7 @@ def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
         return _register_each(transaction, drafts, all_keys=all_keys, known=known, row_keys=row_keys)
     now = transaction.now
     rows = [_entry(draft, name, now) for draft, keys in zip(drafts, all_keys, strict=True) for name in keys]
-    _WRITE.insert(transaction.db, rows)
+    _SAVE_ENTRIES.insert(transaction.db, rows)
     return list(drafts)
 
 
@@ -238,7 +238,7 @@ def _register_each(
             # Of a duplicate only its source message id is saved, so that it is recognised when it is read again.
             source_ids = [(scope, key) for scope, key in keys if scope == SOURCE_ID_SCOPE]
             rows += [_entry(draft, name, transaction.now) for name in source_ids]
-    _WRITE.insert(transaction.db, rows)
+    _SAVE_ENTRIES.insert(transaction.db, rows)
     return fresh
 
 
@@ -283,7 +283,7 @@ def adopt_key(transaction: Transaction, name: ScopedKey, uid: str, nodes: Sequen
     db = transaction.db
     for node, payload, expires in db.execute(_GROUP_KEY, stored_name(db, name, "keyring")).fetchall():
         if node in nodes and find_entry(transaction, name) is None:
-            _WRITE.insert(db, [(*stored_name(db, name), payload, uid, None, expires, "done")])
+            _SAVE_ENTRIES.insert(db, [(*stored_name(db, name), payload, uid, None, expires, "done")])
 
 
 def _use_stored_spellings(transaction: Transaction, drafts: Sequence[Draft]) -> None:
@@ -313,7 +313,7 @@ def find_entry(transaction: Transaction, name: ScopedKey) -> Any:
 
     None for a new or expired one.
     """
-    entry = _ENTRY.read(transaction.db.execute(_FIND, stored_name(transaction.db, name)).fetchone())
+    entry = _ENTRY.read(transaction.db.execute(_FIND_ENTRY, stored_name(transaction.db, name)).fetchone())
     return None if entry is None or transaction.is_expired(entry.expires) else entry
 
 
@@ -340,7 +340,7 @@ def _known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[Scop
         chunk = keys[start : start + MAX_STATEMENT_ROWS]
         columns = list(zip(*chunk, strict=True))
         size, values = padded_values(columns)
-        query = _KNOWN.format(values_clause(2, size))
+        query = _KNOWN_KEYS.format(values_clause(2, size))
         known.update(read_stored(transaction.db, query, values))
     return known
 
@@ -425,7 +425,7 @@ def _find_first(
                 return _conflict(transaction, name, outcome.message)
             digest = first.acceptance.payload if scope == SOURCE_ID_SCOPE else acceptance.payload
             return Stored(uid=outcome.uid, duplicate=True, state=outcome.state, message=outcome.message, digest=digest)
-        entry = _ENTRY.read(transaction.db.execute(_FIND, name).fetchone())
+        entry = _ENTRY.read(transaction.db.execute(_FIND_ENTRY, name).fetchone())
         if entry is None or transaction.is_expired(entry.expires):
             continue
         has_other_bytes = _binds_body(acceptance, scope) and entry.sha256 != acceptance.payload
@@ -504,7 +504,7 @@ def _is_redelivered(transaction: Transaction, keys: Sequence[ScopedKey], in_batc
     scope, _ = name
     if scope != SOURCE_ID_SCOPE:
         return False
-    return name in in_batch or transaction.db.execute(_FIND, name).fetchone() is not None
+    return name in in_batch or transaction.db.execute(_FIND_ENTRY, name).fetchone() is not None
 
 
 def _keep_duplicate(transaction: Transaction, draft: Draft, first: Stored, acceptance: Acceptance) -> Stored:
@@ -717,12 +717,12 @@ def _set_uid(draft: Draft, position: int, uid: str) -> None:
 def save_key(transaction: Transaction, name: ScopedKey, payload: bytes, uid: str, lifetime_s: float) -> None:
     """Gives a key to the message with this uid."""
     name = stored_name(transaction.db, name)
-    _WRITE.insert(transaction.db, [(*name, payload, uid, None, transaction.now + lifetime_s, "open")])
+    _SAVE_ENTRIES.insert(transaction.db, [(*name, payload, uid, None, transaction.now + lifetime_s, "open")])
 
 
 def save_reply(transaction: Transaction, uid: str, data: bytes) -> None:
     """Saves the reply of a message for duplicates of its key."""
-    transaction.db.execute(_REPLY, {"value": data, "key": uid})
+    transaction.db.execute(_SAVE_REPLY, {"value": data, "key": uid})
 
 
 def read_end(db: sqlite3.Connection, uid: str) -> Any:

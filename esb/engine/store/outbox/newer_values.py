@@ -56,8 +56,8 @@ _CELLS: Final = Columns(
 _FROM: Final = f"SELECT {_CELLS} FROM delivery d JOIN message m ON m.id = d.message"
 _LISTED: Final = "IN (SELECT value FROM json_each(?))"
 _KEYED: Final = f"d.target {_LISTED} AND d.{IS_NO_SLIP} AND d.{IS_TO_RECIPIENT}"
-_OLD: Final = f"{_FROM} WHERE d.id {_LISTED} AND {_KEYED} AND (d.line IS NULL OR ?) ORDER BY d.id"
-_NEW: Final = f"""{_FROM} WHERE {{}} AND {_KEYED} AND (? OR d.edited IS NOT NULL OR d.order_key {_LISTED})
+_TO_JUDGE: Final = f"{_FROM} WHERE d.id {_LISTED} AND {_KEYED} AND (d.line IS NULL OR ?) ORDER BY d.id"
+_LATER: Final = f"""{_FROM} WHERE {{}} AND {_KEYED} AND (? OR d.edited IS NOT NULL OR d.order_key {_LISTED})
 AND (d.state IN ('due', 'forwarded', 'delivered') OR d.maybe_sent OR d.line IS NOT NULL)"""
 """A held delivery in a line counts too: an old value would stand behind it."""
 _LAST_MESSAGE: Final = "SELECT coalesce(max(id), 0) FROM message"
@@ -167,7 +167,7 @@ class NewerValues:
         One that has kept its position in its line is before the newer values, unless it has only just got that position
         (`are_new`). `new_keys` has the keys that a replay gives them.
         """
-        cursor = db.execute(_OLD, (json.dumps(rows), json.dumps(self.targets), are_new))
+        cursor = db.execute(_TO_JUDGE, (json.dumps(rows), json.dumps(self.targets), are_new))
         deliveries = list(map(_CELLS.read, cursor))
         age_of = age_reader(db)
         values: dict[int, list[Value]] = {}
@@ -216,7 +216,7 @@ class NewerValues:
         ends = {resource: claim.departure.last_message for resource, claim in claims.items() if claim.departure}
         if not ends:
             return {}
-        cells = db.execute(_OLD, (json.dumps(rows), json.dumps(self.targets), True)).fetchall()
+        cells = db.execute(_TO_JUDGE, (json.dumps(rows), json.dumps(self.targets), True)).fetchall()
         age_of = age_reader(db)
         outdated = {}
         for delivery in map(_CELLS.read, cells):
@@ -331,7 +331,7 @@ class NewerValues:
         forms = [form for key in (*self._keys, ANY_KEY) for form in cipher_of(db).index_forms(key)]
         wants_all_keys = ANY_KEY in self._keys
         parameters = (start, json.dumps(self.targets), wants_all_keys, json.dumps(forms))
-        cursor = db.execute(_NEW.format(condition), parameters)
+        cursor = db.execute(_LATER.format(condition), parameters)
         for delivery in map(_CELLS.read, cursor):
             if len(self._newest) > self._depth:
                 break
@@ -372,8 +372,10 @@ class NewerValues:
             # Each later list outdates all rows of its scopes, also those that it lacks. Its own rows do not.
             scopes = {"*"}
             with suppress(StoreError, OSError):
-                pieces = [body] if stored.body_file is None else file_of(db, stored.body_file).pieces()
-                scopes = list_key.read_scopes(pieces)
+                if stored.body_file is None:
+                    scopes = list_key.read_scopes([body])
+                else:
+                    scopes = list_key.read_scopes(file_of(db, stored.body_file).pieces())
             of_scopes = [Value(delivery.target, f"={scope}", age[:1]) for scope in scopes]
             if delivery.parent is None or not list_key.fields:
                 return of_scopes

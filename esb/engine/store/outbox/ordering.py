@@ -31,13 +31,13 @@ STUCK_HEAD = 2
 _AT_TARGET = "target = ? AND order_key = ? AND line IS NOT NULL"
 _ON_SLIP = f"message = {ROW_OF_UID} AND order_key = ? AND line IS NOT NULL"
 _OF_LINE = "FROM delivery INDEXED BY delivery_line WHERE target = column1 AND order_key = column2 AND line IS NOT NULL"
-_END = f"(SELECT line {_OF_LINE} ORDER BY seq LIMIT 1) AS state, (SELECT max(seq) {_OF_LINE}) AS last"
+_END_CELLS = f"(SELECT line {_OF_LINE} ORDER BY seq LIMIT 1) AS state, (SELECT max(seq) {_OF_LINE}) AS last"
 """Only the first and the last row of a line are read: it may be long."""
-_BEFORE = f"SELECT {_END} FROM (VALUES (?, ?))"
-_BEFORE_ON_SLIP = f"SELECT max(line), max(seq) FROM delivery WHERE {_ON_SLIP}"
-_NEXT = f"SELECT id, state, due FROM delivery WHERE {_AT_TARGET} ORDER BY seq LIMIT 1"
-_NEXT_ON_SLIP = f"SELECT id, state, due FROM delivery WHERE {_ON_SLIP} ORDER BY seq LIMIT 1"
-_ENDS = f"SELECT column3 AS number, {_END} FROM {{}} WHERE EXISTS (SELECT 1 {_OF_LINE})"
+_LINE_END = f"SELECT {_END_CELLS} FROM (VALUES (?, ?))"
+_SLIP_END = f"SELECT max(line), max(seq) FROM delivery WHERE {_ON_SLIP}"
+_LINE_HEAD = f"SELECT id, state, due FROM delivery WHERE {_AT_TARGET} ORDER BY seq LIMIT 1"
+_SLIP_HEAD = f"SELECT id, state, due FROM delivery WHERE {_ON_SLIP} ORDER BY seq LIMIT 1"
+_LINE_ENDS = f"SELECT column3 AS number, {_END_CELLS} FROM {{}} WHERE EXISTS (SELECT 1 {_OF_LINE})"
 _WAITING_HEADS = """SELECT json_group_object(CAST(head.id AS TEXT), ended.id) FROM json_each(?) wanted
 CROSS JOIN delivery ended ON ended.id = wanted.value CROSS JOIN delivery head ON head.id = (
 SELECT id FROM delivery INDEXED BY delivery_line
@@ -45,11 +45,12 @@ WHERE target = ended.target AND order_key = ended.order_key AND line IS NOT NULL
 WHERE head.state = 'due' AND head.due IS NULL"""
 """The heads without a due time in the lines that some rows have left, each with one of these rows."""
 _WAKE = "UPDATE delivery SET due = ? WHERE id IN (SELECT value FROM json_each(?))"
-_PARK = """UPDATE delivery SET state = 'parked', error = ?, cause = '', fingerprint = ?
+_PARK_FOLLOWERS = """UPDATE delivery SET state = 'parked', error = ?, cause = '', fingerprint = ?
 WHERE target = ? AND order_key = ?
 AND line IS NOT NULL AND state = 'due' AND due IS NULL"""
-_STUCK = f"""SELECT id, order_key FROM delivery WHERE target = ? AND line = {IN_LINE} AND state IN ('dead', 'parked')
-AND {IS_NO_SLIP} AND seq = (SELECT min(seq) FROM delivery h WHERE h.target = delivery.target
+_STUCK_HEADS = f"""SELECT id, order_key FROM delivery WHERE target = ? AND line = {IN_LINE}
+AND state IN ('dead', 'parked') AND {IS_NO_SLIP}
+AND seq = (SELECT min(seq) FROM delivery h WHERE h.target = delivery.target
 AND h.order_key = delivery.order_key AND h.line IS NOT NULL)"""
 _OPEN_HEAD = """SELECT 1 FROM delivery INDEXED BY delivery_line WHERE target = ? AND line IS NOT NULL AND id <= ?
 AND (state = 'forwarded' OR (state = 'due' AND due IS NOT NULL)) LIMIT 1"""
@@ -90,9 +91,9 @@ def read_head(db: sqlite3.Connection, target: str, key: str) -> Head | None:
     The stops of a slip are one line, whatever their targets.
     """
     if is_slip(key):
-        cells = db.execute(_NEXT_ON_SLIP, (uid_of_slip(key), key)).fetchone()
+        cells = db.execute(_SLIP_HEAD, (uid_of_slip(key), key)).fetchone()
     else:
-        cells = db.execute(_NEXT, (target, index_of(db, key))).fetchone()
+        cells = db.execute(_LINE_HEAD, (target, index_of(db, key))).fetchone()
     return None if cells is None else Head(*cells)
 
 
@@ -115,9 +116,9 @@ def has_unplanned_up_to(db: sqlite3.Connection, route: str, last: int) -> bool:
 def _line_end(db: sqlite3.Connection, target: str, key: str | None) -> tuple[int, int]:
     """Returns the state of a line (IN_LINE or STUCK_HEAD) and its last position. Both are 0 for an empty line."""
     if key is not None and is_slip(key):
-        state, last = db.execute(_BEFORE_ON_SLIP, (uid_of_slip(key), key)).fetchone()
+        state, last = db.execute(_SLIP_END, (uid_of_slip(key), key)).fetchone()
     else:
-        state, last = db.execute(_BEFORE, (target, key and index_of(db, key))).fetchone()
+        state, last = db.execute(_LINE_END, (target, key and index_of(db, key))).fetchone()
     return state or 0, last or 0
 
 
@@ -132,7 +133,7 @@ def _line_ends(db: sqlite3.Connection, lines: Sequence[tuple[str, str | None]]) 
         indexed_keys = [index_of(db, key) for key in keys]
         numbers = range(start + 1, start + 1 + len(keys))
         size, values = padded_values([targets, indexed_keys, numbers])
-        query = _ENDS.format(values_clause(3, size))
+        query = _LINE_ENDS.format(values_clause(3, size))
         for number, state, last in select_rows(db, "number, state, last", query, values):
             ends[wanted[number - 1]] = (state, last)
     return ends
@@ -226,7 +227,7 @@ def park_line(transaction: Transaction, row: int, target: str, key: str) -> int:
     """Parks all rows behind the stuck first one, and all that come later; returns how many it parked now."""
     transaction.db.execute("UPDATE delivery SET line = ? WHERE id = ?", (STUCK_HEAD, row))
     parameters = (STUCK_REASON, fingerprint(STUCK_REASON), target, index_of(transaction.db, key))
-    return transaction.db.execute(_PARK, parameters).rowcount
+    return transaction.db.execute(_PARK_FOLLOWERS, parameters).rowcount
 
 
 def apply_when_stuck(transaction: Transaction, target: str, when_stuck: str) -> int:
@@ -234,7 +235,7 @@ def apply_when_stuck(transaction: Transaction, target: str, when_stuck: str) -> 
 
     This is needed after a death or a new configuration.
     """
-    stuck = transaction.db.execute(_STUCK, (target,)).fetchall()
+    stuck = transaction.db.execute(_STUCK_HEADS, (target,)).fetchall()
     for row, key in stuck:
         if when_stuck == "skip":
             leave_line(transaction, row, target, key)

@@ -348,13 +348,13 @@ def add_deliveries(
             )
         )
         if due is not None and due <= now:
-            for_lane = due_delivery(number, row, message, new=delivery, body=content, body_id=body_id, alone=is_only)
+            for_lane = due_delivery(number, row, message, new=delivery, body=content, body_id=body_id, is_only=is_only)
             draft.rows.append(for_lane)
     return waiting, worst
 
 
 def due_delivery(
-    number: int, row: int, message: Any, new: NewDelivery, body: NewBody, body_id: int, alone: bool
+    number: int, row: int, message: Any, new: NewDelivery, body: NewBody, body_id: int, is_only: bool
 ) -> StoredDelivery:
     """Returns a new delivery as its lane uses it, bytes included.
 
@@ -385,7 +385,7 @@ def due_delivery(
         body.data,
         body_id,
         body.file,
-        alone,  # is_only
+        is_only,
         is_stop,
     )
 
