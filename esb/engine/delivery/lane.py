@@ -140,10 +140,10 @@ class Lane:
                 if was_refused:
                     reason = f"login refused: {cause_code(error)} at target.{self.name}"
                     login.record_refusal(self.flow, reason, float(self.settings.policy.auth.probe))
-                login.end_turn(self.flow)
+                login.release_permit(self.flow)
                 await self._back_off(error)
             else:
-                login.end_turn(self.flow)
+                login.release_permit(self.flow)
                 if was_refused:
                     login.record_success(self.flow)
                 self._context.health(f"target.{self.name}", "up", "")
@@ -156,9 +156,9 @@ class Lane:
         await self._context.clock.sleep(float(self.settings.policy.transient.first))
 
     async def _wait_for_login(self) -> None:
-        if not await self.flow.login.take_turn(self.flow, self.flow):
+        if not await self.flow.login.acquire_permit(self.flow, self.flow):
             self.connection.was_opened.set()  # a group of targets must not wait for it
-            await self.flow.login.wait_for_turn(self.flow, self._context.clock)
+            await self.flow.login.wait_for_permit(self.flow, self._context.clock)
 
     async def _run_workers(self) -> None:
         self.load.workers = max(1, self._grouping.open())
@@ -223,7 +223,7 @@ class Lane:
             elif (
                 self._is_unlimited
                 and flow.pause is None
-                and not (self.settings.expiry_suspended or flow.login.needs_turn)
+                and not (self.settings.expiry_suspended or flow.login.needs_permit)
             ):
                 await self._attempt(batch, task)
             else:
@@ -308,7 +308,7 @@ class Lane:
                 await self._rate_limit.acquire()
                 if self.settings.expiry_suspended and batch.rows[0].attempts:
                     await self._suspended_retries.acquire()
-                has_turn = not self.flow.login.needs_turn or await self._take_login_turn(batch.rows[0], task)
+                has_turn = not self.flow.login.needs_permit or await self._take_login_turn(batch.rows[0], task)
             except asyncio.CancelledError:
                 self._release(batch)
                 raise
@@ -317,7 +317,7 @@ class Lane:
                 return
             await self._attempt(batch, task)
         finally:
-            self.flow.login.end_turn(task)
+            self.flow.login.release_permit(task)
             self.load.wanting_slot -= 1
             if slot is not None:
                 self.load.holding_slot -= 1
@@ -326,7 +326,7 @@ class Lane:
     async def _take_login_turn(self, row: StoredDelivery, task: asyncio.Task[Any]) -> bool:
         was_open = self.flow.pause is None
         is_awaited = row.is_request or row.route in self._context.replies
-        has_turn = await self.flow.login.take_turn(self.flow, task, is_urgent=is_awaited)
+        has_turn = await self.flow.login.acquire_permit(self.flow, task, is_urgent=is_awaited)
         return has_turn and (self.flow.pause is None or not was_open)
 
     async def _attempt(self, batch: Batch, task: asyncio.Task[Any]) -> None:

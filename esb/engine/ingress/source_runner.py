@@ -356,7 +356,7 @@ async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
             standing_by.cancel()
             state.is_local = True
             if state.login is not None:
-                await state.login.wait_for_turn()
+                await state.login.wait_for_permit()
             state.is_opening = True
             services = runner.services
             acceptor = runner.make_acceptor(state)

@@ -57,7 +57,7 @@ class Login:
         self._probe_at = 0.0
         self._proven_until = 0.0
         self._quiet_until = 0.0
-        self._turns: dict[object, float] = {}
+        self._permits: dict[object, float] = {}
         self._changed = asyncio.Event()
 
     def leave(self, use: Use) -> None:
@@ -69,8 +69,8 @@ class Login:
         return self._refusals > 0
 
     @property
-    def needs_turn(self) -> bool:
-        """Whether an attempt must call `take_turn` first."""
+    def needs_permit(self) -> bool:
+        """Whether an attempt must call `acquire_permit` first."""
         return len(self.uses) > 1 and monotonic() >= self._proven_until
 
     def due_at(self, use: Use) -> float:
@@ -84,31 +84,31 @@ class Login:
     def is_holding(self, use: Use) -> bool:
         return self._clock.now() < self.due_at(use)
 
-    async def take_turn(self, use: Use, attempt: object, *, is_urgent: bool = False) -> bool:
+    async def acquire_permit(self, use: Use, attempt: object, *, is_urgent: bool = False) -> bool:
         """Waits while the attempts under way could use up the remaining refusals. Returns false when the use is held.
-        An urgent attempt waits only after a refusal. Call `end_turn` when the outcome is recorded."""
+        An urgent attempt waits only after a refusal. Call `release_permit` when the outcome is recorded."""
         patient_until = monotonic() + (0.0 if is_urgent else REFUSAL_WITHIN_S)
         while not self.is_holding(use):
             now = monotonic()
-            ends = [end for end in self._turns.values() if end > now]
+            ends = [end for end in self._permits.values() if end > now]
             has_room = len(ends) < max(1, (REFUSED_LOGINS_LIMIT - self._refusals) // self._peers.count)
             if self._refusals and now < self._quiet_until:
                 has_room = False
                 ends = [self._quiet_until]
-            if has_room or not self.needs_turn or (now >= patient_until and not self._refusals):
-                self._turns[attempt] = now + REFUSAL_WITHIN_S
+            if has_room or not self.needs_permit or (now >= patient_until and not self._refusals):
+                self._permits[attempt] = now + REFUSAL_WITHIN_S
                 return True
             await wait_for_event(self._changed, min(ends) - now)
         use.hold()
         return False
 
-    async def wait_for_turn(self, use: Use, clock: Clock) -> None:
-        """Like `take_turn` for a use with one attempt at a time, but also waits while it is held."""
-        while self.needs_turn and not await self.take_turn(use, use):
+    async def wait_for_permit(self, use: Use, clock: Clock) -> None:
+        """Like `acquire_permit` for a use with one attempt at a time, but also waits while it is held."""
+        while self.needs_permit and not await self.acquire_permit(use, use):
             await sleep_or_event(clock, self.due_at(use) - clock.now(), self._changed)
 
-    def end_turn(self, attempt: object) -> None:
-        if self._turns.pop(attempt, None) is not None:
+    def release_permit(self, attempt: object) -> None:
+        if self._permits.pop(attempt, None) is not None:
             self._notify()
 
     def _notify(self) -> None:

@@ -45,7 +45,7 @@ class SourceLogin:
             with logins.joined(self, self._login):
                 yield
         finally:
-            self._login.end_turn(self)
+            self._login.release_permit(self)
             if logins.listeners.get(self.component) == self._on_health:
                 del logins.listeners[self.component]
 
@@ -79,7 +79,7 @@ class SourceLogin:
                 return
             self._is_refused = False
             self._login.record_success(self)
-        self._login.end_turn(self)
+        self._login.release_permit(self)
 
     @property
     def is_held(self) -> bool:
@@ -100,22 +100,22 @@ class SourceLogin:
     async def sleep(self, seconds: float) -> None:
         await self.back_off(seconds)
         if self._is_refused or self._polls:
-            await self.wait_for_turn()
+            await self.wait_for_permit()
 
     async def back_off(self, seconds: float) -> None:
         """Sleeps. After a refusal it returns as soon as the login may work again."""
-        self._login.end_turn(self)
+        self._login.release_permit(self)
         if self._is_refused:
             await sleep_or_event(self._clock, seconds, self._may_proceed)
         else:
             await self._clock.sleep(seconds)
 
-    async def wait_for_turn(self) -> None:
+    async def wait_for_permit(self) -> None:
         """Returns when the source may try the login."""
-        self._login.end_turn(self)
+        self._login.release_permit(self)
         self._is_waiting = True
         try:
-            await self._login.wait_for_turn(self, self._clock)
+            await self._login.wait_for_permit(self, self._clock)
             if self._shows_hold:
                 self._health(self.component, "up", "", "")
         finally:

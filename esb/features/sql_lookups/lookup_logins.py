@@ -35,7 +35,7 @@ class LookupLogin:
     @asynccontextmanager
     async def attempt(self) -> AsyncIterator[None]:
         """Stands around a reading. Raises Unauthorized while the login must not be tried."""
-        if not await self._login.take_turn(self, self):
+        if not await self._login.acquire_permit(self, self):
             self._has_failed = True
             raise Unauthorized(self._login.reason)
         try:
@@ -51,7 +51,7 @@ class LookupLogin:
             self._has_failed = False
             self._login.record_success(self)
         finally:
-            self._login.end_turn(self)
+            self._login.release_permit(self)
 
 
 class LookupLogins:
