@@ -1,2 +1,16 @@
-"""Delivery: brings committed deliveries to their targets, with retries, pauses and rate limits. Begin with
-`lane_factory.py`, which shows the parts of a lane, then read `lane.py`."""
+"""Delivery: brings committed deliveries to their targets, with retries, pauses and rate limits.
+
+A *row* is a delivery as the store has it (`StoredDelivery`), and `row.row` is its number. A *lane* has the workers of
+one target. An attempt gives a *result*: a receipt or an error. The *outcome* is the new state that follows from it.
+
+Read in the order in which a delivery passes:
+
+1. `outbox_relay` keeps the due rows of each target in memory.
+2. `lane` has the workers. `lane_factory` puts its parts together, and `lane_context` has their dependencies.
+3. `grouping` chooses the rows of an attempt: one, all that are ready (`pipelining`), or a batch (`batch_deliveries`).
+4. `sender` gets the adapter's `Delivery` from `delivery_builder`, and `connection` calls the adapter.
+5. `outcomes` commits the outcome. After an error it asks `failure_policy`.
+
+`flow_control`, `connection_switch`, `target_limits` and `outage` decide when an attempt may start. `target_group`
+chooses among several targets. `sent_record` and `hidden_values` keep secrets out of the records of attempts.
+"""

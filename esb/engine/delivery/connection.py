@@ -26,19 +26,18 @@ class SelfTimedTarget(Protocol):
     """A trusted target that divides a call into transactions, and applies the timeout to each."""
 
     def keeps_timeout(self, count: int, /) -> bool:
-        """Whether it does so in a call with so many deliveries."""
+        """Whether the target applies the timeout itself in a call with `count` deliveries."""
 
     @property
     def most_deliveries(self) -> int:
         """The number of deliveries that it can write in one transaction now."""
 
     def wind_down(self, error: Unavailable, /) -> None:
-        """Such a call begins no further transaction, and raises the error instead."""
+        """Makes a running call raise `error` instead of beginning another transaction."""
 
 
 class TargetConnection:
-    """`target` is None while the adapter is not open. `was_opened` is set after the first try to open it, and for a
-    target that is never opened."""
+    """Opens, calls and closes the adapter of one target."""
 
     def __init__(
         self,
@@ -49,18 +48,23 @@ class TargetConnection:
         report: Listener,
     ) -> None:
         self.target: Target | None = None
+        """The adapter; None while it is not open."""
         self.self_timed: SelfTimedTarget | None = None
+        """The same adapter, if it can apply the timeout itself."""
         self.was_opened = asyncio.Event()
+        """Set after the first try to open the adapter, and for a target that is never opened."""
         self._timeout = spec.timeout
         self._open_target = open_target
         self._watchdog = watchdog
         self._owner = f"target {spec.name}"
         self.members = AdapterMembers()
+        """The optional attributes of the adapter."""
         self._name = f"target.{spec.name}"
         self._stragglers = stragglers
         self.work = Work(report, ("target", spec.name))
         self._is_trusted = spec.component.trusted
         self._is_foreign = not self._is_trusted
+        """Whether the adapter runs another author's code, whose calls are watched and whose results are checked."""
         self.pool_waits = PoolWaits()
         self._deadlines = Deadlines(float(spec.timeout))
         self._stack = AsyncExitStack()
@@ -80,7 +84,9 @@ class TargetConnection:
 
     async def connect(self) -> None:
         """Opens the adapter. Raises Unavailable when that takes longer than the timeout."""
-        opening = self._open_target() if self._is_trusted else self._stragglers.hold(self._name, self._open_target())
+        opening = self._open_target()
+        if not self._is_trusted:
+            opening = self._stragglers.hold(self._name, opening)
         try:
             async with asyncio.timeout(float(self._timeout)):
                 self.target = await self._stack.enter_async_context(opening)
@@ -102,44 +108,53 @@ class TargetConnection:
         """Gives the target one delivery. Raises Unavailable when the target is not open."""
         if self.target is None:
             raise Unavailable("it was closed in the meantime")
-        calling = self.call(self.target.deliver(delivery), task, (delivery,))
-        return self._checked(calling) if self._is_foreign else calling
+        adapter_call = self.call(self.target.deliver(delivery), task, (delivery,))
+        return self._check_receipt(adapter_call) if self._is_foreign else adapter_call
 
-    async def _checked(self, calling: Awaitable[Receipt | None]) -> Receipt | None:
-        receipt = await calling
+    async def _check_receipt(self, adapter_call: Awaitable[Receipt | None]) -> Receipt | None:
+        receipt = await adapter_call
         if receipt is not None and not isinstance(receipt, Receipt):
             raise TypeError(f"deliver gave {type(receipt).__name__}, not a Receipt or None")
         return receipt
 
     async def call(
-        self, calling: Coroutine[Any, Any, T], task: asyncio.Task[Any], deliveries: Collection[Delivery]
+        self, adapter_call: Coroutine[Any, Any, T], task: asyncio.Task[Any], deliveries: Collection[Delivery]
     ) -> T:
-        """Awaits a call of the adapter in the current `task`. When the timeout ends it, raises MaybeSent, or
-        Unavailable if the adapter has sent none of the deliveries."""
+        """Awaits a call of the adapter in the current `task`, within the target's timeout.
+
+        When the timeout ends the call, raises MaybeSent, or Unavailable if the adapter has sent none of the deliveries.
+        """
         if self.self_timed is not None and self.self_timed.keeps_timeout(len(deliveries)):
-            return await calling
+            return await adapter_call
         deadline = self._deadlines.start(task)
         DEADLINE.set(deadline)
         try:
             if not self._is_trusted:
-                return await self._call_apart(calling, deliveries)
-            return await (self._watchdog.guard_coroutine(self._owner, calling) if self._is_foreign else calling)
+                return await self._call_untrusted(adapter_call, deliveries)
+            if self._is_foreign:
+                return await self._watchdog.guard_coroutine(self._owner, adapter_call)
+            return await adapter_call
         except asyncio.CancelledError as error:
-            if deadline.end():
-                if all(delivery.exchange.is_unsent for delivery in deliveries):
-                    raise Unavailable(f"not connected within {self._timeout}; nothing was sent", code="D414") from error
-                skipped = next((f"; {item.exchange.skipped}" for item in deliveries if item.exchange.skipped), "")
-                raise MaybeSent(f"no response within {self._timeout}{skipped}", code="D451") from error
+            has_timed_out = deadline.end()
+            if has_timed_out:
+                raise self._timeout_error(deliveries) from error
             raise
         finally:
             deadline.end()
 
-    async def _call_apart(self, calling: Coroutine[Any, Any, T], deliveries: Collection[Delivery]) -> T:
+    def _timeout_error(self, deliveries: Collection[Delivery]) -> Unavailable | MaybeSent:
+        if all(delivery.exchange.is_unsent for delivery in deliveries):
+            return Unavailable(f"not connected within {self._timeout}; nothing was sent", code="D414")
+        skipped = [delivery.exchange.skipped for delivery in deliveries if delivery.exchange.skipped]
+        detail = f"; {skipped[0]}" if skipped else ""
+        return MaybeSent(f"no response within {self._timeout}{detail}", code="D451")
+
+    async def _call_untrusted(self, adapter_call: Coroutine[Any, Any, T], deliveries: Collection[Delivery]) -> T:
         """Awaits a call that may ignore its cancellation. One that is given up may still send its deliveries."""
 
         async def guarded() -> T:
             WORK.set(work_before_sending(deliveries))
-            return await self._watchdog.guard_coroutine(self._owner, calling)
+            return await self._watchdog.guard_coroutine(self._owner, adapter_call)
 
         def mark_sent() -> None:
             for delivery in deliveries:

@@ -1,5 +1,7 @@
-"""Builds the delivery that an adapter gets from its row in the store. Addresses come from the current configuration,
-values from the plan of the message."""
+"""Builds the `Delivery` that an adapter gets from its row in the store.
+
+Addresses come from the current configuration, values from the plan of the message.
+"""
 
 from __future__ import annotations
 
@@ -46,14 +48,12 @@ class ValueMissing(NeedsAttention):
 def compile_templates(
     spec: TargetSpec, compile_template: Callable[[str], TemplateProgram]
 ) -> dict[str, tuple[TemplateProgram, str | None]]:
-    """The compiled templates in the options of a target, with the way in which values are escaped."""
+    """Compiles the templates in the options of a target. Returns each by its path, with the quoting of its values."""
     return {path: (compile_template(text), QUOTING[type(text)]) for path, text in iter_templates(spec.options)}
 
 
 class DeliveryBuilder:
-    """Builds the deliveries of one target. `programs` are the templates in its options. The main option is the
-    address of each attempt, unless the adapter reports another. `replies` are the reply settings of routes whose
-    senders wait. `secrets` writes the secrets into the options that take them."""
+    """Builds the deliveries of one target. `programs` is the result of `compile_templates`."""
 
     def __init__(
         self,
@@ -66,46 +66,56 @@ class DeliveryBuilder:
     ) -> None:
         self._doubts = doubts
         self._secrets = secrets
-        self._with_secrets = {
-            path: item
-            for path, item in programs.items()
-            if secrets is not None and takes_secrets(spec.component, path) and secrets.has_references(item[0])
+        self._secret_templates = {
+            path: (program, quote)
+            for path, (program, quote) in programs.items()
+            if secrets is not None and takes_secrets(spec.component, path) and secrets.has_references(program)
         }
+        """The templates that name a secret, in options that take secrets."""
         self._replies = replies
+        """The reply settings of routes whose senders wait."""
         self._responds = spec.responds in ("yes", "once")
         self._takes_lists = "whole lists" in spec.traits
         self._store = store
-        self._kind, self._main = spec.component.name, spec.component.main or ""
-        main = getattr(spec.options, self._main, "")
-        self._address = main if isinstance(main, str) else ""
+        self._kind = spec.component.name
+        self._main_option = spec.component.main or ""
+        """The option that is recorded as the address of an attempt, unless the adapter reports another."""
+        address = getattr(spec.options, self._main_option, "")
+        self._address = address if isinstance(address, str) else ""
         self._constants = {
             path: program.constant for path, (program, _) in programs.items() if program.constant is not None
         }
-        self._templates = {path: item for path, item in programs.items() if item[0].constant is None}
+        self._templates = {
+            path: (program, quote) for path, (program, quote) in programs.items() if program.constant is None
+        }
         self._constant_address = self._address_of(self._constants)
 
     def build(self, row: StoredDelivery) -> Delivery:
-        """The delivery with the current address of its target. Raises NeedsAttention when the address needs a value
-        that was not planned, and Unauthorized when a secret cannot be read."""
+        """Builds the delivery of a row, and gives the row a new `exchange` for the adapter's report.
+
+        Raises NeedsAttention when the address needs a value that was not planned, and Unauthorized when a secret cannot
+        be read.
+        """
         if ROWS_KEY in row.values and has_joined_rows(row.values):
             raise ValueMissing("this part has many rows, and needs a table or an appended file without batch")
         if self._templates:
-            values = self._values(row)
-            row.exchange = exchange = Exchange(self._address_of(values), _NO_HEADERS)
+            values = self._fill_templates(row)
+            address = self._address_of(values)
         else:
             values = self._constants
-            row.exchange = exchange = Exchange(self._constant_address, _NO_HEADERS)
+            address = self._constant_address
+        exchange = Exchange(address, _NO_HEADERS)
+        row.exchange = exchange
         exchange.hold = self._doubts.hold_of(row)
         exchange.expires = row.expires
-        if self._with_secrets:
-            values = {**values, **self._values_with_secrets(row, exchange.sent_secrets())}
-        if self._takes_lists and UNDELETED_KEY in row.values:
-            values = {**values, "list": "missing"}
-        elif (
-            self._takes_lists and row.made in ("source", "route", "call") and (row.nr == 1 or LISTED_KEY in row.values)
-        ):
-            values = {**values, "list": "agreed" if AGREED_KEY in row.values else "whole"}
-        # Python builds a dict for a call with more than 15 keywords, which is slower.
+        if self._secret_templates:
+            values = {**values, **self._fill_secret_templates(row, exchange.sent_secrets())}
+        if self._takes_lists:
+            if UNDELETED_KEY in row.values:
+                values = {**values, "list": "missing"}
+            elif row.made in ("source", "route", "call") and (row.nr == 1 or LISTED_KEY in row.values):
+                values = {**values, "list": "agreed" if AGREED_KEY in row.values else "whole"}
+        # The rare fields are set afterwards, because a call with more than 15 keywords is slower.
         delivery = Delivery(
             id=row.id,
             message_id=row.uid,
@@ -124,10 +134,8 @@ class DeliveryBuilder:
             exchange=exchange,
         )
         if row.content is None:
-            load, stream = (
-                partial(self._store.body_rows.read, row.body_id),
-                partial(self._store.body_rows.stream, row.body_id),
-            )
+            load = partial(self._store.body_rows.read, row.body_id)
+            stream = partial(self._store.body_rows.stream, row.body_id)
             delivery = replace(delivery, load=load, stream=stream)
         if JOINING_KEY in row.values:
             delivery = replace(delivery, joining=row.values[JOINING_KEY])
@@ -137,28 +145,36 @@ class DeliveryBuilder:
         return replace(delivery, trace_headers=row.trace_headers) if row.trace_headers else delivery
 
     async def check_body(self, row: StoredDelivery) -> None:
-        """Raises BodyDamaged when the body's file has changed. Call this before the target is given anything."""
+        """Checks a body that is in a file. Raises BodyDamaged when the file has changed.
+
+        Call this before the target is given anything.
+        """
         if row.content is None and row.body_file is not None:
             await self._store.body_rows.check(row.body_file)
 
     def _wants_response(self, row: StoredDelivery) -> bool:
+        """Whether a step, a route or a waiting sender uses the target's response."""
         if row.is_request or RESPONSE_ROUTE_KEY in row.values:
             return True
         spec = reply_spec_for(self._replies, row)
         return spec is not None and spec.kind == "from"
 
     def _address_of(self, values: Mapping[str, str]) -> str:
-        return f"{self._kind} {values.get(self._main, self._address)}"
+        return f"{self._kind} {values.get(self._main_option, self._address)}"
 
-    def _values_with_secrets(self, row: StoredDelivery, sent: SentSecrets) -> dict[str, str]:
-        """The secrets go into the template before the values of the message do, so that no value can name one."""
+    def _fill_secret_templates(self, row: StoredDelivery, sent: SentSecrets) -> dict[str, str]:
+        """Fills the templates that name secrets, and notes these secrets in `sent`.
+
+        The secrets go into the template before the values of the message do, so that no value can name one.
+        """
         assert self._secrets is not None
         return {
             path: fill_template(self._secrets.write(program, quote, sent), quote, row.values)
-            for path, (program, quote) in self._with_secrets.items()
+            for path, (program, quote) in self._secret_templates.items()
         }
 
-    def _values(self, row: StoredDelivery) -> dict[str, str]:
+    def _fill_templates(self, row: StoredDelivery) -> dict[str, str]:
+        """Fills all templates with the planned values of a row. Raises ValueMissing."""
         values = dict(self._constants)
         for path, (program, quote) in self._templates.items():
             try:

@@ -1,5 +1,7 @@
-"""Groups the deliveries of a target for an attempt: one at a time here, several in `batch_deliveries` and in
-`pipelining`."""
+"""Chooses the deliveries of a target that share an attempt.
+
+`SingleDeliveries` takes one at a time. `batch_deliveries` and `pipelining` take several.
+"""
 
 from __future__ import annotations
 
@@ -17,38 +19,41 @@ from esb.engine.store.records import StoredDelivery
 
 
 class Batch(Struct, frozen=True):
-    """Deliveries that are tried together, in the order of their rows. `id` is "" when each is a request of its own.
-    `results` are those that are known before the attempt has ended, by the place of their row."""
+    """Deliveries that are tried together, in the order of their rows."""
 
     id: str
+    """The id that the target gets; empty when each delivery is a request of its own."""
     rows: Sequence[StoredDelivery]
     results: dict[int, Result] = {}
+    """The results that are known before the attempt has ended, by position in `rows`."""
 
 
 class Grouping(Protocol):
     """Takes deliveries from the queue of a lane, and sends those that belong together as one."""
 
     @property
-    def queue(self) -> DeliveryQueue: ...
+    def queue(self) -> DeliveryQueue:
+        """The queue from which the deliveries are taken."""
 
     @property
-    def sender(self) -> Sender: ...
+    def sender(self) -> Sender:
+        """The sender of a single delivery."""
 
     @property
     def waiting(self) -> int:
         """Deliveries in memory that wait for others to fill their batch."""
 
     def open(self) -> int:
-        """Called when the target was opened. Returns the number of workers."""
+        """Adapts to the target that was just opened. Returns the number of workers."""
 
     async def next(self) -> Batch:
-        """The next batch. Waits until there is one."""
+        """Takes the next batch, and waits until there is one."""
 
     def regroup(self, rows: Sequence[StoredDelivery], /) -> Batch:
-        """A batch of the remaining rows of a batch that was not sent yet."""
+        """Makes a new batch of the remaining rows of a batch that was not sent yet."""
 
     async def send(self, batch: Batch, task: asyncio.Task[Any], /) -> Sequence[Result]:
-        """The result of each delivery. Raises the error that all have in common."""
+        """Sends a batch and returns the result of each delivery. Raises an error that all have in common."""
 
     def failed(self, batch: Batch, error: BaseException, started: float, outcomes: OutcomeWriter, /) -> None:
         """Records an error that all deliveries of the batch have in common."""
@@ -59,7 +64,7 @@ class Grouping(Protocol):
 
 @dataclass(eq=False, repr=False)
 class SingleDeliveries:
-    """Each delivery is tried by itself."""
+    """The `Grouping` that tries each delivery by itself."""
 
     waiting = 0
 
@@ -71,13 +76,15 @@ class SingleDeliveries:
         return self._concurrency
 
     async def next(self) -> Batch:
-        return Batch("", (await self.queue.next(),))
+        row = await self.queue.next()
+        return Batch(id="", rows=(row,))
 
     def regroup(self, rows: Sequence[StoredDelivery]) -> Batch:
-        return Batch("", rows)
+        return Batch(id="", rows=rows)
 
     async def send(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
-        return (await self.sender.send(batch.rows[0], task),)
+        receipt = await self.sender.send(batch.rows[0], task)
+        return (receipt,)
 
     def failed(self, batch: Batch, error: BaseException, started: float, outcomes: OutcomeWriter) -> None:
         for row in batch.rows:

@@ -3,6 +3,8 @@
 A lane is put together from parts that do one thing each: `grouping` (which deliveries go out together), `sender` (where
 they go), `failure_policy` (the consequence of a failure), `outcomes` (the writes to the store), `flow_control`
 (pauses, opening hours, rate), `outage` (retries during and after an outage).
+
+Begin with `Lane._work`, the loop of a worker, and `Lane._attempt`.
 """
 
 from __future__ import annotations
@@ -44,19 +46,21 @@ SUSPENDED_RETRIES_PER_S = 10.0
 """Retries of one target while a jump of the clock waits for an operator: all of them may be due at once."""
 
 FAULTS = (Exception, SystemExit, KeyboardInterrupt, GeneratorExit)
+"""The errors of an adapter that a lane survives. A plugin's `sys.exit()` must not end the bus."""
 
 
 class Question(Protocol):
     """Finds out whether deliveries with an unknown outcome have arrived, before the lane repeats them."""
 
-    def applies_to(self, row: StoredDelivery, /) -> bool: ...
+    def applies_to(self, row: StoredDelivery, /) -> bool:
+        """Whether the target must be asked before this delivery is sent."""
 
     async def ask(self, rows: Sequence[StoredDelivery], task: asyncio.Task[Any], /) -> Callable[[], None]:
-        """Returns a function that hands an outcome for each delivery to the store."""
+        """Asks whether the deliveries have arrived. Returns a function that hands their outcomes to the store."""
 
 
 class Lane:
-    """The deliveries of one target: `concurrency` workers, a rate limit and a pause."""
+    """Sends the deliveries of one target with `concurrency` workers, within its rate limit and its pauses."""
 
     def __init__(
         self,
@@ -77,16 +81,19 @@ class Lane:
         self.wrapper = wrapper
         self.outcomes = outcomes
         self.question: Question | None = None
+        """Set for a target with `ask_first`."""
         self._grouping = grouping
         self._context = context
         self._rate_limit = context.limits.token_bucket(spec)
         self._slots = context.limits.slots(spec)
         self._is_unlimited = spec.limit is None and isinstance(self._slots, UnlimitedSlots)
+        """Whether only the number of workers limits the attempts."""
         self._is_pooled = spec.component.pooled
         self._suspended_retries = TokenBucket(SUSPENDED_RETRIES_PER_S, None, context.clock)
-        self._suspects = asyncio.Lock()
+        self._crash_suspect_lock = asyncio.Lock()
         self.load = LaneLoad(grouping.queue)
         self._draining = False
+        """True after `close`: running attempts end, and no new one starts."""
         self._idle = asyncio.Event()
         outcomes.on_idle = self._notify_if_idle
 
@@ -107,7 +114,8 @@ class Lane:
 
     def apply(self, spec: TargetSpec, policy: RetryPolicy) -> None:
         """Takes over settings that need no new lane."""
-        self.settings.spec, self.settings.policy = spec, policy
+        self.settings.spec = spec
+        self.settings.policy = policy
 
     async def run(self) -> None:
         """Opens the target and works until cancelled. When the target fails, it is opened again after a while."""
@@ -117,6 +125,7 @@ class Lane:
             await self._keep_open()
 
     async def _keep_open(self) -> None:
+        """Runs the workers, and starts them again with a new adapter after a fault."""
         while True:
             try:
                 async with self.connection.closing():
@@ -126,7 +135,7 @@ class Lane:
                 await self._back_off(error)
 
     async def _connect(self) -> None:
-        """Returns when the adapter is open."""
+        """Opens the adapter, and tries again until that succeeds."""
         login = self.flow.login
         was_refused = False
         while True:
@@ -150,18 +159,23 @@ class Lane:
                 return
 
     async def _back_off(self, error: BaseException) -> None:
+        """Reports the target as down, and waits before the next try to open it."""
         self._context.health(f"target.{self.name}", "down", describe(error), cause_code(error))
         if not isinstance(error, (DeliveryError, OSError)):
             log.error("target %s: error in its code; esb connects again", self.name, exc_info=error)
         await self._context.clock.sleep(float(self.settings.policy.transient.first))
 
     async def _wait_for_login(self) -> None:
-        if not await self.flow.login.acquire_permit(self.flow, self.flow):
+        """Waits for a permit to try the login, which other sources and targets may share."""
+        has_permit = await self.flow.login.acquire_permit(use=self.flow, attempt=self.flow)
+        if not has_permit:
             self.connection.was_opened.set()  # a group of targets must not wait for it
             await self.flow.login.wait_for_permit(self.flow, self._context.clock)
 
     async def _run_workers(self) -> None:
-        self.load.workers = max(1, self._grouping.open())
+        """Runs the workers and the side tasks of the open target, until one of them fails."""
+        worker_count = self._grouping.open()
+        self.load.workers = max(1, worker_count)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self.queue.run(), name=f"window {self.name}")
             tasks.create_task(self._apply_opening_hours(), name=f"hours {self.name}")
@@ -172,8 +186,10 @@ class Lane:
             await self._close_during_pauses()
 
     async def _close_during_pauses(self) -> None:
-        """Closes the adapter whenever its connection is paused. The workers and the queue go on, because they may hold
-        deliveries of other nodes."""
+        """Closes the adapter whenever its connection is paused, and opens it again afterwards.
+
+        The workers and the queue go on, because they may hold deliveries of other nodes.
+        """
         while True:
             await self.flow.switch.wait_for_pause()
             with self.flow.switch.closed():
@@ -197,13 +213,18 @@ class Lane:
 
     async def _apply_opening_hours(self) -> None:
         """Pauses the target when its opening hours end. The pause ends by itself."""
-        while (seconds := self.flow.apply_opening_hours()) is not None:
+        while True:
+            seconds = self.flow.apply_opening_hours()
+            if seconds is None:
+                return
             await self._context.clock.sleep(seconds)
 
     async def _work(self) -> None:
+        """Runs one worker: takes a batch and tries it, until cancelled. Most batches have one delivery."""
         task = asyncio.current_task()
         assert task is not None
-        count, flow = 0, self.flow
+        rows_since_yield = 0
+        flow = self.flow
         while True:
             if self._draining or flow.pause is not None or flow.switch.is_off:
                 await self._wait_until_open()
@@ -212,12 +233,18 @@ class Lane:
                 batch = await self._without_doubted(batch)
                 if not batch.rows:
                     continue
-            if self._draining or not flow.admit():
+            if self._draining:
                 self._requeue(batch)
                 continue
-            if self.question is not None and (doubtful := list(filter(self.question.applies_to, batch.rows))):
-                self._requeue(Batch("", [row for row in batch.rows if not self.question.applies_to(row)]))
-                await self._ask_first(self.question, doubtful, task)
+            is_admitted = flow.admit()
+            if not is_admitted:
+                self._requeue(batch)
+                continue
+            to_ask = () if self.question is None else list(filter(self.question.applies_to, batch.rows))
+            if self.question is not None and to_ask:
+                others = [row for row in batch.rows if not self.question.applies_to(row)]
+                self._requeue(Batch(id="", rows=others))
+                await self._ask_first(self.question, to_ask, task)
             elif batch.rows[0].crashes >= MAX_CRASHES - 1:
                 await self._try_alone(batch, task)
             elif (
@@ -227,10 +254,10 @@ class Lane:
             ):
                 await self._attempt(batch, task)
             else:
-                await self._try_in_turn(batch, task)
-            count += len(batch.rows)
-            if count >= YIELD_AFTER:
-                count = 0
+                await self._try_within_limits(batch, task)
+            rows_since_yield += len(batch.rows)
+            if rows_since_yield >= YIELD_AFTER:
+                rows_since_yield = 0
                 await asyncio.sleep(0)
 
     async def _without_doubted(self, batch: Batch) -> Batch:
@@ -243,23 +270,28 @@ class Lane:
         if not held or self._draining:
             return batch
         for row, error in held:
-            self._hold(row, error)
+            self._park_doubted(row, error)
         parked = {row.id for row, _ in held}
         return self._grouping.regroup([row for row in batch.rows if row.id not in parked])
 
-    def _hold(self, row: StoredDelivery, error: Rejected) -> None:
-        """The rows of a part of many go on alone, so that only the doubtful ones are parked."""
-        rows = DeliveryRows.of(row.values)
+    def _park_doubted(self, row: StoredDelivery, error: Rejected) -> None:
+        """Parks a delivery for a doubt.
+
+        A part with many rows is taken apart instead, so that only its doubtful rows are parked.
+        """
+        part_rows = DeliveryRows.of(row.values)
         now = self._context.clock.now()
-        if rows is None or rows.layout is None:
+        if part_rows is None or part_rows.layout is None:
             self.outcomes.failed(row, error, now)
             return
-        row.left_rows = dict.fromkeys(rows.sent_places(), row.maybe_sent)
+        row.left_rows = dict.fromkeys(part_rows.sent_places(), row.maybe_sent)
         self.outcomes.answered([row], [Receipt(note="nothing was sent; its rows went on alone")], now)
 
     async def _wait_until_open(self) -> None:
-        """Blocks while the target is paused. One worker is let through to probe it. Blocks permanently
-        while draining."""
+        """Blocks while the target is paused. One worker is let through to probe it.
+
+        Blocks permanently while the lane drains.
+        """
         if self._draining:
             await asyncio.get_running_loop().create_future()
         await self.flow.switch.wait_until_on()
@@ -267,38 +299,46 @@ class Lane:
             await self.flow.wait_until_open()
 
     async def _ask_first(self, question: Question, rows: Sequence[StoredDelivery], task: asyncio.Task[Any]) -> None:
-        """Sends nothing. A delivery that has not arrived comes back from the store."""
+        """Asks whether deliveries have arrived, instead of sending them.
+
+        A delivery that has not arrived comes back from the store.
+        """
         self.load.under_way += 1
         try:
-            record = await question.ask(rows, task)
+            record_outcomes = await question.ask(rows, task)
         except BaseException:
-            self._release(Batch("", rows))
+            self._release(Batch(id="", rows=rows))
             raise
         else:
-            record()
+            record_outcomes()
         finally:
             self.load.under_way -= 1
             self._notify_if_idle()
 
     async def _try_alone(self, batch: Batch, task: asyncio.Task[Any]) -> None:
-        """Tries a delivery that was under way in two crashes while no other suspect is: a third crash then parks the
-        one that caused it, not its neighbours."""
+        """Tries a delivery that was under way in two crashes, while no other such delivery is under way.
+
+        A third crash then parks the delivery that caused it, not its neighbours.
+        """
         try:
-            await self._suspects.acquire()
+            await self._crash_suspect_lock.acquire()
         except asyncio.CancelledError:
             self._release(batch)
             raise
         try:
-            await self._try_in_turn(batch, task)
+            await self._try_within_limits(batch, task)
         finally:
-            last = self.outcomes.flush()
-            if last is None or last.done():
-                self._suspects.release()
+            last_write = self.outcomes.flush()
+            if last_write is None or last_write.done():
+                self._crash_suspect_lock.release()
             else:  # it is under way until its outcome is on disk
-                last.add_done_callback(lambda _: self._suspects.release())
+                last_write.add_done_callback(lambda _: self._crash_suspect_lock.release())
 
-    async def _try_in_turn(self, batch: Batch, task: asyncio.Task[Any]) -> None:
-        """One attempt, when the target's concurrency, rate limit and login let it through."""
+    async def _try_within_limits(self, batch: Batch, task: asyncio.Task[Any]) -> None:
+        """Waits for a slot, the rate limit and a permit of the login, then makes one attempt.
+
+        The batch returns to the queue when the target was paused or closed meanwhile.
+        """
         slot: int | None = None
         self.load.wanting_slot += 1
         try:
@@ -308,11 +348,13 @@ class Lane:
                 await self._rate_limit.acquire()
                 if self.settings.expiry_suspended and batch.rows[0].attempts:
                     await self._suspended_retries.acquire()
-                has_turn = not self.flow.login.needs_permit or await self._take_login_turn(batch.rows[0], task)
+                has_permit = True
+                if self.flow.login.needs_permit:
+                    has_permit = await self._acquire_login_permit(batch.rows[0], task)
             except asyncio.CancelledError:
                 self._release(batch)
                 raise
-            if self._draining or self.flow.is_paused or not has_turn:
+            if self._draining or self.flow.is_paused or not has_permit:
                 self._requeue(batch)
                 return
             await self._attempt(batch, task)
@@ -323,29 +365,34 @@ class Lane:
                 self.load.holding_slot -= 1
                 self._slots.release(slot)
 
-    async def _take_login_turn(self, row: StoredDelivery, task: asyncio.Task[Any]) -> bool:
+    async def _acquire_login_permit(self, row: StoredDelivery, task: asyncio.Task[Any]) -> bool:
+        """Waits for a permit to try the shared login. Returns False without one, or when a pause began meanwhile."""
         was_open = self.flow.pause is None
         is_awaited = row.is_request or row.route in self._context.replies
-        has_turn = await self.flow.login.acquire_permit(self.flow, task, is_urgent=is_awaited)
-        return has_turn and (self.flow.pause is None or not was_open)
+        has_permit = await self.flow.login.acquire_permit(use=self.flow, attempt=task, is_urgent=is_awaited)
+        return has_permit and (self.flow.pause is None or not was_open)
 
     async def _attempt(self, batch: Batch, task: asyncio.Task[Any]) -> None:
         """Sends a batch, and hands the outcome of each of its deliveries to the store."""
-        outcomes, started = self.outcomes, self._context.clock.now()
+        outcomes = self.outcomes
+        started = self._context.clock.now()
         erased = self._context.store.erased_deliveries
         send = self._send_pooled if self._is_pooled else self._grouping.send
-        for row in batch.rows:
-            is_lost = UNREADABLE_KEY in row.values or UNREADABLE_KEY in row.headers or (erased and row.row in erased)
+        for row in batch.rows:  # a quick test, which spares most batches the checks of `_without_ended`
+            is_unreadable = UNREADABLE_KEY in row.values or UNREADABLE_KEY in row.headers
+            is_gone = (erased and row.row in erased) or row.is_withdrawn
             can_expire = row.expires is not None or STALE_KEY in row.values
-            if is_lost or row.is_withdrawn or can_expire or row.crashes or row.maybe_received:
+            if is_unreadable or is_gone or can_expire or row.crashes or row.maybe_received:
                 batch = self._without_ended(batch, started)
                 if not batch.rows:
                     return
                 if any(row.crashes >= MAX_CRASHES - 1 for row in batch.rows):
                     send = self._send_watched
                 break
-        if outcomes.outage.is_unreachable and outcomes.defer(batch.rows, started):
-            return
+        if outcomes.outage.is_unreachable:
+            is_deferred = outcomes.defer(batch.rows, started)
+            if is_deferred:
+                return
         try:
             outcomes.begin(batch.rows)
             if send == self._send_watched:
@@ -369,9 +416,8 @@ class Lane:
             if self._context.hidden_values.mask() is None:
                 outcomes.answered(batch.rows, results, started)
             else:
-                await outcomes.record_masked(
-                    batch.rows, results, partial(outcomes.answered, batch.rows, results, started)
-                )
+                record = partial(outcomes.answered, batch.rows, results, started)
+                await outcomes.record_masked(batch.rows, results, record)
         finally:
             self.load.under_way -= 1
             if self._draining or self.flow.switch.is_off:
@@ -393,7 +439,10 @@ class Lane:
             POOLED_ATTEMPT.reset(token)
 
     async def _send_watched(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
-        """Sends deliveries that another crash may park. A delivery from the broker has no row."""
+        """Sends deliveries that another crash may park, under the watch of the journal of running attempts.
+
+        A delivery from the broker has no row in this store, so the journal gets its id.
+        """
         keys = [row.row if row.row > 0 else row.id for row in batch.rows]
         return await self._context.store.inflight.watch(keys, partial(self._grouping.send, batch, task))
 
@@ -401,21 +450,29 @@ class Lane:
         """Records an interrupted attempt. Deliveries with a result keep it; the target may have received the others."""
         if batch.rows[0].left_rows is not None:
             batch.results[0] = Receipt(note="interrupted; the rows that were not written went on alone")
-        known = sorted(batch.results)
-        self.outcomes.answered([batch.rows[at] for at in known], [batch.results[at] for at in known], started)
-        for at, row in enumerate(batch.rows):
-            if at not in batch.results:
+        answered = sorted(batch.results)
+        rows = [batch.rows[position] for position in answered]
+        results = [batch.results[position] for position in answered]
+        self.outcomes.answered(rows, results, started)
+        for position, row in enumerate(batch.rows):
+            if position not in batch.results:
                 self.outcomes.interrupted(row)
 
     def _without_ended(self, batch: Batch, now: float) -> Batch:
-        """The deliveries that may be sent. A batch that its target may have already does not expire, and a repeat
-        without its erased members keeps its id."""
+        """Settles the deliveries that must not be sent, and returns a batch of the others.
+
+        A batch that its target may have already does not expire. A repeat without its erased members keeps its id.
+        """
         may_expire = not batch.id or not any(row.maybe_sent or row.crashes or row.maybe_received for row in batch.rows)
-        rows = [row for row in batch.rows if self.outcomes.may_send(row, now, may_expire=may_expire)]
+        rows = []
+        for row in batch.rows:
+            is_settled = self.outcomes.settle_if_unsendable(row, now, may_expire=may_expire)
+            if not is_settled:
+                rows.append(row)
         if len(rows) == len(batch.rows):
             return batch
-        erased = sum(row.row in self._context.store.erased_deliveries for row in batch.rows)
-        is_repeat = batch.id == batch.rows[0].batch and len(rows) + erased == len(batch.rows)
+        erased_count = sum(row.row in self._context.store.erased_deliveries for row in batch.rows)
+        is_repeat = batch.id == batch.rows[0].batch and len(rows) + erased_count == len(batch.rows)
         return Batch(batch.id, rows) if is_repeat else self._grouping.regroup(rows)
 
     def _requeue(self, batch: Batch) -> None:
@@ -435,13 +492,18 @@ class Lane:
         return self.connection.target is not None and not self._draining and not self.flow.switch.is_off
 
     def admits_for_group(self) -> bool:
-        """Whether a delivery of a group may be tried here now. True while paused when it is time for a probe."""
-        return self.is_connected and self.flow.admit_for_group()
+        """Admits a delivery of a group, and returns whether it may be tried here now.
+
+        A paused target admits one when a probe is due, and that uses up the probe.
+        """
+        if not self.is_connected:
+            return False
+        return self.flow.admit_for_group()
 
     async def send_for_group(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
         """Sends a delivery of a group, or the question of another target, within the rate limit of this target."""
         self.load.under_way += 1
-        before = WORK.get()
+        outer_work = WORK.get()
         try:
             WORK.set(self.connection.work)
             await self._rate_limit.acquire()
@@ -450,7 +512,7 @@ class Lane:
             with threads_of(f"target.{self.name}"):
                 return await self._grouping.sender.send(row, task)
         finally:
-            WORK.set(before)
+            WORK.set(outer_work)
             self.load.under_way -= 1
             self._notify_if_idle()
 
@@ -472,8 +534,10 @@ class Lane:
             self.connection.self_timed.wind_down(NotAttempted("the target was closed before this transaction"))
 
     async def drain(self) -> None:
-        """Closes the lane and returns when all running attempts have ended and are committed. Other deliveries stay in
-        the store."""
+        """Closes the lane, and waits until all running attempts have ended and are committed.
+
+        Other deliveries stay in the store.
+        """
         self.close()
         await self._wait_until_idle()
         await self.queue.stop()

@@ -1,5 +1,7 @@
-"""Brings deliveries from the outbox to the lanes. Each target has a limited window of rows in memory; the others wait
-in the store."""
+"""Brings deliveries from the outbox to the lanes.
+
+Each target has a limited window of rows in memory. Its other rows wait in the store.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +41,7 @@ _target_of = attrgetter("target")
 
 
 class ReadyRows:
-    """Rows in the order in which they are processed."""
+    """A queue of the rows that wait for a worker, in the order in which they are tried."""
 
     def __init__(self) -> None:
         self.rows: deque[StoredDelivery] = deque()
@@ -63,52 +65,58 @@ class ReadyRows:
 
     def remove(self, number: int) -> bool:
         """Takes a row out. Returns whether it was here."""
-        place = next((place for place, row in enumerate(self.rows) if row.row == number), None)
-        if place is not None:
-            del self.rows[place]
-        return place is not None
+        for position, row in enumerate(self.rows):
+            if row.row == number:
+                del self.rows[position]
+                return True
+        return False
 
     async def next(self) -> StoredDelivery:
-        """The next row. Waits until there is one."""
+        """Takes the next row, and waits until there is one."""
         while not self.rows:
-            taker: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            self._waiters.append(taker)
+            waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+            self._waiters.append(waiter)
             try:
-                await taker
+                await waiter
             except asyncio.CancelledError:
-                if taker in self._waiters:
-                    self._waiters.remove(taker)
-                elif not taker.cancelled():
+                if waiter in self._waiters:
+                    self._waiters.remove(waiter)
+                elif not waiter.cancelled():  # it was woken for a row, which another worker must take now
                     self._wake()
                 raise
         return self.rows.popleft()
 
     def next_ready(self) -> StoredDelivery | None:
-        """The next row, None when there is none now."""
+        """Takes the next row without waiting. Returns None when the queue is empty."""
         return self.rows.popleft() if self.rows else None
 
     def take(self, count: int) -> list[StoredDelivery]:
-        """The next rows that are there now, `count` at most."""
+        """Takes up to `count` rows without waiting."""
         rows = self.rows
         return [rows.popleft() for _ in range(min(count, len(rows)))]
 
     def arrival(self) -> asyncio.Event:
-        """An event that is set when the next row is added."""
+        """Returns an event that is set when the next row is added."""
         self._arrival.clear()
         return self._arrival
 
     def _wake(self, count: int = 1) -> None:
+        """Wakes up to `count` waiting workers."""
         self._arrival.set()
         while self._waiters and count:
-            taker = self._waiters.pop()  # the worker that ran last is still in the processor's cache
-            if not taker.done():
-                taker.set_result(None)
+            waiter = self._waiters.pop()  # the worker that ran last is still in the processor's cache
+            if not waiter.done():
+                waiter.set_result(None)
                 count -= 1
 
 
 class PrefetchWindow:
-    """The due rows of one target. New rows come directly from their commit while there is room and no older row waits
-    in the store; otherwise they are read from the store by due time. A row occupies its place until `release`."""
+    """Keeps the due rows of one target in memory. It is the `DeliveryQueue` of a lane.
+
+    New rows come directly from their commit while there is room and no older row waits in the store. Otherwise they are
+    read from the store by due time. A row occupies its slot until `release`, so it is not read a second time while it
+    is under way.
+    """
 
     def __init__(self, target: str, store: Store, clock: Clock, rows: int = MAX_ROWS) -> None:
         self.target = target
@@ -116,28 +124,39 @@ class PrefetchWindow:
         self._clock = clock
         self._max_rows = rows
         self._ready = ReadyRows()
-        self.next, self.next_ready, self.requeue = self._ready.next, self._ready.next_ready, self._ready.requeue
-        self.arrival, self.take_ready = self._ready.arrival, self._ready.take
-        self.add_local, self.remove_local = self._ready.add, self._ready.remove
+        self.next = self._ready.next
+        self.next_ready = self._ready.next_ready
+        self.requeue = self._ready.requeue
+        self.arrival = self._ready.arrival
+        self.take_ready = self._ready.take
+        self.add_local = self._ready.add
+        self.remove_local = self._ready.remove
         self._sizes: dict[int, int] = {}
+        """The occupied slots: the bytes in memory for each row number."""
         self._total_bytes = 0
         self._more_in_store = True
+        """Whether the store may have due rows that are not in memory."""
         self.reading = False
         """True while due rows are being read from the store."""
-        self._paging = False
+        self._is_reading_page = False
         self._held_back: list[StoredDelivery] | None = None
         """The new rows while older ones are being read, which they must not pass."""
-        self._removed_while_paging: set[int] = set()
+        self._removed_while_reading: set[int] = set()
+        """Rows that were released while a page was read. The page may have outdated copies of them."""
         self._to_read_again: set[int] = set()
+        """Rows whose bodies may have changed in the store; see `put_back`."""
         self._skipped: set[int] = set()
         self._removed_while_collecting: set[int] | None = None
+        """Rows that were released while `rest_of_batch` read the store; None at other times."""
         self._changed = asyncio.Event()
         self._half_empty = asyncio.Event()
         self._is_too_slow = False
 
     async def wait_for_room(self) -> bool:
-        """Waits a moment until half of the window is free. Returns False when the target is too slow for that; later
-        calls then return at once until it has caught up."""
+        """Waits a moment until half of the window is free.
+
+        Returns False when the target is too slow for that. Later calls then return at once until it has caught up.
+        """
         if len(self._sizes) <= self._max_rows // 2 or self._more_in_store:
             return True
         if not self._is_too_slow:
@@ -154,25 +173,30 @@ class PrefetchWindow:
             self._held_back += rows
             if len(self._held_back) > self._max_rows:
                 self.refresh()
-        elif not self._add_while_room(rows):
-            self.refresh()
+        else:
+            has_added_all = self._add_while_room(rows)
+            if not has_added_all:
+                self.refresh()
 
     def _add_while_room(self, rows: Iterable[StoredDelivery]) -> bool:
         """Adds the rows that are not in memory yet. Returns whether there was room for all."""
-        sizes, total, max_rows, has_room = self._sizes, self._total_bytes, self._max_rows, True
+        sizes = self._sizes
+        total_bytes = self._total_bytes
+        max_rows = self._max_rows
+        has_room = True
         added = []
         for row in rows:
             if row.row in sizes:
                 continue
             size = 0 if row.content is None else row.size
-            if sizes and (len(sizes) >= max_rows or total + size > MAX_BYTES):
+            if sizes and (len(sizes) >= max_rows or total_bytes + size > MAX_BYTES):
                 has_room = False
                 break
             sizes[row.row] = size
-            total += size
+            total_bytes += size
             added.append(row)
         if added:
-            self._total_bytes = total
+            self._total_bytes = total_bytes
             self._ready.extend(added)
         return has_room
 
@@ -189,8 +213,10 @@ class PrefetchWindow:
         return not self._sizes or (len(self._sizes) < self._max_rows and self._total_bytes + size <= MAX_BYTES)
 
     def reserve_follower(self, row: StoredDelivery) -> bool:
-        """Reserves a row that is published together with an earlier one of the same order key, so that it is not read
-        again. Returns False when it is in memory already, or when there is no room."""
+        """Reserves a slot for a row that is published together with an earlier one of the same order key.
+
+        The row is then not read again. Returns False when it is in memory already, or when there is no room.
+        """
         size = _bytes_in_memory(row)
         if row.row in self._sizes or row.row in self._to_read_again or not self._has_room(size):
             return False
@@ -203,24 +229,25 @@ class PrefetchWindow:
         return row.row in self._sizes
 
     def release(self, row: StoredDelivery) -> None:
-        """Frees the place of a row whose outcome is on disk, or which returns to the store."""
+        """Frees the slot of a row whose outcome is on disk, or which returns to the store."""
         self.release_all((row,))
 
     def release_all(self, rows: Sequence[StoredDelivery]) -> None:
-        """`release` for each row."""
-        numbers, half = [row.row for row in rows], self._max_rows // 2
-        before = len(self._sizes)
+        """Frees the slots of several rows, and wakes the tasks that wait for room."""
+        numbers = [row.row for row in rows]
+        half = self._max_rows // 2
+        count_before = len(self._sizes)
         self._remove(numbers)
         if self._to_read_again:
             self._to_read_again.difference_update(numbers)
-        if len(self._sizes) <= half <= before:
+        if len(self._sizes) <= half <= count_before:
             self._is_too_slow = False
             self._half_empty.set()
         if self._more_in_store and len(self._ready.rows) < half:
             self._changed.set()
 
     def skip(self, rows: Sequence[StoredDelivery]) -> None:
-        """Leaves rows in the store until `end_skipping`, so that later ones get their places."""
+        """Leaves rows in the store until `end_skipping`, so that later ones get their slots."""
         self._skipped.update(row.row for row in rows)
         self.release_all(rows)
 
@@ -231,47 +258,57 @@ class PrefetchWindow:
             self.refresh()
 
     def _remove(self, numbers: Sequence[int]) -> None:
+        """Frees slots, and notes that for the reads that are running."""
         sizes = self._sizes
         for number in numbers:
             self._total_bytes -= sizes.pop(number, 0)
-        if self._paging:
-            self._removed_while_paging.update(numbers)
+        if self._is_reading_page:
+            self._removed_while_reading.update(numbers)
         if self._removed_while_collecting is not None:
             self._removed_while_collecting.update(numbers)
 
     async def rest_of_batch(self, first: StoredDelivery) -> tuple[list[StoredDelivery], bool]:
-        """The other due rows of a batch that was sent before, and whether these are all that may still be sent. Waits
-        for rows whose last outcome is being written."""
+        """Takes the other due rows of a batch that was sent before.
+
+        Also returns whether these are all that may still be sent. Waits for rows whose last outcome is being written.
+        """
         while True:
-            self._removed_while_collecting = ended = set[int]()
+            released: set[int] = set()
+            self._removed_while_collecting = released
             try:
-                found, whole = await self._store.query(delivery_batches.read_batch, first.batch, self.target)
+                members, is_complete = await self._store.query(delivery_batches.read_batch, first.batch, self.target)
             finally:
                 self._removed_while_collecting = None
-            others = [row for row in found if row.row != first.row]
+            others = [row for row in members if row.row != first.row]
             ready = {row.row for row in self._ready.rows}
-            if all(row.row in ready or (row.row not in self._sizes and row.row not in ended) for row in others):
+            unqueued = {row.row for row in others} - ready
+            if not any(number in self._sizes or number in released for number in unqueued):
                 break
             await asyncio.sleep(BATCH_POLL_S)
         numbers = {row.row for row in others}
         self._ready.rows = deque(row for row in self._ready.rows if row.row not in numbers)
         for row in others:
             if row.row not in ready:
-                self._sizes[row.row] = size = _bytes_in_memory(row)
+                size = _bytes_in_memory(row)
+                self._sizes[row.row] = size
                 self._total_bytes += size
-        return others, whole
+        return others, is_complete
 
     def withdraw(self, number: int) -> bool:
-        """Prevents a row from being tried until `put_back`, so that its body can be changed in the store. Returns False
-        when it is under way."""
+        """Prevents a row from being tried until `put_back`, so that its body can be changed in the store.
+
+        Returns False when the row is under way.
+        """
         if number not in self._sizes:
             self._sizes[number] = 0
             return True
         return self._ready.remove(number)
 
     def put_back(self, number: int) -> None:
-        """Reads the row again from the store. A copy that was read before has the old body and must not be
-        published."""
+        """Lets a withdrawn row be read again from the store.
+
+        A copy that was read before has the old body and must not be published.
+        """
         self._remove((number,))
         self._to_read_again.add(number)
         self.refresh()
@@ -305,7 +342,7 @@ class PrefetchWindow:
 
     @property
     def rows(self) -> Collection[int]:
-        """The numbers of these rows."""
+        """The numbers of the rows in memory, including those under way."""
         return self._sizes.keys()
 
     @property
@@ -318,13 +355,13 @@ class PrefetchWindow:
         while True:
             self.reading = True
             try:
-                wait = await self._read_due()
+                wait_s = await self._read_due()
             except StoreError as error:
                 log.warning("target %s: the store cannot be read now: %s", self.target, error)
-                wait = READ_RETRY_S
+                wait_s = READ_RETRY_S
             finally:
                 self.reading = False
-            await self._wait_for_change(wait)
+            await self._wait_for_change(wait_s)
 
     async def _read_due(self) -> float | None:
         """Fills the window. Returns the seconds until the next row is due, None when only a change can make one due."""
@@ -337,31 +374,40 @@ class PrefetchWindow:
         await self._read_page(now, room)
         if self._more_in_store:
             return None if self._sizes else 0.0
-        following = await self._store.read(engine_queries.next_due, self.target, now)
-        return None if following is None else max(following - self._clock.now(), 0.001)
+        next_due = await self._store.read(engine_queries.next_due, self.target, now)
+        return None if next_due is None else max(next_due - self._clock.now(), 0.001)
 
     async def _read_page(self, now: float, room: int) -> None:
-        """Adds the next due rows, and behind them those that were committed meanwhile. These are added after a failed
-        read too: a row that cannot be read must not stop the target."""
+        """Adds the next due rows of the store, and behind them the rows that were committed meanwhile.
+
+        The newer rows are added after a failed read too: a row that cannot be read must not stop the target.
+        """
         rows: list[StoredDelivery] = []
         newer: list[StoredDelivery] = []
         self._held_back = newer if self._more_in_store else None
-        self._more_in_store, self._paging, more = False, True, False
+        self._more_in_store = False
+        self._is_reading_page = True
+        has_more = False
         try:
-            known = self._skipped.union(self._sizes) if self._skipped else self._sizes
-            rows, more = await self._store.read(read_due, self.target, now, room, known, MAX_BYTES - self._total_bytes)
+            excluded = self._skipped.union(self._sizes) if self._skipped else self._sizes
+            free_bytes = MAX_BYTES - self._total_bytes
+            rows, has_more = await self._store.read(read_due, self.target, now, room, excluded, free_bytes)
         finally:
-            self._paging, self._held_back = False, None
+            self._is_reading_page = False
+            self._held_back = None
             # A row may have been added by `enqueue`, and even have been settled, while this read ran.
-            gone, self._removed_while_paging = self._removed_while_paging, set()
-            rows = [row for row in (rows if more else rows + newer) if row.row not in gone]
-            if not self._add_while_room(rows) or more:
+            released = self._removed_while_reading
+            self._removed_while_reading = set()
+            if not has_more:
+                rows = rows + newer
+            has_added_all = self._add_while_room([row for row in rows if row.row not in released])
+            if has_more or not has_added_all:
                 self._more_in_store = True
-            if any(row.row in gone for row in newer):  # it may have become due again after its release
+            if any(row.row in released for row in newer):  # it may have become due again after its release
                 self.refresh()
 
     async def _wait_for_change(self, seconds: float | None) -> None:
-        """Returns after a change or after that time."""
+        """Waits for a change, at most `seconds` if they are given."""
         if seconds is None:
             await self._changed.wait()
             return
@@ -370,33 +416,38 @@ class PrefetchWindow:
 
 
 def _bytes_in_memory(row: StoredDelivery) -> int:
-    """The body of a row in memory. A large body stays in its file and counts as 0."""
+    """The size of a row's body in memory. A large body stays in its file and counts as 0."""
     return 0 if row.content is None else row.size
 
 
 class OutboxRelay:
-    """Passes committed rows to the window of their target. `on_key_request` is called for a message whose idempotency
-    key another node decides on."""
+    """Passes committed rows to the window of their target."""
 
     def __init__(self, windows: dict[str, PrefetchWindow]) -> None:
         self.windows = windows
         self.on_staged: Callable[[NewMessage], None] = lambda message: None
+        """Called for a message that waits at a stage for the rest of its planning."""
         self.on_key_request: Callable[[], None] = lambda: None
-        """Called for a message that waits for the decision on its idempotency key."""
+        """Called for a message that waits for another node's decision on its idempotency key."""
 
     def enqueue(self, rows: Sequence[StoredDelivery]) -> None:
         """Passes on the rows of one commit in order. A row without a window stays in the store."""
-        for target, some in groupby(rows, _target_of):
+        for target, target_rows in groupby(rows, _target_of):
             window = self.windows.get(target)
             if window is not None:
-                window.enqueue(some)
+                window.enqueue(target_rows)
 
     async def wait_for_room(self, targets: Iterable[str]) -> bool:
-        """Lets fast targets catch up, so that their next rows need not be read from the store again. Returns False when
-        one of them is too slow for that."""
+        """Lets fast targets catch up, so that their next rows need not be read from the store again.
+
+        Returns False when one of them is too slow for that.
+        """
         for target in targets:
             window = self.windows.get(target)
-            if window is not None and not await window.wait_for_room():
+            if window is None:
+                continue
+            has_room = await window.wait_for_room()
+            if not has_room:
                 return False
         return True
 
@@ -407,13 +458,17 @@ class OutboxRelay:
             window.reschedule()
 
     def on_stored(self, message: NewMessage, stored: Stored) -> None:
-        """A message is on disk: its deliveries go to the lanes. A message whose planning is not finished goes to
-        `on_staged`."""
+        """Passes the deliveries of a committed message to their lanes.
+
+        A message whose planning is not finished goes to `on_key_request` or `on_staged`.
+        """
         rows = stored.deliveries
         if len(rows) > 1:
             self.enqueue(rows)
-        elif rows and (window := self.windows.get(rows[0].target)) is not None:
-            window.enqueue(rows)
+        elif rows:
+            window = self.windows.get(rows[0].target)
+            if window is not None:
+                window.enqueue(rows)
         if message.stage == KEY_PENDING:
             self.on_key_request()
         elif (message.stage or message.made_messages) and has_unplanned((message,)) and not stored.duplicate:

@@ -1,5 +1,8 @@
-"""The outcome of each attempt: decided by the failure policy, written to the store, and passed on to the sender that
-waits for it."""
+"""Turns the results of attempts into outcomes, commits them, and passes them on to senders that wait.
+
+A lane calls `begin` before an attempt, and `answered` or `failed` after it. A delivery keeps its slot in the queue and
+its record as under way until its outcome is on disk.
+"""
 
 from __future__ import annotations
 
@@ -73,15 +76,18 @@ _outcome_key = attrgetter("route", "made", "nr", "media", "values", "exchange")
 
 
 class BatchFailure(Struct, frozen=True):
-    """The weight of a failed delivery of a batch. With an `id` the whole batch failed: that is one failure of
-    the target, held against it where `counts` is true, and `mask` hides the secrets of all its bodies. A delivery that
-    was rejected by itself leaves the batch: `leaves_batch`. Without `keeps_evidence` the response is not stored."""
+    """Describes how the failure of a delivery relates to its batch."""
 
     id: str = ""
+    """The id of the batch, if it has failed as a whole."""
     counts: bool = True
+    """Whether the failure counts against the target. That is true for only one member of a failed batch."""
     mask: Mask | None = None
+    """Hides the secrets of all bodies of the batch."""
     leaves_batch: bool = False
+    """Whether the delivery was rejected by itself, and is no member any more."""
     keeps_evidence: bool = True
+    """Whether the target's response is stored."""
 
 
 class RefusedInBatch(Rejected):
@@ -93,11 +99,13 @@ class RefusedInBatch(Rejected):
 
 
 ALONE = BatchFailure()
+"""The failure of a delivery that has no batch."""
 REJECTED_APART = BatchFailure(leaves_batch=True)
+"""The failure of one delivery in an attempt that has a result for each."""
 
 
 class OutcomeWriter:
-    """Writes the outcomes of one lane. `on_idle` is called when no write is left."""
+    """Writes the outcomes of one lane."""
 
     def __init__(
         self,
@@ -113,22 +121,26 @@ class OutcomeWriter:
         self.wrong_values: deque[int] = deque(maxlen=1000)
         """The last rows in which the target has refused or not found the value of a waiting caller."""
         self.on_idle: Callable[[], None] = lambda: None
+        """Called when no write is left."""
         self._settings = settings
         self._flow = flow
         self._queue = queue
         self._context = context
         self._inflight_slots: dict[int, int] = {}
-        self._uncommitted = 0
-        self._newest: asyncio.Future[Any] | None = None
+        """For each row under way its slot in the journal of running attempts; 0 when it has none."""
+        self._pending_writes = 0
+        self._last_write: asyncio.Future[Any] | None = None
         self._collected: list[Settlement] = []
+        """The successes that wait for `flush`."""
         self._store = context.outcomes if isinstance(context.outcomes, LocalOutcomes) else None
         self._recorder = SentRecorder()
         self._message_mask: Mask | None = None
+        """The mask that `record_masked` has found, while it records."""
 
     @property
     def is_idle(self) -> bool:
         """Whether every outcome is on disk."""
-        return self._uncommitted == 0
+        return self._pending_writes == 0
 
     @property
     def under_way(self) -> Collection[int]:
@@ -138,26 +150,30 @@ class OutcomeWriter:
     def flush(self) -> asyncio.Future[Any] | None:
         """Hands the collected outcomes to the store. Returns the newest write."""
         if self._store is not None and self._collected:
-            settlements, self._collected = self._collected, []
-            self._newest = self._store.settle_all(settlements)
-            self._newest.add_done_callback(partial(self._all_committed, settlements))
-        return self._newest
+            settlements = self._collected
+            self._collected = []
+            self._last_write = self._store.settle_all(settlements)
+            self._last_write.add_done_callback(partial(self._on_all_committed, settlements))
+        return self._last_write
 
     def begin_write(self) -> None:
         """Counts another write of this lane as running, until `end_write`."""
-        self._uncommitted += 1
+        self._pending_writes += 1
 
     def end_write(self) -> None:
         """Ends a write, whether it succeeded or not."""
-        self._uncommitted -= 1
-        if not self._uncommitted:
+        self._pending_writes -= 1
+        if not self._pending_writes:
             self.on_idle()
 
     def begin(self, rows: Sequence[StoredDelivery]) -> None:
-        """Records that the deliveries are under way. A record stands until the outcome is on disk: after a crash the
-        next start knows by it that the target may have the delivery. Raises StoreError: they must not be sent."""
-        for place, slot in enumerate(self._context.outcomes.begin(rows)):
-            self._inflight_slots[rows[place].row] = slot
+        """Records that the deliveries are under way, until their outcomes are on disk.
+
+        After a crash this record shows that the target may have them. Raises StoreError: then they must not be sent.
+        """
+        slots = self._context.outcomes.begin(rows)
+        for position, slot in enumerate(slots):
+            self._inflight_slots[rows[position].row] = slot
 
     def withdraw(self, rows: Sequence[StoredDelivery]) -> None:
         """Takes `begin` back for deliveries that wait, and of which nothing was sent."""
@@ -165,34 +181,46 @@ class OutcomeWriter:
         for row in rows:
             self._inflight_slots[row.row] = 0
 
-    def may_send(self, row: StoredDelivery, now: float, *, may_expire: bool = True) -> bool:
-        """Whether a delivery may be sent. One that has expired ends here. One that was under way when a process ended
-        is parked, where an operator has to decide. So is one that cannot be read."""
+    def settle_if_unsendable(self, row: StoredDelivery, now: float, *, may_expire: bool = True) -> bool:
+        """Settles a delivery that must not be sent, and returns whether it did so.
+
+        An erased or expired delivery ends. An unreadable one is parked. So is one that was under way when a process
+        ended, where an operator has to decide.
+        """
         if row.is_withdrawn or row.row in self._context.store.erased_deliveries:
-            ended = Settlement(delivery=row, state="dropped", reason="erased", counts=False)
-            # This outcome may overtake the write that ends the request of a caller who has left.
-            self.settle(replace(ended, state="expired", reason="expired") if CALLER_HEADER in row.headers else ended)
-            return False
-        if damage := why_unreadable(row.values, row.headers):
+            outcome = Settlement(delivery=row, state="dropped", reason="erased", counts=False)
+            if CALLER_HEADER in row.headers:
+                # This outcome may overtake the write that ends the request of a caller who has left.
+                outcome = replace(outcome, state="expired", reason="expired")
+            self.settle(outcome)
+            return True
+        damage = why_unreadable(row.values, row.headers)
+        if damage:
             self._park(row, damage, maybe_sent=False, cause="unstored" if UNSTORED_KEY in row.headers else "")
-            return False
+            return True
         if may_expire and row.expires is not None and now >= row.expires and not self._settings.expiry_suspended:
             self.settle(Settlement(delivery=row, state="expired", reason="expired", counts=False))
-            return False
+            return True
         if (row.crashes or row.maybe_received) and self.policy.parks_unknown(row):
             self._park(row, ENDED_DURING_ATTEMPT)
-            return False
-        stale = self._context.doubts.find_stale(row, now) if may_expire and STALE_KEY in row.values else None
-        if stale is not None:
-            self.failed(row, stale, now)
-        return stale is None
+            return True
+        if may_expire and STALE_KEY in row.values:
+            error = self._context.doubts.find_stale(row, now)
+            if error is not None:
+                self.failed(row, error, now)
+                return True
+        return False
 
     def defer(self, rows: Sequence[StoredDelivery], now: float) -> bool:
-        """Lets deliveries of an unreachable target wait in the store without an attempt. False: they must be tried."""
+        """Lets deliveries of an unreachable target wait in the store without an attempt.
+
+        Returns False when they must be tried.
+        """
         if any(map(self._needs_attempt, rows)):
             return False
         ages = [self.policy.age(row.since or row.accepted_at, now) for row in rows]
-        if (until := self.outage.untried_until(rows, ages, now)) is None:
+        until = self.outage.untried_until(rows, ages, now)
+        if until is None:
             return False
         for row in rows:
             self.settle(
@@ -201,8 +229,11 @@ class OutcomeWriter:
         return True
 
     def _needs_attempt(self, row: StoredDelivery) -> bool:
-        """Somebody waits for the result, or a deferral would lose something: the count of crashes, the note of a
-        release or a question, or the id of a batch, which needs all its members due together."""
+        """Whether a delivery must be tried although its target is unreachable.
+
+        Somebody waits for the result, or a deferral would lose something: the count of crashes, the note of a release
+        or a question, or the id of a batch, which needs all its members due together.
+        """
         has_history = row.crashes or row.is_released or row.question or row.maybe_received or row.batch
         return bool(has_history) or self._is_awaited(row) or is_marked(row.headers)
 
@@ -214,10 +245,12 @@ class OutcomeWriter:
         if len(rows) == 1:
             self._answered_one(rows[0], results[0], started, ended)
             return
-        at = 0
-        for (result, _), run in groupby(zip(results, list(map(_outcome_key, rows)), strict=True)):
-            alike = rows[at : at + len(list(run))]
-            at += len(alike)
+        keys = list(map(_outcome_key, rows))  # all at once, because recording an outcome changes its row
+        position = 0
+        for (result, _), run in groupby(zip(results, keys, strict=True)):
+            count = len(list(run))
+            alike = rows[position : position + count]
+            position += count
             exchange = alike[0].exchange
             are_usual = len(alike) > 1 and (exchange is None or not exchange.unexpected)
             if are_usual and not isinstance(result, Exception) and not self._is_awaited(alike[0]):
@@ -229,44 +262,49 @@ class OutcomeWriter:
     async def record_masked(
         self, rows: Sequence[StoredDelivery], results: Iterable[object], record: Callable[[], None]
     ) -> None:
-        """Calls `record` when the hidden values are known that the errors among the results may repeat. It is called
-        also when the search is cancelled."""
+        """Looks up the hidden values that errors among the results may repeat, then calls `record`.
+
+        `record` is called also when the search is cancelled, so that no outcome is lost.
+        """
         hidden = self._context.hidden_values
-        mask, pairs = hidden.mask(), list(zip(rows, results, strict=False))
+        mask = hidden.mask()
+        pairs = list(zip(rows, results, strict=False))
         failed = [row for row, result in pairs if isinstance(result, BaseException) and may_repeat_values(row, result)]
         if mask is None and not any(has_answer(result) for _, result in pairs):
             failed = []
         if not failed:
             record()
             return
-        known, mask = None, mask or self._context.mask
+        message_mask = None
+        mask = mask or self._context.mask
         try:
-            known = await hidden.read(mask, failed)
+            message_mask = await hidden.read(mask, failed)
         finally:
-            self._message_mask = known or without_origin(mask, failed)
+            self._message_mask = message_mask or without_origin(mask, failed)
             try:
                 record()
             finally:
                 self._message_mask = None
 
     def _is_awaited(self, row: StoredDelivery) -> bool:
-        is_taken = row.is_request or row.on_outcome is not None or RESPONSE_ROUTE_KEY in row.values
-        return is_taken or reply_spec_for(self._context.replies, row) is not None
+        """Whether a step, a route or a sender waits for the outcome of this delivery."""
+        is_response_used = row.is_request or row.on_outcome is not None or RESPONSE_ROUTE_KEY in row.values
+        return is_response_used or reply_spec_for(self._context.replies, row) is not None
 
     def _answered_one(
         self, row: StoredDelivery, result: Receipt | Exception | None, started: float, ended: float
     ) -> None:
-        context, route = self._context, row.values.get(RESPONSE_ROUTE_KEY)
-        if route and isinstance(result, Receipt) and _answer_of(result).is_absent and not context.reads_status(route):
-            result = Rejected(f"not found, so there is no response for route {route}", code="D448")
-            remedy = f"read source.status in route {route} to get it there"
-            note_guess(
-                '"not found" is a dead letter, and no response', remedy, f"target.{row.target}", is_information=True
-            )
+        """Records the result of one delivery. A receipt can still turn out to be a failure."""
+        context = self._context
+        response_route = row.values.get(RESPONSE_ROUTE_KEY)
+        if response_route and isinstance(result, Receipt):
+            is_absent = _answer_of(result).is_absent
+            if is_absent and not context.reads_status(response_route):
+                result = _reject_not_found(row, response_route)
         if CALLER_HEADER in row.headers and isinstance(result, Receipt):
             if result.reply is not None and 400 <= result.reply.status < 500:
                 self.wrong_values.append(row.row)
-            result = self._unless_put_off(row, result)
+            result = self._retry_for_late_caller(row, result)
         if row.exchange is not None and row.exchange.unexpected and isinstance(result, Receipt):
             if context.is_strict(row.route):
                 result = to_error(row, row.exchange)
@@ -281,28 +319,30 @@ class OutcomeWriter:
             context.doubts.note_sent(row, started)
         if not is_marked(row.headers):
             context.counters.delivered(row.route, row.target, ended - started, ended - row.accepted_at)
-        is_request, row.deletion = row.is_request, None if result is None else result.deletion
-        spec = reply_spec_for(context.replies, row) if context.replies and not is_request else None
-        reply = None if spec is None else delivered_reply(spec, row.uid, result)
+        is_request = row.is_request
+        row.deletion = None if result is None else result.deletion
+        reply_spec = reply_spec_for(context.replies, row) if context.replies and not is_request else None
+        reply = None if reply_spec is None else delivered_reply(reply_spec, row.uid, result)
         exchange, recorder = self._take_exchange(row)
         if row.on_outcome is not None and not is_request:  # nothing is recorded
             self.settle(Settlement(delivery=row, state="delivered"), reply)
             return
         keeps_sent = row.on_outcome is None and context.keeps_sent(row.route)
         note = "" if result is None else recorder.note(result.note)
+        response = None if result is None else result.reply
         settlement = Settlement(
             delivery=row,
             state="delivered",
             note=note,
             reply=None if reply is None else encode_reply(reply),
-            decides=spec is None or spec.target is not None,
+            decides=reply_spec is None or reply_spec.target is not None,
             answer=_answer_of(result, note, exchange) if is_request else None,
             shadow_answer=context.keep_answer(row, "delivered", result, "") if row.values else None,
-            sent=recorder.record(row, exchange, started, result.reply if result else None) if keeps_sent else None,
+            sent=recorder.record(row, exchange, started, response) if keeps_sent else None,
         )
-        if RESPONSE_ROUTE_KEY in row.values and result is not None and result.reply is not None:
-            settlement = replace(settlement, response=encode_reply(result.reply))
-        if spec is None and not is_request:
+        if RESPONSE_ROUTE_KEY in row.values and response is not None:
+            settlement = replace(settlement, response=encode_reply(response))
+        if reply_spec is None and not is_request:
             self._collect((settlement,))
         else:
             self.settle(settlement, reply)
@@ -310,44 +350,59 @@ class OutcomeWriter:
     def _delivered_all(
         self, rows: Sequence[StoredDelivery], receipt: Receipt | None, started: float, ended: float
     ) -> None:
-        """`_answered_one` for successful deliveries with equal outcomes for which no sender waits."""
-        context, first = self._context, rows[0]
+        """Records successful deliveries with equal outcomes, for which no sender waits.
+
+        The effect is that of `_answered_one` for each, but the common work is done once.
+        """
+        context = self._context
+        first = rows[0]
         self._flow.record_success()
         self.outage.record_answer(ended, is_retry=first.attempts > 0)
         if STALE_KEY in first.values:
             context.doubts.note_sent(first, started)
-        if waited := [ended - row.accepted_at for row in rows if not is_marked(row.headers)]:
+        waited = [ended - row.accepted_at for row in rows if not is_marked(row.headers)]
+        if waited:
             context.counters.delivered_all(first.route, first.target, ended - started, waited)
         exchange, recorder = self._take_exchange(first)
         note = "" if receipt is None else recorder.note(receipt.note)
         shadow_answer = context.keep_answer(first, "delivered", receipt, "")
-        sent: Mapping[int, bytes] = {}
+        records_by_size: Mapping[int, bytes] = {}
         if exchange is not None and context.keeps_sent(first.route):
-            sent = recorder.record_all(rows, exchange, started, receipt.reply if receipt else None)
+            records_by_size = recorder.record_all(rows, exchange, started, receipt.reply if receipt else None)
         settlements = []
         for row in rows:
-            row.exchange, row.deletion = None, None if receipt is None else receipt.deletion
+            row.exchange = None
+            row.deletion = None if receipt is None else receipt.deletion
             settlements.append(
                 Settlement(
-                    delivery=row, state="delivered", note=note, shadow_answer=shadow_answer, sent=sent.get(row.size)
+                    delivery=row,
+                    state="delivered",
+                    note=note,
+                    shadow_answer=shadow_answer,
+                    sent=records_by_size.get(row.size),
                 )
             )
         self._collect(settlements)
 
     def _collect(self, settlements: Sequence[Settlement]) -> None:
-        """Collects successes for which no sender waits. The successes of one turn of the event loop are written
-        together."""
+        """Collects successes for which no sender waits.
+
+        The successes of one iteration of the event loop are written together.
+        """
         if self._store is None:  # over a broker each has a receipt of its own
             for settlement in settlements:
                 self.settle(settlement)
             return
         if not self._collected:
-            self._uncommitted += 1
+            self._pending_writes += 1
             asyncio.get_running_loop().call_soon(self.flush)
         self._collected += settlements
 
     def failed(self, row: StoredDelivery, error: BaseException, started: float, batch: BatchFailure = ALONE) -> None:
-        """Decides the consequence of a failure, and stores the attempt with its outcome."""
+        """Records the error of a delivery.
+
+        Some errors park or postpone the delivery, and do not count as an attempt.
+        """
         if isinstance(error, (NeedsAttention, BodyDamaged)):
             self._park(row, str(error), maybe_sent=not isinstance(error, (ValueMissing, BodyDamaged)))
             return
@@ -359,17 +414,24 @@ class OutcomeWriter:
         if isinstance(error, NotAttempted) and not tries_next_member:
             self._postpone(row, error)
             return
-        now = self._context.clock.now()
-        (exchange, recorder), fields = self._take_exchange(row), batch.mask or self.mask_for(row)
-        if isinstance(error, DeliveryError) and error.evidence:  # the reason may quote a hidden field of the answer
-            fields = fields.with_values_of(error.evidence[:8192])
+        self._record_failed_attempt(row, error, started, batch)
 
-        def mask(text: str) -> str:
-            return fields.text(recorder.without_secrets(text))
+    def _record_failed_attempt(
+        self, row: StoredDelivery, error: BaseException, started: float, batch: BatchFailure
+    ) -> None:
+        """Lets the policy decide the consequence of a failure, and stores the attempt with its outcome."""
+        now = self._context.clock.now()
+        exchange, recorder = self._take_exchange(row)
+        mask = batch.mask or self.mask_for(row)
+        if isinstance(error, DeliveryError) and error.evidence:  # the reason may quote a hidden field of the answer
+            mask = mask.with_values_of(error.evidence[:8192])
+
+        def hide(text: str) -> str:
+            return mask.text(recorder.without_secrets(text))
 
         failure = self._classify(row, error, exchange)
-        failure = replace(failure, text=mask(failure.text))
-        self._log_failure(row, failure, error, fields)
+        failure = replace(failure, text=hide(failure.text))
+        self._log_failure(row, failure, error, mask)
         evidence = error.evidence if isinstance(error, DeliveryError) and batch.keeps_evidence else b""
         attempt = AttemptRecord(
             n=row.attempts + 1,
@@ -377,37 +439,46 @@ class OutcomeWriter:
             kind=failure.kind,
             code=failure.code,
             place=f"target.{row.target}",
-            params=_evidence(error, evidence, mask),
+            params=_attempt_params(error, evidence, hide),
             ms=(now - started) * 1000,
             batch=error.batch if isinstance(error, RefusedInBatch) else "",
         )
         age = 0.0 if self._settings.expiry_suspended else self.policy.age(row.since or row.accepted_at, now)
-        history = History(batch.id or row.id, row.attempts + 1, age)
+        history = History(id=batch.id or row.id, attempts=row.attempts + 1, age=age)
         disposition = self.policy.decide(row, failure, history, now, counts=batch.counts)
         if isinstance(error, UnexpectedResponse):
             disposition = Park(f"outcome unknown: {failure.text}")
-        self._counters(row).failed(row.route, row.target, failure.kind, not isinstance(disposition, (Dead, Park)))
+        is_retried = not isinstance(disposition, (Dead, Park))
+        self._counters(row).failed(row.route, row.target, failure.kind, is_retried)
         if isinstance(disposition, Dead) and has_answer(error) and (not batch.id or failure.kind == "permanent"):
             assert isinstance(error, DeliveryError)  # a rejected batch has one member; others fail together
-            disposition = Dead(disposition.reason + masked_words(error, fields, recorder.without_secrets))
+            disposition = Dead(disposition.reason + masked_words(error, mask, recorder.without_secrets))
         self.outage.record_failure(row, history.id, failure, now)
-        later = self.outage.defer_retry(row, failure, age, now)
-        if later is not None and isinstance(disposition, RetryAt) and disposition.at > now:
-            disposition = RetryAt(max(disposition.at, later))
+        deferred_until = self.outage.defer_retry(row, failure, age, now)
+        if deferred_until is not None and isinstance(disposition, RetryAt) and disposition.at > now:
+            disposition = RetryAt(max(disposition.at, deferred_until))
             attempt = replace(attempt, params={**attempt.params, CIRCUIT_OPEN: True})
         elif failure.after is not None:
             attempt = replace(attempt, params={**attempt.params, RETRY_AFTER: True})
-        sent = recorder.record(row, exchange, started, None, evidence) if self._context.keeps_sent(row.route) else None
+        sent = None
+        if self._context.keeps_sent(row.route):
+            sent = recorder.record(row, exchange, at=started, reply=None, evidence=evidence)
         refusal = None
         if isinstance(error, Rejected) and error.answer_type and not batch.id:
             refusal = Reply(status=502, body=recorder.answer(evidence), media_type=error.answer_type)
-        outcome, reply = self._decide(row, failure, disposition, self.policy.complete(row, attempt), batch, refusal)
+        attempt = self.policy.complete(row, attempt)
+        outcome, reply = self._apply_disposition(row, failure, disposition, attempt, batch=batch, refusal=refusal)
         if failure.kind == "permanent" and outcome.state in ("dead", "parked") and LISTED_KEY in row.values:
             outcome = replace(outcome, cause="undeleted" if UNDELETED_KEY in row.values else "whole-list")
         self.settle(replace(outcome, leaves_batch=batch.leaves_batch, sent=sent), reply)
 
     def _classify(self, row: StoredDelivery, error: BaseException, exchange: Exchange | None) -> Failure:
-        failure, spec = classify(error), self._settings.spec
+        """Finds the kind of a failure, by which the retry policy decides.
+
+        With `ask_first` a server's error may hide a success. The fault of a waiting caller is permanent.
+        """
+        failure = classify(error)
+        spec = self._settings.spec
         if spec.ask_first is not None and _may_have_acted(failure, exchange):
             return replace(failure, kind="unknown")
         has_caller = CALLER_HEADER in row.headers and not row.is_released and self._is_awaited(row)
@@ -419,18 +490,24 @@ class OutcomeWriter:
             return replace(failure, kind="permanent", is_about_values=True)
         return failure
 
-    def _unless_put_off(self, row: StoredDelivery, receipt: Receipt) -> Receipt | Throttled:
-        """With `late = "deliver"` the bus repeats a request in place of a caller who no longer waits."""
-        spec, reply = reply_spec_for(self._context.replies, row), receipt.reply
+    def _retry_for_late_caller(self, row: StoredDelivery, receipt: Receipt) -> Receipt | Throttled:
+        """Turns a response that asks for a retry into an error, if its caller no longer waits.
+
+        With `late = "deliver"` the bus then repeats the request for the caller. Any other receipt is returned as it is.
+        """
+        spec = reply_spec_for(self._context.replies, row)
+        reply = receipt.reply
         is_late = spec is not None and spec.late == "deliver" and not self._context.has_waiting_caller(row.uid)
         if not is_late or reply is None or not asks_for_retry(reply.status, reply.headers):
             return receipt
-        after = reply.headers.get("retry-after", "")
-        return Throttled(f"answered {reply.status}", after=float(after) if after.isdecimal() else None)
+        retry_after = reply.headers.get("retry-after", "")
+        return Throttled(f"answered {reply.status}", after=float(retry_after) if retry_after.isdecimal() else None)
 
     def _take_exchange(self, row: StoredDelivery) -> tuple[Exchange | None, SentRecorder]:
-        """The exchange of the attempt that has ended, and its recorder. Removes the response from the row."""
-        exchange, row.exchange = row.exchange, None
+        """Removes the exchange of the ended attempt from its row. Returns it with a recorder that is prepared for
+        it."""
+        exchange = row.exchange
+        row.exchange = None
         self._recorder.prepare(exchange, self._context.mask.secret_values())
         return exchange, self._recorder
 
@@ -448,14 +525,18 @@ class OutcomeWriter:
 
     def end(self, row: StoredDelivery, disposition: Dead | Park, record: AttemptRecord) -> None:
         """Makes a delivery a dead letter, or parks it, without another attempt."""
-        failure = Failure("unknown" if isinstance(disposition, Park) else "transient", record.code, disposition.reason)
-        outcome, reply = self._decide(row, failure, disposition, record, ALONE, None)
+        failure = Failure(
+            kind="unknown" if isinstance(disposition, Park) else "transient", code=record.code, text=disposition.reason
+        )
+        outcome, reply = self._apply_disposition(row, failure, disposition, record, batch=ALONE, refusal=None)
         self.settle(replace(outcome, counts=False, leaves_batch=True), reply)
 
     def _postpone(self, row: StoredDelivery, error: NotAttempted) -> None:
         """Puts off a delivery that no target could take. This waiting never makes it a dead letter."""
-        now, policy = self._context.clock.now(), self._settings.policy_of(row).transient
-        wait = min(max(float(policy.first), now - (row.since or row.accepted_at)), float(policy.cap))
+        now = self._context.clock.now()
+        policy = self._settings.policy_of(row).transient
+        age = now - (row.since or row.accepted_at)
+        wait = min(max(float(policy.first), age), float(policy.cap))
         self.settle(
             Settlement(delivery=row, state="due", due=now + wait, counts=False, reason=str(error), cause=error.cause)
         )
@@ -490,28 +571,34 @@ class OutcomeWriter:
         )
         self.settle(outcome)
 
-    def _decide(
+    def _apply_disposition(
         self,
         row: StoredDelivery,
         failure: Failure,
         disposition: Disposition,
         attempt: AttemptRecord,
+        *,
         batch: BatchFailure,
         refusal: Reply | None,
     ) -> tuple[Settlement, Reply | None]:
-        """The outcome of a failed attempt, and the reply to a sender that waits. `refusal` is the target's own."""
-        reply, maybe_sent = None, failure.kind == "unknown"
+        """Carries out the policy's decision on a failed attempt.
+
+        Returns the outcome to settle, and the reply to a sender that waits. `refusal` is the target's own reply, which
+        is preferred to one of the bus.
+        """
+        reply = None
+        maybe_sent = failure.kind == "unknown"
         match disposition:
             case RetryAt(at=at):
                 outcome = Settlement(
                     delivery=row, state="due", due=at, attempt=attempt, maybe_sent=maybe_sent, reason=failure.code
                 )
             case Dead(reason=reason):
-                waits = not row.is_request and reply_spec_for(self._context.replies, row) is not None
-                reply = (refusal or failed_reply(row.uid, "dead", reason)) if waits else None
-                outcome = self._final(row, "dead", reason, attempt, reply, maybe_sent=maybe_sent)
+                if not row.is_request and reply_spec_for(self._context.replies, row) is not None:
+                    reply = refusal or failed_reply(row.uid, "dead", reason)
+                outcome = self._final_outcome(row, "dead", reason, attempt=attempt, reply=reply, maybe_sent=maybe_sent)
             case Park(reason=reason):
-                outcome = self._final(row, "parked", reason, attempt, None, maybe_sent=maybe_sent)
+                outcome = self._final_outcome(row, "parked", reason, attempt=attempt, reply=None, maybe_sent=maybe_sent)
             case PauseTarget(at=at, probe=probe, reason=reason):
                 if batch.counts:
                     is_shared = failure.is_about_login and self._context.login_owner(row.route, row.target) != "caller"
@@ -521,7 +608,7 @@ class OutcomeWriter:
                 outcome = Settlement(delivery=row, state="due", due=at, attempt=attempt, reason=failure.code)
         return outcome, reply
 
-    def _final(
+    def _final_outcome(
         self,
         row: StoredDelivery,
         state: Literal["dead", "parked"],
@@ -531,19 +618,23 @@ class OutcomeWriter:
         *,
         maybe_sent: bool,
     ) -> Settlement:
-        """A request that only reads is not reported as parked, because it expires as soon as its caller has a reply."""
+        """Counts and logs a dead letter or a parked delivery, and returns its outcome.
+
+        A request that only reads is not reported as parked, because it expires as soon as its caller has a reply.
+        """
         only_reads = row.headers.get(CALLER_HEADER) == ONLY_READS and row.made == "source" and self._is_awaited(row)
-        shown = "expired" if state == "parked" and only_reads else state
-        if shown == state:
+        reported_state = "expired" if state == "parked" and only_reads else state
+        if reported_state == state:
             self._counters(row).ended(row.route, row.target, state)
-        request = "a failed request (if it holds its message: esb quarantine list; an undo: esb dead list)"
+        event = f"delivery.{state}" if reported_state == state else "attempt.failed"
+        failed_request = "a failed request (if it holds its message: esb quarantine list; an undo: esb dead list)"
         log.warning(
             "%s of route %s is %s: %s",
             row.id,
             row.route,
-            request if row.is_request and state == "dead" else shown,
+            failed_request if row.is_request and state == "dead" else reported_state,
             reason[:600],
-            extra=about_delivery(row, f"delivery.{state}" if shown == state else "attempt.failed", attempt.code),
+            extra=about_delivery(row, event, attempt.code),
         )
         return Settlement(
             delivery=row,
@@ -557,38 +648,53 @@ class OutcomeWriter:
         )
 
     def settle(self, settlement: Settlement, reply: Reply | None = None) -> None:
-        """Hands an outcome to the store's next commit. One that cannot be written is written again until it can be."""
-        if (on_outcome := settlement.delivery.on_outcome) is not None:
+        """Hands an outcome to the store's next commit. A failed write is repeated until it succeeds.
+
+        A request that is not stored gets its outcome through its `on_outcome` instead.
+        """
+        on_outcome = settlement.delivery.on_outcome
+        if on_outcome is not None:
             self._release(settlement.delivery)
             on_outcome(settlement, reply)
             return
-        self._uncommitted += 1
-        self._newest = self._context.outcomes.settle(settlement)
-        self._newest.add_done_callback(partial(self._committed, settlement, reply))
+        self._pending_writes += 1
+        self._last_write = self._context.outcomes.settle(settlement)
+        self._last_write.add_done_callback(partial(self._on_committed, settlement, reply))
 
-    def _all_committed(
-        self, settlements: Sequence[Settlement], done: asyncio.Future[Sequence[SettlementResult]]
+    def _on_all_committed(
+        self, settlements: Sequence[Settlement], write: asyncio.Future[Sequence[SettlementResult]]
     ) -> None:
-        """After a failure each outcome is written by itself, because one of them may be the cause."""
-        if not done.cancelled() and done.exception() is not None:
+        """Releases the deliveries of a `flush`, and passes on those that waited behind them.
+
+        After a failure each outcome is written by itself, because one of them may be the cause.
+        """
+        if not write.cancelled() and write.exception() is not None:
             for settlement in settlements:
                 self.settle(settlement)
-        elif not done.cancelled():
-            context, slots = self._context, self._inflight_slots
+        elif not write.cancelled():
+            context = self._context
+            slots = self._inflight_slots
             rows = [settlement.delivery for settlement in settlements]
             context.outcomes.end([slots.pop(row.row, 0) for row in rows])
             for row in rows:
                 self.policy.on_committed(row)
             self._queue.release_all(rows)
-            if promoted := [row for settled in done.result() for row in settled.promoted]:
+            promoted = [row for settled in write.result() for row in settled.promoted]
+            if promoted:
                 context.enqueue(promoted)
         self.end_write()
 
-    def _committed(self, settlement: Settlement, reply: Reply | None, done: asyncio.Future[SettlementResult]) -> None:
+    def _on_committed(
+        self, settlement: Settlement, reply: Reply | None, write: asyncio.Future[SettlementResult]
+    ) -> None:
+        """Releases a delivery whose outcome is on disk, and continues the deliveries and senders that waited for it.
+
+        After a failed write the delivery stays under way, and the write is repeated.
+        """
         self.end_write()
-        if done.cancelled():
+        if write.cancelled():
             return
-        error = done.exception()
+        error = write.exception()
         if error is not None:
             if not isinstance(error, StoreError):
                 log.error(
@@ -599,7 +705,9 @@ class OutcomeWriter:
                 )
             asyncio.get_running_loop().call_later(WRITE_RETRY_S, self.settle, settlement, reply)
             return
-        row, settled, context = settlement.delivery, done.result(), self._context
+        row = settlement.delivery
+        settled = write.result()
+        context = self._context
         self._release(row)
         if settlement.state == "due":
             self._queue.reschedule()
@@ -614,19 +722,22 @@ class OutcomeWriter:
             context.pending_replies.on_outcome(context.replies, row, reply, settled.state)
 
     def _release(self, row: StoredDelivery) -> None:
-        self._context.outcomes.end((self._inflight_slots.pop(row.row, 0),))
+        """Frees the slots of a delivery in the journal of running attempts and in the queue."""
+        slot = self._inflight_slots.pop(row.row, 0)
+        self._context.outcomes.end((slot,))
         self.policy.on_committed(row)
         self._queue.release_all((row,))
 
     def mask_for(self, *rows: StoredDelivery) -> Mask:
-        """Hides the secrets in errors and notes about deliveries: an error may repeat hidden values of their bodies."""
+        """Returns the mask for errors and notes about deliveries, which may repeat hidden values of their bodies."""
         return with_deliveries(self._message_mask or self._context.hidden_values.mask() or self._context.mask, rows)
 
     def _counters(self, row: StoredDelivery) -> DeliveryCounters:
-        """Updates the business metrics. Test messages are not counted."""
+        """Returns the counters of the metrics for a delivery. Test messages are not counted."""
         return _UNCOUNTED if is_marked(row.headers) else self._context.counters
 
     def _log_failure(self, row: StoredDelivery, failure: Failure, error: BaseException, mask: Mask) -> None:
+        """Logs a failed attempt. The fault of a plugin gets its traceback, and marks the target as degraded."""
         if failure.kind == "fault":
             self._context.health(f"target.{row.target}", "degraded", f"plugin fault: {failure.text[:200]}")
             log.error(
@@ -647,15 +758,27 @@ class OutcomeWriter:
             )
 
 
+def _reject_not_found(row: StoredDelivery, route: str) -> Rejected:
+    """Makes the error for a "not found" that `route` would take for a response, and notes the remedy."""
+    remedy = f"read source.status in route {route} to get it there"
+    note_guess('"not found" is a dead letter, and no response', remedy, f"target.{row.target}", is_information=True)
+    return Rejected(f"not found, so there is no response for route {route}", code="D448")
+
+
 def _may_have_acted(failure: Failure, exchange: Exchange | None) -> bool:
-    """A server can fail after its work, and a gateway can lose the response. Only 503 says that nothing was done."""
+    """Whether the target may have done its work despite a transient failure.
+
+    A server can fail after its work, and a gateway can lose the response. Only 503 says that nothing was done.
+    """
     status = 0 if exchange is None else exchange.status or 0
     return failure.kind == "transient" and status >= 500 and status != 503
 
 
 def _answer_of(receipt: Receipt | None, note: str = "", exchange: Exchange | None = None) -> Answer:
-    """The target's response, as the reply to the message that sent the request. The masked `note` of the receipt
-    says why there is none."""
+    """Converts the target's response into the answer for the message that sent the request.
+
+    Without a response, the masked `note` of the receipt is the reason.
+    """
     reply = None if receipt is None else receipt.reply
     if reply is None:
         return Answer(reason=f"no usable response: {note or 'it only accepts messages'}", taken=True)
@@ -669,8 +792,8 @@ def _answer_of(receipt: Receipt | None, note: str = "", exchange: Exchange | Non
     )
 
 
-def _evidence(error: BaseException, evidence: bytes, mask: Callable[[str], str]) -> Mapping[str, Any]:
-    """The target's response, for the record of the attempt: at most 4 kB, without secrets."""
+def _attempt_params(error: BaseException, evidence: bytes, mask: Callable[[str], str]) -> Mapping[str, Any]:
+    """Returns the error's text and up to 4 kB of the response, without secrets, for the record of an attempt."""
     params = {"text": mask(describe(error)[:4096])[:500]}
     if evidence:
         params["evidence"] = mask(searchable_text(evidence[:8192])[:8192])[:4096]

@@ -17,6 +17,7 @@ from esb.message.message import Delivery
 from esb.plugin.targets import NotAttempted, Receipt
 
 Result = Receipt | Exception | None
+"""The result of an attempt for one delivery. None is a success without a receipt."""
 Deliver = Callable[[Delivery], Awaitable[Receipt | None]]
 DeliverMany = Callable[[Sequence[Delivery]], Awaitable[Sequence[Result]]]
 
@@ -42,16 +43,24 @@ class Sender(Protocol):
     """Sends one delivery of a lane."""
 
     def send(self, row: StoredDelivery, task: asyncio.Task[Any], /) -> Awaitable[Receipt | None]:
-        """Returns when the receiver has the delivery. Raises a DeliveryError when it has not, or may not have it."""
+        """Sends a delivery, and returns when the receiver has it.
+
+        Raises a DeliveryError when the receiver does not have it, or may not have it.
+        """
 
 
 class SendWrapper:
-    """Stands around the call to a target for deliveries that may be incomplete. The one of a feature completes them.
-    This one lets them wait: the partner would get a mark in place of a number, or nobody would miss its answer."""
+    """Wraps the call of a target for deliveries that need numbers from a counter, or expect an acknowledgement.
+
+    A feature supplies a wrapper that completes such deliveries. This default lets them wait: the partner would get a
+    mark instead of a number, or a missing acknowledgement would go unnoticed.
+    """
 
     def __init__(self, spec: TargetSpec, services: BusServices) -> None:
         self.formats = services.numberings
+        """The numbering of each media type that has one."""
         self.within_s = None if spec.acknowledged_within is None else float(spec.acknowledged_within)
+        """The seconds in which the partner must acknowledge a delivery, if it must."""
         self._health = services.health
 
     def applies_to(self, media_type: str) -> bool:
@@ -72,10 +81,14 @@ class SendWrapper:
         return await deliver(deliveries)
 
     async def _require_complete(self, delivery: Delivery, rows: Sequence[StoredDelivery]) -> None:
+        """Raises Unnumbered when a delivery needs the counters. Probes and taps never do."""
         if delivery.probe or all(row.made == "tap" for row in rows):
             return
         numbering = self.formats.get(delivery.media_type)
-        if self.within_s is not None or (numbering is not None and await contains_mark(delivery, numbering.mark)):
+        needs_counters = self.within_s is not None
+        if not needs_counters and numbering is not None:
+            needs_counters = await contains_mark(delivery, numbering.mark)
+        if needs_counters:
             self._health("counters", "down", "deliveries wait for them: this esb has no counters")
             raise Unnumbered("the counters are not available: this esb has none")
 
@@ -89,12 +102,17 @@ class DirectSender:
     _wrapper: SendWrapper
 
     def send(self, row: StoredDelivery, task: asyncio.Task[Any], is_checked: bool = False) -> Awaitable[Receipt | None]:
-        """Builds the delivery from its row and gives it to the target."""
+        """Builds the delivery from its row and gives it to the target.
+
+        A body that is not in memory is checked first, unless it `is_checked`.
+        """
         if row.content is None and not is_checked:
             return self._check_and_send(row, task)
-        if self._wrapper.applies_to(row.media):
-            return self._wrapper.send(self._builder.build(row), (row,), partial(self._connection.deliver, task=task))
-        return self._connection.deliver(self._builder.build(row), task)
+        is_wrapped = self._wrapper.applies_to(row.media)
+        delivery = self._builder.build(row)
+        if is_wrapped:
+            return self._wrapper.send(delivery, (row,), partial(self._connection.deliver, task=task))
+        return self._connection.deliver(delivery, task)
 
     async def _check_and_send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
         await self._builder.check_body(row)
@@ -102,8 +120,12 @@ class DirectSender:
 
 
 async def contains_mark(delivery: Delivery, mark: bytes) -> bool:
-    """Searches in chunks: a large file that is only passed on must not be loaded."""
-    is_found, tail = False, b""
+    """Whether the body contains `mark`.
+
+    Searches in chunks: a large file that is only passed on must not be loaded.
+    """
+    is_found = False
+    tail = b""
     async for chunk in delivery.chunks():
         is_found = is_found or mark in tail + chunk
         tail = chunk[-len(mark) :]
