@@ -27,48 +27,55 @@ class Joined(NamedTuple):
 
 
 class BodyJoiner(Protocol):
-    """Joins bodies in the format that `as` names. Raises Rejected when the bodies cannot be joined; smaller batches of
-    them may work."""
+    """Joins bodies in the format that the option `as` names."""
 
-    async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined: ...
+    async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined:
+        """Returns the body of the batch with the id `name`.
+
+        Raises Rejected when the bodies cannot be joined; smaller batches of them may work.
+        """
 
 
-def batch_id(deliveries: Sequence[str], target: str) -> str:
+def batch_id(delivery_ids: Sequence[str], target: str) -> str:
     """The id of a batch. The same deliveries in the same order give the same id."""
-    return f"{sha256(chr(10).join(deliveries).encode()).hexdigest()[:32]}.{target}"
+    digest = sha256("\n".join(delivery_ids).encode()).hexdigest()
+    return f"{digest[:32]}.{target}"
 
 
 def joiner_for(form: str, target: TargetSpec, open_codec: Callable[[str, Mapping[str, Any]], Codec]) -> BodyJoiner:
-    """The joiner of `as = form`. A format has the options of the target's last `write` of that format."""
+    """Chooses the joiner for `as = form`.
+
+    A codec gets the options of the target's last `write` of that format.
+    """
     if target.batch is not None and target.batch.envelope is not None:
-        return _Enclosed(BatchEnvelope.parse(target.batch.envelope))
+        return _EnvelopeJoiner(BatchEnvelope.parse(target.batch.envelope))
     if form == "bulk":
-        return _Bulk()
+        return _BulkJoiner()
     if form in BATCH_FORMS:
-        return _Lines() if form == "lines" else _Documents(as_array=form == "json-array")
+        return _LineJoiner() if form == "lines" else _JsonJoiner(as_array=form == "json-array")
     writes = [step.options for step in target.do if step.effect.body == "written" and step.main_value == form]
-    return _Envelopes(
-        open_codec(form, writes[-1].codec_options if writes else {}),
-        target.batch is not None and bool(target.batch.counter),
-    )
+    codec = open_codec(form, writes[-1].codec_options if writes else {})
+    return _CodecJoiner(codec, counter=target.batch is not None and bool(target.batch.counter))
 
 
 async def join_deliveries(name: str, deliveries: Sequence[Delivery], joiner: BodyJoiner) -> Delivery:
-    """One delivery with all bodies, and with the headers that all have in common. Raises Rejected."""
+    """Makes one delivery with all bodies, and with the headers that all have in common. Raises Rejected."""
     first = deliveries[0]
-    joined = await joiner.join(name, deliveries, [await delivery.body() for delivery in deliveries])
-    headers = dict(set(first.headers.items()).intersection(*(item.headers.items() for item in deliveries)))
-    if any(HOPS_HEADER in item.headers for item in deliveries):
-        headers[HOPS_HEADER] = str(max(hops_of(item.headers) for item in deliveries))
+    bodies = [await delivery.body() for delivery in deliveries]
+    joined = await joiner.join(name, deliveries, bodies)
+    all_headers = [delivery.headers.items() for delivery in deliveries]
+    headers = dict(set(first.headers.items()).intersection(*all_headers))
+    if any(HOPS_HEADER in delivery.headers for delivery in deliveries):
+        headers[HOPS_HEADER] = str(max(hops_of(delivery.headers) for delivery in deliveries))
     return Delivery(
         id=name,
         message_id=name.partition(".")[0],
         route=first.route,
         target=first.target,
-        attempt=max(item.attempt for item in deliveries),
-        maybe_sent=any(item.maybe_sent for item in deliveries),
-        replayed=all(item.replayed for item in deliveries),
-        created=min(item.created for item in deliveries),
+        attempt=max(delivery.attempt for delivery in deliveries),
+        maybe_sent=any(delivery.maybe_sent for delivery in deliveries),
+        replayed=all(delivery.replayed for delivery in deliveries),
+        created=min(delivery.created for delivery in deliveries),
         headers=headers,
         size=len(joined.content),
         media_type=joined.media_type,
@@ -77,35 +84,38 @@ async def join_deliveries(name: str, deliveries: Sequence[Delivery], joiner: Bod
         values=first.values,
         trace_headers=first.trace_headers,
         content=joined.content,
-        wants_response=any(item.wants_response for item in deliveries),
+        wants_response=any(delivery.wants_response for delivery in deliveries),
     )
 
 
-class _Documents:
-    """Writes each document on its own line. A body that is not JSON is refused, because it could change the number of
-    documents."""
+class _JsonJoiner:
+    """Writes each JSON document on its own line.
+
+    A body that is not JSON is refused, because it could change the number of documents.
+    """
 
     def __init__(self, *, as_array: bool) -> None:
         self._as_array = as_array
 
     async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined:
         try:
-            found = [msgspec.json.format(body, indent=-1) for body in bodies]
+            documents = [msgspec.json.format(body, indent=-1) for body in bodies]
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise Rejected(f"a body of the batch is not JSON: {error}", code="D640") from error
         if self._as_array:
-            return Joined(b"[" + b",\n".join(found) + b"]", "application/json")
-        return Joined(b"\n".join(found) + b"\n", "application/x-ndjson")
+            return Joined(b"[" + b",\n".join(documents) + b"]", "application/json")
+        return Joined(b"\n".join(documents) + b"\n", "application/x-ndjson")
 
 
-class _Bulk:
+class _BulkJoiner:
     """Writes each document behind its action."""
 
     async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined:
-        return Joined(b"".join(map(bulk_lines, (item.id for item in deliveries), bodies)), "application/x-ndjson")
+        ids = [delivery.id for delivery in deliveries]
+        return Joined(b"".join(map(bulk_lines, ids, bodies)), "application/x-ndjson")
 
 
-class _Enclosed:
+class _EnvelopeJoiner:
     """Writes the bodies into the `envelope` of the configuration."""
 
     def __init__(self, envelope: BatchEnvelope) -> None:
@@ -114,30 +124,33 @@ class _Enclosed:
     async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined:
         envelope = self._envelope
         if not envelope.is_xml:
-            content = (await _Documents(as_array=True).join(name, deliveries, bodies)).content[1:-1]
+            array = await _JsonJoiner(as_array=True).join(name, deliveries, bodies)
+            content = array.content[1:-1]  # without the brackets
         else:
             try:
-                content = b"\n".join(map(xml_element, bodies, (item.media_type for item in deliveries)))
+                content = b"\n".join(map(xml_element, bodies, (delivery.media_type for delivery in deliveries)))
             except ValueError as error:
                 raise Rejected(f"a body of the batch does not fit into the envelope: {error}", code="D640") from error
         media_type = "application/xml" if envelope.is_xml else "application/json"
         return Joined(envelope.head + content + envelope.foot, media_type)
 
 
-class _Lines:
+class _LineJoiner:
     """Writes the bodies one after the other, with their common header (such as a CSV header) once."""
 
     async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined:
-        lines = [BodyLines.of(delivery, body) for delivery, body in zip(deliveries, bodies, strict=True) if body]
-        begin = lines[0].data if lines else b""
+        texts = [BodyLines.of(delivery, body) for delivery, body in zip(deliveries, bodies, strict=True) if body]
+        first_body = texts[0].data if texts else b""
         heads = {body[: delivery.head] for delivery, body in zip(deliveries, bodies, strict=True)}
-        if len(heads) > 1 or (any(it.is_certain for it in lines) and not all(it.fits(begin) for it in lines)):
+        if len(heads) > 1 or (
+            any(text.is_certain for text in texts) and not all(text.fits(first_body) for text in texts)
+        ):
             raise Rejected("the bodies of the batch begin with different headers", code="D640")
-        content = begin + b"".join(item.behind(begin) for item in lines[1:])
+        content = first_body + b"".join(text.behind(first_body) for text in texts[1:])
         return Joined(content, deliveries[0].media_type, deliveries[0].head)
 
 
-class _Envelopes:
+class _CodecJoiner:
     """Lets a codec write the bodies between a head and a foot."""
 
     def __init__(self, codec: Codec, counter: bool) -> None:
@@ -147,8 +160,9 @@ class _Envelopes:
     async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined:
         if not isinstance(self._codec, EnvelopeCodec):
             raise TypeError("the codec declares joins=True, but has no method join")
-        envelope = Envelope(id=name, created=min(item.created for item in deliveries), counter=self._counter)
+        envelope = Envelope(id=name, created=min(delivery.created for delivery in deliveries), counter=self._counter)
         try:
-            return Joined(await asyncio.to_thread(self._codec.join, bodies, envelope), self._codec.media_type)
+            content = await asyncio.to_thread(self._codec.join, bodies, envelope)
+            return Joined(content, self._codec.media_type)
         except MessageError as error:
             raise Rejected(f"the bodies of the batch do not fit into one envelope: {error}", code="D640") from error

@@ -11,9 +11,11 @@ from esb.engine.store.records import StoredDelivery
 
 
 class BatchCollector:
-    """Collects as many deliveries as the batch may have. It stops waiting for more when `is_stopping` returns true.
-    `waiting` is the number of deliveries that wait for others. With `overwrites` a delivery that has waited for its
-    key does not wait again: else each value of a busy key would take a whole `wait`."""
+    """Collects deliveries until a batch is full, its `wait` is over, or `is_stopping` returns true.
+
+    With `overwrites` a delivery that has waited for its key does not wait again: else each value of a busy key would
+    take a whole `wait`.
+    """
 
     def __init__(
         self, queue: DeliveryQueue, spec: BatchSpec, clock: Clock, is_stopping: Callable[[], bool], *, overwrites: bool
@@ -24,14 +26,19 @@ class BatchCollector:
         self._clock = clock
         self._is_stopping = is_stopping
         self.waiting = 0
+        """The number of deliveries that wait for others."""
 
     async def collect(self) -> tuple[Sequence[StoredDelivery], bool]:
-        """The rows in order, and whether they are the complete rest of a batch that was sent before."""
+        """Takes the rows of the next batch, in order.
+
+        Also returns whether they are the complete rest of a batch that was sent before.
+        """
         first = await self._queue.next()
-        rows, whole = [first], False
+        rows = [first]
+        is_complete = False
         try:
             if first.batch:
-                others, whole = await self._queue.rest_of_batch(first)
+                others, is_complete = await self._queue.rest_of_batch(first)
                 rows += others
             else:
                 await self._fill(rows)
@@ -42,21 +49,23 @@ class BatchCollector:
             raise
         finally:
             self.waiting = 0
-        return sorted(rows, key=lambda row: abs(row.row)), whole
+        return sorted(rows, key=lambda row: abs(row.row)), is_complete  # rows from a broker have negative numbers
 
     async def _fill(self, rows: list[StoredDelivery]) -> None:
         """Adds the deliveries that are ready or arrive in time."""
-        form, size, until = self._spec, rows[0].size, self._clock.now() + float(self._spec.wait)
-        while len(rows) < form.count and size < form.size:
+        spec = self._spec
+        size = rows[0].size
+        until = self._clock.now() + float(self._spec.wait)
+        while len(rows) < spec.count and size < spec.size:
             row = self._queue.next_ready()
             if row is None:
-                left = until - self._clock.now()
-                if left <= 0 or self._is_stopping() or (self._overwrites and any(map(_has_waited, rows))):
+                remaining_s = until - self._clock.now()
+                if remaining_s <= 0 or self._is_stopping() or (self._overwrites and any(map(_has_waited, rows))):
                     return
                 self.waiting = len(rows)
-                await sleep_or_event(self._clock, left, self._queue.arrival())
+                await sleep_or_event(self._clock, remaining_s, self._queue.arrival())
                 self.waiting = 0
-            elif row.batch or size + row.size > form.size:
+            elif row.batch or size + row.size > spec.size:
                 self._queue.requeue(row)
                 return
             else:
@@ -65,4 +74,5 @@ class BatchCollector:
 
 
 def _has_waited(row: StoredDelivery) -> bool:
+    """Whether a delivery has waited behind another one with its order key."""
     return row.order_key is not None and row.due > row.accepted_at and not row.is_released

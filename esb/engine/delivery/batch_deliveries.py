@@ -74,10 +74,11 @@ class BatchDeliveries:
             queue,
             spec,
             clock,
-            lambda: self._closing or flow.current_pause is not None,
+            is_stopping=lambda: self._closing or flow.current_pause is not None,
             overwrites=target.overwrites is not None,
         )
         self._collecting = asyncio.Lock()
+        """Lets one worker collect at a time, so that batches become full."""
 
     @property
     def waiting(self) -> int:
@@ -85,17 +86,17 @@ class BatchDeliveries:
         return self._collector.waiting
 
     def open(self) -> int:
-        """A worker for each batch that may be under way."""
+        """Returns the number of workers: one for each batch that may be under way."""
         return self._concurrency
 
     async def next(self) -> Batch:
-        """A batch that is full, or has waited long enough."""
+        """Takes the next batch when it is full, or has waited long enough."""
         async with self._collecting:
-            rows, complete = await self._collector.collect()
-        return Batch(rows[0].batch, rows) if complete else self.regroup(rows)
+            rows, is_complete = await self._collector.collect()
+        return Batch(rows[0].batch, rows) if is_complete else self.regroup(rows)
 
     def regroup(self, rows: Sequence[Any]) -> Batch:
-        """A new batch. Its id follows from its members, so that it differs from any batch before."""
+        """Makes a new batch. Its id follows from its members, so it differs from that of any other batch."""
         return Batch(batch_id([row.id for row in rows], self._target), rows)
 
     def close(self) -> None:
@@ -114,24 +115,27 @@ class BatchDeliveries:
         target: Any = self._connection.target
         if isinstance(target, BatchTarget) and not self._must_join:
             if any(self._wrapper.applies_to(row.media) for row in batch.rows):
-                return await self._wrapper.send_many(
-                    deliveries, batch.rows, partial(self._deliver_many, target, batch, task)
-                )
+                deliver_many = partial(self._deliver_many, target, batch, task)
+                return await self._wrapper.send_many(deliveries, batch.rows, deliver_many)
             return await self._deliver_many(target, batch, task, deliveries)
         joined = await join_deliveries(batch.id, deliveries, self._joiner)
-        joined.exchange.address, joined.exchange.batch = deliveries[0].exchange.address, batch.id
+        joined.exchange.address = deliveries[0].exchange.address
+        joined.exchange.batch = batch.id
         joined.exchange.hold = deliveries[0].exchange.hold
         joined.exchange.secrets = deliveries[0].exchange.secrets
         for row in batch.rows:
             row.exchange = joined.exchange
         deliver = partial(self._connection.deliver, task=task)
-        is_wrapped = self._wrapper.applies_to(joined.media_type)
-        receipt = await (self._wrapper.send(joined, batch.rows, deliver) if is_wrapped else deliver(joined))
-        return await self._results.of(batch, deliveries, receipt)
+        if self._wrapper.applies_to(joined.media_type):
+            receipt = await self._wrapper.send(joined, batch.rows, deliver)
+        else:
+            receipt = await deliver(joined)
+        return await self._results.read(batch, deliveries, receipt)
 
     async def _deliver_many(
         self, target: BatchTarget, batch: Batch, task: asyncio.Task[Any], deliveries: Sequence[Delivery]
     ) -> Sequence[Result]:
+        """Gives the deliveries to a target that takes several in one call, without joining their bodies."""
         if self._connection.self_timed is not None and isinstance(target, PipelinedTarget):
             return await self._deliver_in_transactions(target, batch, task, dict(enumerate(deliveries)))
         results: Sequence[Result] = await self._connection.call(target.deliver_many(deliveries), task, deliveries)
@@ -142,32 +146,39 @@ class BatchDeliveries:
     async def _deliver_in_transactions(
         self, target: PipelinedTarget, batch: Batch, task: asyncio.Task[Any], deliveries: Mapping[int, Delivery]
     ) -> Sequence[Result]:
-        """The batch gets the results, so that a stop between two transactions does not repeat the first."""
+        """Gives the deliveries to a target that divides them into transactions.
+
+        The target puts each result into the batch, so that a stop between two transactions does not repeat the first.
+        """
         try:
             await self._connection.call(target.deliver_pipelined(deliveries, batch.results), task, deliveries.values())
         except DeliveryError as error:
             if not batch.results:
                 raise
-            return [batch.results.get(at, error) for at in deliveries]
-        return [batch.results[at] for at in deliveries]
+            return [batch.results.get(position, error) for position in deliveries]
+        return [batch.results[position] for position in deliveries]
 
     def failed(self, batch: Batch, error: BaseException, started: float, outcomes: OutcomeWriter) -> None:
-        """Records one failure for all: it counts once against the target, and all are tried again at the same time."""
+        """Records the failure of a whole batch, or halves the batch when one member may be the cause.
+
+        The failure counts once against the target, and all members are tried again at the same time.
+        """
         failure = classify(error)
         is_held_whole = is_doubted(error) and is_of_one_route(batch)  # its halves would hide the doubt
         has_bad_member = failure.kind in ("permanent", "fault") and not (failure.is_about_caller or is_held_whole)
         if len(batch.rows) > 1 and has_bad_member:
             self._halve(batch, failure, started, outcomes)
             return
-        mask, keeps_evidence = outcomes.mask_for(*batch.rows), is_of_one_route(batch)
-        for number, row in enumerate(batch.rows):
-            outcomes.failed(
-                row, error, started, BatchFailure(batch.id, number == 0, mask, keeps_evidence=keeps_evidence)
-            )
+        mask = outcomes.mask_for(*batch.rows)
+        keeps_evidence = is_of_one_route(batch)
+        for position, row in enumerate(batch.rows):
+            in_batch = BatchFailure(id=batch.id, counts=position == 0, mask=mask, keeps_evidence=keeps_evidence)
+            outcomes.failed(row, error, started, in_batch)
 
     def _halve(self, batch: Batch, failure: Failure, started: float, outcomes: OutcomeWriter) -> None:
-        """One delivery of the batch is bad: each half is sent by itself, at once."""
-        now, middle = self._clock.now(), len(batch.rows) // 2
+        """Divides a batch with a bad member into two batches, which are due at once."""
+        now = self._clock.now()
+        middle = len(batch.rows) // 2
         halves = [self.regroup(batch.rows[:middle]), self.regroup(batch.rows[middle:])]
         if _is_from_broker(batch):
             self._requeue_halves(halves)
@@ -184,8 +195,10 @@ class BatchDeliveries:
         )
 
         def on_recorded(done: asyncio.Future[None]) -> None:
-            """Requeues the deliveries after their halves are recorded, so that each is sent with its half. If the
-            halves could not be recorded, the batch is sent and halved again."""
+            """Requeues the deliveries after their halves are recorded, so that each is sent with its half.
+
+            If the halves could not be recorded, the batch is sent and halved again.
+            """
             if not done.cancelled() and done.exception() is not None:
                 log.warning("target %s: the halves of a batch were not recorded: %s", self._target, done.exception())
             for row in batch.rows:
@@ -196,9 +209,8 @@ class BatchDeliveries:
 
         outcomes.begin_write()
         members = [_members(half) for half in halves]
-        self._store.write(lambda transaction: delivery_batches.save_batches(transaction, members)).add_done_callback(
-            on_recorded
-        )
+        write = self._store.write(lambda transaction: delivery_batches.save_batches(transaction, members))
+        write.add_done_callback(on_recorded)
 
     def _requeue_halves(self, halves: Sequence[Batch]) -> None:
         """Requeues the halves in memory only. If the broker redelivers their frame, the same halves result."""
@@ -214,4 +226,5 @@ def _is_from_broker(batch: Batch) -> bool:
 
 
 def _members(batch: Batch) -> tuple[str, Sequence[int]]:
+    """The id of a batch and the numbers of its rows, as the store saves them."""
     return batch.id, [row.row for row in batch.rows]

@@ -10,9 +10,12 @@ from typing import Final
 from msgspec import Struct
 
 MAX_SPANS: Final = 100
+"""Remembered periods of earlier pauses."""
 
 
 class ConnectionPause(Struct, frozen=True, kw_only=True):
+    """An operator's pause of the connection `name`."""
+
     name: str
     reason: str
     until: float | None
@@ -21,21 +24,25 @@ class ConnectionPause(Struct, frozen=True, kw_only=True):
 
     @property
     def reason_of_use(self) -> str:
+        """The reason as a source or target of this connection shows it."""
         return f"{self.reason} (connection {self.name})"
 
 
 class ConnectionSwitch:
-    """`is_off` lasts from the pause until the adapter is open again. `past` has the periods of earlier pauses."""
+    """Follows the pauses of a target's connection, and lets tasks wait for their begin and end."""
 
     def __init__(self) -> None:
         self.pause: ConnectionPause | None = None
         self.is_off = False
+        """True from the begin of a pause until the adapter is open again."""
         self.past: list[tuple[float, float]] = []
+        """The periods of earlier pauses."""
         self._is_closed = False
         self._is_replaced = False
         self._changed = asyncio.Event()
 
     def set(self, pause: ConnectionPause | None, now: float) -> None:
+        """Begins or changes a pause. None ends it."""
         if pause != self.pause:
             self.past = self.spans(now)[-MAX_SPANS:]
             self.pause = pause
@@ -74,6 +81,7 @@ class ConnectionSwitch:
             await self._changed.wait()
 
     def _notify(self) -> None:
+        """Updates `is_off`, and wakes all waiting tasks."""
         self.is_off = self._is_closed or self.pause is not None
         self._changed.set()
         self._changed = asyncio.Event()

@@ -21,22 +21,27 @@ FindStoredDoubts = Callable[[Sequence[StoredDelivery]], Awaitable[Sequence[tuple
 
 
 class DeliveryDoubts:
-    """Follows the running configuration. `find_stored` gives the doubts that come from earlier deliveries."""
+    """Turns doubts about deliveries into errors that park them, by the running configuration."""
 
     def __init__(self, running: RunningConfig, clock: Clock) -> None:
         self._running = running
         self._clock = clock
         self._warnings = DoubtWarnings(running.config, running.services.zone)
         self.find_stored: FindStoredDoubts | None = None
+        """Finds the doubts that come from earlier deliveries."""
 
     def hold_of(self, row: StoredDelivery) -> Listener | None:
-        """The `Exchange.hold` of a delivery."""
+        """Returns the listener to which an adapter reports its guesses before it sends (`Exchange.hold`).
+
+        The listener raises the error that parks the delivery, unless an operator has insisted. A route without `strict`
+        has none.
+        """
         if not self.is_strict(row.route):
             return None
         return ignore_guess if INSISTED_KEY in row.values else partial(self._hold, row.route)
 
     def find_stale(self, row: StoredDelivery, now: float) -> Rejected | None:
-        """The error that parks a delivery whose sender's expiration has passed."""
+        """Returns the error that parks a delivery whose sender's expiration has passed, else None."""
         work = replace(WORK.get(), report=ignore_guess, keep_doubt=self.hold_of(row), is_strict=True)
         try:
             call_with(WORK, work, note_if_stale, row, now)
@@ -50,12 +55,16 @@ class DeliveryDoubts:
             note_if_stale(row, sent_at)
 
     async def find_held(self, rows: Sequence[StoredDelivery]) -> list[tuple[StoredDelivery, Rejected]]:
-        """The deliveries that `find_stored` holds, with their errors. A batch that was tried keeps its members."""
+        """Returns the deliveries to park for a doubt of `find_stored`, with their errors.
+
+        A batch that was tried keeps its members.
+        """
         untried = (row for row in rows if not row.batch and INSISTED_KEY not in row.values)
-        asked = [row for row in untried if self.is_strict(row.route)]
-        if not asked or self.find_stored is None:
+        strict_rows = [row for row in untried if self.is_strict(row.route)]
+        if not strict_rows or self.find_stored is None:
             return []
-        errors = [(row, self._find_error(doubt, row.route)) for row, doubt in await self.find_stored(asked)]
+        doubts = await self.find_stored(strict_rows)
+        errors = [(row, self._find_error(doubt, row.route)) for row, doubt in doubts]
         return [(row, error) for row, error in errors if error is not None]
 
     def is_strict(self, route: str) -> bool:
@@ -68,13 +77,15 @@ class DeliveryDoubts:
             raise error
 
     def _find_error(self, doubt: Doubt, route: str) -> Rejected | None:
+        """Returns the error that parks a delivery for this doubt; None when no warning applies."""
         if self._warnings.config is not self._running.config:
             self._warnings = DoubtWarnings(self._running.config, self._running.services.zone)
         warning = self._warnings.find(doubt, route, self._clock.now())
         if warning is None:
             return None
         error = Rejected(f"{self._warnings.describe(warning)}. A release sends it as it is", code=GUESS_WARNING)
-        error.needs_consent = error.is_about_values = True
+        error.needs_consent = True
+        error.is_about_values = True
         return error
 
 

@@ -17,17 +17,16 @@ from esb.message.delivery_marks import AMONG_GOOD_KEY, REPEATABLE_KEY
 
 
 class LaneSettings(Struct):
-    """The configuration of one lane. A reload that leaves the lane running replaces `spec` and `policy`.
-
-    `route_policies` are the retry policies of routes that have their own. `expiry_suspended` is true while a jump of
-    the clock waits for an operator: the age of a delivery is unknown, so none expires.
-    """
+    """The configuration of one lane. A reload that leaves the lane running replaces `spec` and `policy`."""
 
     spec: TargetSpec
     policy: RetryPolicy
     route_policies: Mapping[str, RetryPolicy]
+    """The retry policies of routes that have their own."""
     unrepeated: Mapping[str, frozenset[str]]
+    """For each target the routes whose passed POST or PATCH is not repeated."""
     expiry_suspended: bool = False
+    """True while a jump of the clock waits for an operator: the age of a delivery is unknown, so none expires."""
 
     def policy_of(self, row: StoredDelivery) -> RetryPolicy:
         """The retry policy of the delivery's route, else the target's. `strict` overrides it for a passed POST."""
@@ -41,7 +40,7 @@ class FailurePolicy(Protocol):
     """Decides the consequence of a failure."""
 
     def parks_unknown(self, row: StoredDelivery, /) -> bool:
-        """Whether an operator decides when it is not known whether the target has the delivery."""
+        """Whether the delivery is parked for an operator when its outcome is unknown."""
 
     def needs_begin_record(self, row: StoredDelivery, /) -> bool:
         """Whether another node may repeat the delivery only if this node had not begun it."""
@@ -58,18 +57,20 @@ class FailurePolicy(Protocol):
         """Decides the consequence of a failure. The failure counts against the target unless `counts` is false."""
 
     def complete(self, row: StoredDelivery, attempt: AttemptRecord, /) -> AttemptRecord:
-        """The record of an attempt, with where it was made."""
+        """Adds to the record of an attempt which target was tried."""
 
     def interrupted(self, row: StoredDelivery, now: float, /) -> AttemptRecord | None:
-        """The record of an attempt that was cut off. None when only one target can have been tried."""
+        """Returns the record of an attempt that was cut off; None when only one target can have been tried."""
 
     def on_committed(self, row: StoredDelivery, /) -> None:
         """Called when the outcome of the delivery is on disk."""
 
 
 class TargetFailurePolicy:
-    """The retry policy and the circuit breaker of one target. With `repeatable` a repeat does no harm, so that an
-    unknown outcome never waits for an operator."""
+    """Applies the retry policy and the circuit breaker of one target.
+
+    With `repeatable` a repeat does no harm, so an unknown outcome never waits for an operator.
+    """
 
     def __init__(self, settings: LaneSettings, flow: FlowControl, *, repeatable: bool = False) -> None:
         self._settings = settings
@@ -83,7 +84,10 @@ class TargetFailurePolicy:
         return parks and REPEATABLE_KEY not in row.values
 
     def needs_begin_record(self, row: StoredDelivery) -> bool:
-        """On a broker the next node repeats a delivery by itself, unless it learns that this one had begun it."""
+        """Whether other nodes must learn that this node has begun the delivery.
+
+        On a broker the next node would otherwise repeat it by itself.
+        """
         return self._asks_first or self.parks_unknown(row)
 
     def recorded_begins(self) -> int:
@@ -98,26 +102,29 @@ class TargetFailurePolicy:
     def decide(
         self, row: StoredDelivery, failure: Failure, history: History, now: float, *, counts: bool = True
     ) -> Disposition:
-        """While the circuit is open, the delivery that probes the target is tried again at the next probe: it does not
-        become a dead letter because it happened to be the one."""
-        probing = self._flow.next_probe is not None
+        """Counts the failure against the target, and applies the retry policy.
+
+        While the circuit is open, the delivery that probes the target is tried again at the next probe: it does not
+        become a dead letter because it happened to be the one.
+        """
+        is_probing = self._flow.next_probe is not None
         policy = self._settings.policy_of(row)
         is_among_good = failure.kind == "permanent" and AMONG_GOOD_KEY in row.values and not row.since
-        if counts and (probing or not is_among_good):
+        if counts and (is_probing or not is_among_good):
             self._flow.record_failure(failure, policy)
         if failure.kind == "unknown":
             if self._repeats_all or REPEATABLE_KEY in row.values:
                 failure = replace(failure, kind="transient")
             elif self._asks_first:  # the question has its own wait, and applies the limits of the policy
                 return RetryAt(now)
-        decision = decide(policy, failure, history, now)
+        disposition = decide(policy, failure, history, now)
         next_probe = self._flow.next_probe if failure.kind in ("transient", "unknown") else None
-        match decision:
+        match disposition:
             case RetryAt(at=at) if next_probe is not None:
                 return RetryAt(min(at, next_probe))
-            case Dead() if next_probe is not None and probing:
+            case Dead() if next_probe is not None and is_probing:
                 return RetryAt(next_probe)
-        return decision
+        return disposition
 
     def complete(self, row: StoredDelivery, attempt: AttemptRecord) -> AttemptRecord:
         return attempt

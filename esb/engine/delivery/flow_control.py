@@ -43,24 +43,28 @@ Spans = Sequence[tuple[float, float]]
 
 
 class Pause(Struct, frozen=True):
-    """A paused target. `probe` is the number of seconds between two probes with a real delivery; without it, an
-    operator resumes the target. `since` is set when the pause began earlier, and `connection` when that is paused."""
+    """The pause of a target."""
 
     reason: str
     until: float | None = None
+    """The end of the pause, or the time of its next probe. None: it lasts until an operator ends it."""
     probe: float | None = None
+    """The seconds between two probes with a real delivery; None for a pause without probes."""
     by: str = "bus"
     since: float | None = None
+    """The begin, where the pause began before it was applied."""
     cause: Cause = ""
     connection: str = ""
+    """The name of the connection, where that is paused."""
 
     @property
     def is_for_login(self) -> bool:
+        """Whether refused logins have caused the pause."""
         return self.probe is not None and self.cause != "circuit-open"
 
 
 class FlowControl:
-    """Controls the deliveries to one target. `pause` is its own pause, and `switch` has that of its connection."""
+    """Pauses and resumes one target, and counts the failures that lead to a pause."""
 
     def __init__(
         self,
@@ -75,6 +79,7 @@ class FlowControl:
         self.login = login
         self.component = f"target.{spec.name}"
         self.pause: Pause | None = None
+        """The target's own pause. `switch` has the pause of its connection."""
         self._opening_hours = spec.window
         self._zone = zone
         self.switch = ConnectionSwitch()
@@ -87,43 +92,54 @@ class FlowControl:
         self._health = health
         self._resumed = asyncio.Event()
         self._probe_ready = False
+        """Whether `admit` lets one delivery through during the pause."""
         self._refused_logins: deque[str] = deque(maxlen=REFUSED_LOGINS_LIMIT)
-        self._suspects: deque[str] = deque(maxlen=MAX_SUSPECTS)
-        self._rejected_in_a_row = self._failed_in_a_row = 0
+        """The uids of the messages whose login was refused since the last success."""
+        self._refused_before_success: deque[str] = deque(maxlen=MAX_SUSPECTS)
+        self._rejected_in_a_row = 0
+        self._failed_in_a_row = 0
         self._owes_recovery_line = False
+        """Whether the log has said that the target fails, and not yet that it works again."""
         self._last_failure = ""
         self.failure_code = ""
         self._pauses: list[tuple[float, float | None]] = []
+        """The begin and end of the latest pauses. A running pause has no end."""
 
     async def wait_until_open(self) -> None:
         """Returns when a delivery may be tried: the pause is over, or a probe is due."""
-        while (pause := self.pause) is not None:
+        while self.pause is not None:
+            pause = self.pause
             if pause.probe is None and pause.until is None:
                 await self._resumed.wait()
             elif pause.until is None or self._clock.now() < pause.until:
                 await sleep_or_event(self._clock, (pause.until or 0) - self._clock.now(), self._resumed)
             elif pause.probe is None:
                 self._end_expired_pause()
-            elif (opens := self._closed_until()) is not None:
-                self.pause = replace(pause, until=opens)
             else:
-                self.pause = replace(pause, until=self._clock.now() + pause.probe)
-                self._probe_ready = True
-                return
+                opens_at = self._closed_until()
+                if opens_at is None:
+                    self.pause = replace(pause, until=self._clock.now() + pause.probe)
+                    self._probe_ready = True
+                    return
+                self.pause = replace(pause, until=opens_at)
 
     async def wait_until_resumed(self) -> None:
         """Returns when no operator has the target paused."""
         await self.switch.wait_until_on()
-        while self._has_own_pause():
-            assert self.pause is not None
+        while True:
+            self._end_expired_pause()
+            if self.pause is None or self.pause.probe is not None:
+                return
             if self.pause.until is None:
                 await self._resumed.wait()
             else:
                 await sleep_or_event(self._clock, self.pause.until - self._clock.now(), self._resumed)
 
     def _end_expired_pause(self) -> None:
-        """Ends a pause whose time is over. A lane without deliveries does not wait for it, so that every check calls
-        this."""
+        """Ends a pause whose time is over.
+
+        Every check calls this, because a lane without deliveries does not wait for that time.
+        """
         pause = self.pause
         if pause is None or pause.probe is not None or pause.until is None or self._clock.now() < pause.until:
             return
@@ -132,19 +148,26 @@ class FlowControl:
             self._pause_store.clear_pause("target", self._name, by=BY_TIME)
 
     def admit(self) -> bool:
-        """Whether the next delivery may be tried. While the target is paused, only one that probes it."""
+        """Admits the next delivery, and returns whether it may be tried.
+
+        A paused target admits one delivery for each probe.
+        """
         if self.switch.is_off:
             return False
         if self.pause is None:
             return True
-        ready, self._probe_ready = self._probe_ready, False
-        return ready
+        is_probe = self._probe_ready
+        self._probe_ready = False
+        return is_probe
 
     def admit_for_group(self) -> bool:
-        """Like `admit`, for a delivery of a group of targets. It also starts the time until the next probe, because no
-        worker waits here for it."""
+        """Admits a delivery of a group of targets, and returns whether it may be tried.
+
+        Unlike `admit`, it also starts the time until the next probe, because no worker waits here for it.
+        """
         self._end_expired_pause()
-        pause, now = self.pause, self._clock.now()
+        pause = self.pause
+        now = self._clock.now()
         if pause is None or pause.probe is None or pause.until is None or now < pause.until:
             return pause is None
         if self._closed_until() is not None or self.login.is_holding(self):
@@ -154,8 +177,10 @@ class FlowControl:
 
     @property
     def is_paused(self) -> bool:
-        """Whether the target is paused without probes."""
-        return self._has_own_pause() or self.switch.is_off
+        """Whether the target is paused without probes. A pause whose time is over is ended first."""
+        self._end_expired_pause()
+        has_own_pause = self.pause is not None and self.pause.probe is None
+        return has_own_pause or self.switch.is_off
 
     @property
     def current_pause(self) -> Pause | None:
@@ -163,11 +188,7 @@ class FlowControl:
         shared = self.switch.pause
         if shared is None or (self.pause is not None and self.pause.until is None):
             return self.pause
-        return Pause(shared.reason_of_use, shared.until, by=shared.by, connection=shared.name)
-
-    def _has_own_pause(self) -> bool:
-        self._end_expired_pause()
-        return self.pause is not None and self.pause.probe is None
+        return Pause(reason=shared.reason_of_use, until=shared.until, by=shared.by, connection=shared.name)
 
     def stop(self, pause: Pause) -> None:
         """Pauses the target until `resume`, until its time, or until a probe succeeds."""
@@ -181,6 +202,7 @@ class FlowControl:
             self._share_pause()
 
     def _share_pause(self) -> None:
+        """Passes a pause for refused logins on to the login, which watches its secrets and may hold its other uses."""
         pause = self.pause
         if pause is not None and pause.is_for_login:
             self.login.watch_secrets()
@@ -188,12 +210,16 @@ class FlowControl:
                 self.login.hold_all(pause.reason, pause.probe or 0.0, pause.until or 0.0)
 
     def begin_use(self) -> None:
-        """The lane starts. A secret may have changed since its login was refused, so it probes at once."""
+        """Takes up a pause for refused logins when the lane starts.
+
+        A secret may have changed since the refusal, so the target probes at once.
+        """
         if self.pause is not None and self.pause.is_for_login and self.login.has_secrets:
             self._probe_at(self._clock.now())
         self._share_pause()
 
     def _probe_at(self, time: float) -> None:
+        """Moves the next probe to this time."""
         assert self.pause is not None
         self.pause = replace(self.pause, until=time)
         self._probe_ready = False
@@ -204,7 +230,9 @@ class FlowControl:
         """Pauses the target until it may probe the login that it shares."""
         login = self.login
         cause: Cause = "shared-login" if login.holds_all else ""
-        self._pause_and_store(login.reason, "its login was refused several times", login.probe_s, cause)
+        self._pause_and_store(
+            reason=login.reason, summary="its login was refused several times", probe=login.probe_s, cause=cause
+        )
         if self.pause is not None and self.pause.probe is not None:
             self._probe_at(login.due_at(self))
 
@@ -247,13 +275,17 @@ class FlowControl:
         return pause.until if pause is not None and pause.probe and pause.cause == "circuit-open" else None
 
     def apply_opening_hours(self) -> float | None:
-        """Pauses the target outside its opening hours, also when an operator has resumed it. Returns the seconds until
-        the next change, None without opening hours."""
+        """Pauses the target outside its opening hours, also when an operator has resumed it.
+
+        Returns the seconds until the next change, None without opening hours.
+        """
         if self._opening_hours is None:
             return None
         now = self._clock.now()
-        if self.pause is None and (opens := self._closed_until()) is not None:
-            self.stop(Pause(self._opening_hours.closed_reason, opens, by=BY_OPENING_HOURS))
+        if self.pause is None:
+            opens_at = self._closed_until()
+            if opens_at is not None:
+                self.stop(Pause(reason=self._opening_hours.closed_reason, until=opens_at, by=BY_OPENING_HOURS))
         change = self._opening_hours.next_change(now, self._zone)
         return None if change is None else change - now
 
@@ -266,12 +298,12 @@ class FlowControl:
         delivery."""
         self._pauses[:0] = pauses[-MAX_PAUSES:]
 
-    def take_over(self, before: FlowControl) -> None:
+    def take_over(self, previous: FlowControl) -> None:
         """Continues the pause of the lane that this one replaces. A pause with probes probes at once."""
-        self._pauses = list(before._pauses)
-        self.switch.past = before.switch.spans(self._clock.now())
-        self._owes_recovery_line = before._owes_recovery_line
-        pause = before.pause
+        self._pauses = list(previous._pauses)
+        self.switch.past = previous.switch.spans(self._clock.now())
+        self._owes_recovery_line = previous._owes_recovery_line
+        pause = previous.pause
         if pause is not None and pause.by == BY_OPENING_HOURS:
             self._pauses[-1] = (self._pauses[-1][0], self._clock.now())  # the new lane may have other opening hours
         elif pause is not None:
@@ -285,12 +317,14 @@ class FlowControl:
 
     def _reset_counts(self) -> None:
         self._refused_logins.clear()
-        self._rejected_in_a_row = self._failed_in_a_row = 0
+        self._rejected_in_a_row = 0
+        self._failed_in_a_row = 0
 
     def pauses_between(self, since: float, now: float) -> Spans:
         """The periods in this time in which the target was paused."""
         own = [(begin, end or now) for begin, end in self._pauses]
-        return _union(intersection([*own, *self.switch.spans(now)], [(since, now)]))
+        all_pauses = [*own, *self.switch.spans(now)]
+        return _union(intersection(all_pauses, [(since, now)]))
 
     def age(self, accepted_at: float, now: float) -> float:
         """The seconds since acceptance in which the target was not paused."""
@@ -299,7 +333,7 @@ class FlowControl:
     def record_success(self) -> None:
         """Counts a successful delivery. One that was a probe ends the pause."""
         if self._refused_logins:
-            self._suspects.extend(set(self._refused_logins).difference(self._suspects))
+            self._refused_before_success.extend(set(self._refused_logins).difference(self._refused_before_success))
         if self.pause is not None and self.pause.probe is not None:
             log.info("target %s works again: resumed", self._name, extra={"event": "target.recovered"})
             self.resume()
@@ -326,62 +360,78 @@ class FlowControl:
         A message that was refused before the last success counts once: the login works for others. A refusal that
         `is_shared` also counts for the other uses of the login.
         """
-        if uid not in self._suspects or uid not in self._refused_logins:
+        if uid not in self._refused_before_success or uid not in self._refused_logins:
             self._refused_logins.append(uid)
-        if is_shared and (uid not in self._suspects or self.pause is not None):
+        if is_shared and (uid not in self._refused_before_success or self.pause is not None):
             self.login.record_refusal(self, f"login refused: {reason}", probe)
         if len(self._refused_logins) >= REFUSED_LOGINS_LIMIT:
-            self._pause_and_store(f"login refused: {reason}", f"login refused {REFUSED_LOGINS_LIMIT} times", probe)
+            self._pause_and_store(
+                reason=f"login refused: {reason}", summary=f"login refused {REFUSED_LOGINS_LIMIT} times", probe=probe
+            )
 
     def record_failure(self, failure: Failure, policy: RetryPolicy) -> None:
-        """Counts a failure that the target may have caused. `in_a_row` permanent failures pause it for an operator; the
-        circuit breaker (`open_after`) pauses it with probes."""
+        """Counts a failure that the target may have caused, and pauses the target after too many."""
         if failure.kind == "permanent":
-            if self.pause is not None and self.pause.probe is not None:
-                self.record_success()  # a rejection shows that the target works again
-            self._failed_in_a_row = 0
-            self._circuit.record_success()  # a rejection ends a row of failures too
-            self._rejected_in_a_row += not failure.is_about_values
-            limit = policy.permanent.in_a_row
-            if limit is not None and self._rejected_in_a_row >= limit:
-                reason = f"{limit} messages rejected in a row"
-                self._pause_and_store(f"{reason}: {failure.text[:200]}", reason, None, "rejections")
+            self._record_rejection(failure, policy)
         elif failure.kind in ("transient", "unknown"):
-            self._failed_in_a_row += 1
-            self.failure_code = failure.code
-            self._last_failure = f"{failure.code} {failure.text[:200]}"
-            if self._failed_in_a_row == FAILURES_BEFORE_WARNING:
-                self._owes_recovery_line = True
-                log.warning(
-                    "target %s fails: %s; its deliveries wait and are retried",
-                    self._name,
-                    self._last_failure,
-                    extra={"event": "target.failing", "code": failure.code},
-                )
-            if self._circuit.record_failure(self._clock.now()):
-                reason = f"circuit open after {self._breaker_rule}: {failure.text[:200]}"
-                probe = self.probe_interval("circuit-open", policy)
-                self._pause_and_store(reason, str(self._breaker_rule), probe, "circuit-open")
+            self._record_temporary_failure(failure, policy)
+
+    def _record_rejection(self, failure: Failure, policy: RetryPolicy) -> None:
+        """Counts a rejection. `in_a_row` of them pause the target until an operator resumes it."""
+        if self.pause is not None and self.pause.probe is not None:
+            self.record_success()  # a rejection shows that the target works again
+        self._failed_in_a_row = 0
+        self._circuit.record_success()  # a rejection ends a row of failures too
+        if not failure.is_about_values:
+            self._rejected_in_a_row += 1
+        limit = policy.permanent.in_a_row
+        if limit is not None and self._rejected_in_a_row >= limit:
+            summary = f"{limit} messages rejected in a row"
+            reason = f"{summary}: {failure.text[:200]}"
+            self._pause_and_store(reason=reason, summary=summary, probe=None, cause="rejections")
+
+    def _record_temporary_failure(self, failure: Failure, policy: RetryPolicy) -> None:
+        """Counts a failure for the circuit breaker of `open_after`, which pauses the target with probes."""
+        self._failed_in_a_row += 1
+        self.failure_code = failure.code
+        self._last_failure = f"{failure.code} {failure.text[:200]}"
+        if self._failed_in_a_row == FAILURES_BEFORE_WARNING:
+            self._owes_recovery_line = True
+            log.warning(
+                "target %s fails: %s; its deliveries wait and are retried",
+                self._name,
+                self._last_failure,
+                extra={"event": "target.failing", "code": failure.code},
+            )
+        opens_circuit = self._circuit.record_failure(self._clock.now())
+        if opens_circuit:
+            reason = f"circuit open after {self._breaker_rule}: {failure.text[:200]}"
+            probe = self.probe_interval("circuit-open", policy)
+            self._pause_and_store(reason=reason, summary=str(self._breaker_rule), probe=probe, cause="circuit-open")
 
     def _pause_and_store(self, reason: str, summary: str, probe: float | None, cause: Cause = "") -> None:
-        """Pauses the target, and saves the pause for the next start."""
+        """Pauses the target, and saves the pause for the next start.
+
+        The status shows `reason`, and the log `summary`. A target that is paused already keeps its pause.
+        """
         if self.pause is not None:
             return
         log.error("target %s: %s: paused", self._name, summary, extra={"event": "target.paused"})
-        pause = Pause(reason, None if probe is None else self._clock.now() + probe, probe, cause=cause)
+        first_probe_at = None if probe is None else self._clock.now() + probe
+        pause = Pause(reason=reason, until=first_probe_at, probe=probe, cause=cause)
         self.stop(pause)
         self._pause_store.set_pause("target", self._name, reason=reason, until=pause.until, by=pause.by, cause=cause)
         self._health(f"target.{self._name}", "down", reason)
 
 
-def intersection(some: Spans, others: Spans) -> Spans:
+def intersection(spans: Spans, others: Spans) -> Spans:
     """The intersection of two lists of periods."""
-    both = [(max(begin, start), min(end, stop)) for begin, end in some for start, stop in others]
-    return [(begin, end) for begin, end in both if begin < end]
+    overlaps = [(max(begin, start), min(end, stop)) for begin, end in spans for start, stop in others]
+    return [(begin, end) for begin, end in overlaps if begin < end]
 
 
 def _union(spans: Spans) -> Spans:
-    """The same times, in periods that do not overlap."""
+    """Merges the periods that overlap."""
     joined: list[tuple[float, float]] = []
     for begin, end in sorted(spans):
         if joined and begin <= joined[-1][1]:
@@ -397,8 +447,10 @@ def total_seconds(spans: Spans) -> float:
 
 
 class TokenBucket:
-    """A rate limit: `rate` per second on average (None: no limit), with bursts of `burst`, by default the tokens of one
-    second."""
+    """Limits the deliveries to `rate` per second on average; None is no limit.
+
+    Up to `burst` may start at once, by default those of one second.
+    """
 
     def __init__(self, rate: float | None, burst: int | None, clock: Clock) -> None:
         self._rate = rate

@@ -1,5 +1,8 @@
-"""Finds the hidden values that the error of a target may repeat. They are those of the message as it came in: a step
-may have renamed them, and a body may be too large for the memory of a lane."""
+"""Finds the hidden values that the error of a target may repeat.
+
+They are read from the message as it came in: a step may have renamed them, and a body may be too large for the memory
+of a lane.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,10 @@ from esb.redaction import hide_quoted
 
 
 def may_repeat_values(row: StoredDelivery, error: BaseException) -> bool:
-    """False for an unreachable target, whose error is frequent and has nothing of the message."""
+    """Whether an error may contain values of the delivery.
+
+    False for an unreachable target, whose error is frequent and has nothing of the message.
+    """
     if not isinstance(error, Unavailable) or error.evidence:
         return True
     text = str(error)
@@ -34,13 +40,15 @@ def may_repeat_values(row: StoredDelivery, error: BaseException) -> bool:
 
 
 def has_answer(error: object) -> bool:
-    """Whether the target has answered with a failure whose words the reason of a dead letter gets."""
+    """Whether an error has words of the target for the reason of a dead letter."""
     return isinstance(error, (Rejected, Unavailable)) and bool(error.evidence) and error.words != ""
 
 
 def masked_words(error: DeliveryError, mask: Mask, without_secrets: Callable[[str], str]) -> str:
-    """The end of a dead letter's reason. The answer is masked while it has the names of its fields, and again before
-    it is cut."""
+    """Returns the target's words without hidden values, for the end of a dead letter's reason.
+
+    The answer is masked while it has the names of its fields, and again before it is cut.
+    """
     answer = without_secrets(searchable_text(error.evidence[:8192]))
     words = " ".join(error.words.split()) if error.words else plain_text(mask.body(answer))
     words = mask.with_values_of(answer).text(without_secrets(words))
@@ -48,16 +56,19 @@ def masked_words(error: DeliveryError, mask: Mask, without_secrets: Callable[[st
 
 
 def with_deliveries(mask: Mask, rows: Sequence[StoredDelivery]) -> Mask:
-    """A mask that knows the hidden values which deliveries have in memory."""
+    """Extends a mask by the hidden values that these deliveries have in memory."""
     mask = mask.with_values_of(*(part for row in rows for part in (row.content, row.headers)))
     for row in rows:
-        mask = mask.with_placeholders(planned_values(row.values)) if row.values else mask
+        if row.values:
+            mask = mask.with_placeholders(planned_values(row.values))
     return mask
 
 
 def without_origin(mask: Mask, rows: Sequence[StoredDelivery]) -> Mask:
-    """The mask for deliveries whose message cannot be searched: any quoted text, placeholder or value of their
-    content may be hidden, if the configuration hides fields."""
+    """Extends a mask for deliveries whose message cannot be searched.
+
+    If the configuration hides fields, any quoted text, placeholder or value of their content counts as hidden.
+    """
     if not mask.has_fields:
         return mask
     mask = mask.with_all_values_of(*(row.content for row in rows if row.content))
@@ -68,50 +79,60 @@ def without_origin(mask: Mask, rows: Sequence[StoredDelivery]) -> Mask:
 
 @dataclass(eq=False, repr=False)
 class HiddenValues:
-    """`mask` returns the mask of the running configuration, None when that hides no field. `planner` returns the
-    planner of a route."""
+    """Searches stored messages for the values of hidden fields."""
 
     _store: Store
     mask: Callable[[], Mask | None]
+    """Returns the mask of the running configuration; None when that hides no field."""
     _planner: Callable[[str], Planner | None]
+    """Returns the planner of a route."""
 
     async def read(self, mask: Mask, rows: Sequence[StoredDelivery]) -> Mask:
-        """A mask that knows the hidden values of the messages of these deliveries, and of their large bodies."""
+        """Extends a mask by the hidden values of the messages of these deliveries, and of their large bodies."""
         with suppress(StoreError, DecodeError):
             uids = {row.uid for row in rows}
             messages = await self._store.query(_read_searchable, uids)
-            if roots := {item.root for item in messages if item.root and self._needs_root(item)} - uids:
+            roots = {journey.root for journey in messages if journey.root and self._needs_root(journey)} - uids
+            if roots:
                 messages += await self._store.query(_read_searchable, roots)
             if len(messages) == len(uids) + len(roots) and all(row.size <= MAX_SEARCHED_BYTES for row in rows):
                 files = {row.body_file for row in rows if row.content is None and row.body_file}
                 return await asyncio.to_thread(self._search, mask, messages, files)
         return without_origin(mask, rows)
 
-    def _needs_root(self, item: Journey) -> bool:
-        planner = self._planner(item.message.route)
-        return may_have_renamed_values(item.message.made, None if planner is None else planner.route.spec)
+    def _needs_root(self, journey: Journey) -> bool:
+        """Whether the original message must be searched too, because its hidden fields may have been renamed."""
+        planner = self._planner(journey.message.route)
+        return may_have_renamed_values(journey.message.made, None if planner is None else planner.route.spec)
 
     def _search(self, mask: Mask, messages: Sequence[Journey], files: set[str]) -> Mask:
-        contents: list[Any] = [self._store.bodies.read(name) for name in files - {item.body_file for item in messages}]
-        for item in messages:
-            body = item.body if item.body_file is None else self._store.bodies.read(item.body_file)
-            contents += [self._decode(item, body or b""), item.headers]
-            mask = mask.with_values_of(source=item.source)
+        """Extends a mask by the hidden values of messages and of further body files. Runs in a thread."""
+        further_files = files - {journey.body_file for journey in messages}
+        contents: list[Any] = [self._store.bodies.read(name) for name in further_files]
+        for journey in messages:
+            body = journey.body if journey.body_file is None else self._store.bodies.read(journey.body_file)
+            contents += [self._decode(journey, body or b""), journey.headers]
+            mask = mask.with_values_of(source=journey.source)
         return mask.with_values_of(*contents)
 
-    def _decode(self, item: Journey, body: bytes) -> Any:
-        """The tree of a body, by the first read of its route; the bytes of JSON and XML, or without a read. Raises
-        DecodeError."""
-        planner = self._planner(item.message.route)
+    def _decode(self, journey: Journey, body: bytes) -> Any:
+        """Decodes a body for the search, by the first read of its route. Raises DecodeError.
+
+        JSON, XML, and a body that no step reads are returned as bytes.
+        """
+        planner = self._planner(journey.message.route)
         steps = [] if planner is None else _list_reading_steps(planner.route)
         reads = [step for step in steps if step.effect.body == "read"]
         try:
-            for step in steps if item.message.made not in ("part", "gathered") else ():
-                body = _unwrap(step, body) if step.effect.body == "unwrapped" else body
+            if journey.message.made not in ("part", "gathered"):
+                for step in steps:
+                    if step.effect.body == "unwrapped":
+                        body = _unwrap(step, body)
             if not reads or body.lstrip()[:1] in (b"{", b"[", b"<"):
                 return body
             codec = reads[0].step.codec
-            return (codec.decode_part if item.message.made == "part" else codec.decode)(body).tree
+            decode = codec.decode_part if journey.message.made == "part" else codec.decode
+            return decode(body).tree
         except PLUGIN_ERRORS as error:
             raise DecodeError("the stored body cannot be read") from error
 
@@ -135,8 +156,16 @@ def _unwrap(step: CompiledStep, body: bytes) -> bytes:
 
 
 def _read_searchable(db: sqlite3.Connection, uids: set[str]) -> list[Journey]:
-    """Leaves out a message of another node, one that is not saved yet, and one whose body is pruned or too large."""
-    found = [item for uid in uids if (item := read_journey(db, uid)) is not None]
-    return [
-        item for item in found if (item.body is not None or item.body_file) and item.message.size <= MAX_SEARCHED_BYTES
-    ]
+    """Reads the messages whose bodies can be searched.
+
+    Leaves out a message of another node, one that is not saved yet, and one whose body is pruned or too large.
+    """
+    searchable = []
+    for uid in uids:
+        journey = read_journey(db, uid)
+        if journey is None:
+            continue
+        has_body = journey.body is not None or journey.body_file
+        if has_body and journey.message.size <= MAX_SEARCHED_BYTES:
+            searchable.append(journey)
+    return searchable

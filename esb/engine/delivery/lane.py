@@ -491,7 +491,7 @@ class Lane:
         """Whether the target is open and the lane takes new deliveries."""
         return self.connection.target is not None and not self._draining and not self.flow.switch.is_off
 
-    def admits_for_group(self) -> bool:
+    def admit_for_group(self) -> bool:
         """Admits a delivery of a group, and returns whether it may be tried here now.
 
         A paused target admits one when a probe is due, and that uses up the probe.

@@ -30,70 +30,96 @@ from esb.plugin.watchdog import Watchdog
 class DeliveryCounters(Protocol):
     """Counts deliveries for the metrics. The accounting of the store does not depend on it."""
 
-    def delivered(self, route: str, target: str, seconds: float, waited: float, /) -> None: ...
+    def delivered(self, route: str, target: str, seconds: float, waited: float, /) -> None:
+        """Counts a success. The attempt took `seconds`, and ended `waited` seconds after the acceptance."""
 
-    def delivered_all(self, route: str, target: str, seconds: float, waited: Sequence[float], /) -> None: ...
+    def delivered_all(self, route: str, target: str, seconds: float, waited: Sequence[float], /) -> None:
+        """Counts a success for each time in `waited`."""
 
-    def failed(self, route: str, target: str, kind: str, is_retried: bool = True, /) -> None: ...
+    def failed(self, route: str, target: str, kind: str, is_retried: bool = True, /) -> None:
+        """Counts a failed attempt."""
 
-    def ended(self, route: str, target: str, state: str, /) -> None: ...
+    def ended(self, route: str, target: str, state: str, /) -> None:
+        """Counts a dead letter or a parked delivery."""
 
 
 class Outcomes(Protocol):
     """Stores the outcomes of a lane, and records which deliveries are under way."""
 
-    def settle(self, settlement: Settlement, /) -> asyncio.Future[SettlementResult]: ...
+    def settle(self, settlement: Settlement, /) -> asyncio.Future[SettlementResult]:
+        """Writes an outcome. The future is done when the outcome is safe."""
 
-    def begin(self, rows: Sequence[StoredDelivery], /) -> Sequence[int]: ...
+    def begin(self, rows: Sequence[StoredDelivery], /) -> Sequence[int]:
+        """Records deliveries as under way, and returns a slot for each. Raises StoreError."""
 
-    def end(self, slots: Iterable[int], /) -> None: ...
+    def end(self, slots: Iterable[int], /) -> None:
+        """Frees slots that `begin` has returned. Ignores the slot 0."""
 
 
 class DeliveryQueue(Protocol):
-    """The deliveries of one lane: the due rows of the outbox, or the deliveries from a broker."""
+    """The deliveries of one lane: the due rows of the outbox, or the deliveries from a broker.
 
-    async def next(self) -> StoredDelivery: ...
+    A delivery that was taken must be given back, by `requeue` or `release`.
+    """
 
-    def next_ready(self) -> StoredDelivery | None: ...
+    async def next(self) -> StoredDelivery:
+        """Takes the next delivery, and waits until there is one."""
 
-    def take_ready(self, count: int, /) -> list[StoredDelivery]: ...
+    def next_ready(self) -> StoredDelivery | None:
+        """Takes the next delivery without waiting. Returns None when there is none."""
 
-    async def rest_of_batch(self, row: StoredDelivery, /) -> tuple[list[StoredDelivery], bool]: ...
+    def take_ready(self, count: int, /) -> list[StoredDelivery]:
+        """Takes up to `count` deliveries without waiting."""
 
-    def arrival(self) -> asyncio.Event: ...
+    async def rest_of_batch(self, row: StoredDelivery, /) -> tuple[list[StoredDelivery], bool]:
+        """Takes the other members of the row's batch. Also returns whether the batch is complete with them."""
 
-    def requeue(self, row: StoredDelivery, /) -> None: ...
+    def arrival(self) -> asyncio.Event:
+        """Returns an event that is set when the next delivery is added."""
+
+    def requeue(self, row: StoredDelivery, /) -> None:
+        """Puts a delivery that was not tried back at the front."""
 
     def add_local(self, row: StoredDelivery, /) -> None:
         """Adds a delivery that comes neither from the store nor from a broker."""
 
     def remove_local(self, number: int, /) -> object:
-        """Takes it out again, unless a worker has it."""
+        """Removes a delivery of `add_local`, unless a worker has it."""
 
-    def release(self, row: StoredDelivery, /) -> None: ...
+    def release(self, row: StoredDelivery, /) -> None:
+        """Frees the slot of a delivery that the lane no longer works on."""
 
-    def release_all(self, rows: Sequence[StoredDelivery], /) -> None: ...
+    def release_all(self, rows: Sequence[StoredDelivery], /) -> None:
+        """Frees the slots of several deliveries."""
 
-    def reschedule(self) -> None: ...
+    def reschedule(self) -> None:
+        """Notes that a delivery has a new due time."""
 
-    def refresh(self) -> None: ...
+    def refresh(self) -> None:
+        """Notes that further deliveries are due in the store."""
 
-    async def stop(self) -> None: ...
+    async def stop(self) -> None:
+        """Stops taking in deliveries, after the lane has drained."""
 
-    async def run(self) -> None: ...
+    async def run(self) -> None:
+        """Keeps the queue filled. Runs until cancelled."""
 
     @property
-    def in_memory(self) -> int: ...
+    def in_memory(self) -> int:
+        """The number of deliveries in memory, including those under way."""
 
     @property
-    def idle(self) -> bool: ...
+    def idle(self) -> bool:
+        """Whether the queue has no work for the lane."""
 
 
 class LocalOutcomes:
     """Writes outcomes to the store of this node."""
 
     def __init__(self, store: Store) -> None:
-        self.settle, self.settle_all, self.end = store.settle, store.settle_all, store.inflight.leave_all
+        self.settle = store.settle
+        self.settle_all = store.settle_all
+        self.end = store.inflight.leave_all
         self._enter = store.inflight.enter_deliveries
 
     def begin(self, rows: Sequence[StoredDelivery]) -> Sequence[int]:
@@ -101,7 +127,8 @@ class LocalOutcomes:
 
 
 KeepAnswer = Callable[[StoredDelivery, str, Receipt | None, str], ShadowAnswer | None]
-"""Gets a delivery, its new state, its receipt, and the reason of a failure."""
+"""Returns the answer to keep for a comparison of targets. Takes a delivery, its new state, its receipt, and the reason
+of a failure."""
 
 
 class HealthReport(Protocol):
@@ -122,7 +149,7 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     has_waiting_caller: Callable[[str], bool]
     """Returns whether a caller waits at this node for the message with this uid."""
     login_owner: Callable[[str, str], LoginOwner]
-    """Takes the names of a route and of its target."""
+    """Returns whose login a delivery uses, by the names of its route and its target."""
     logins: Logins
     replies: Mapping[str, ReplySpec]
     """The reply settings of routes whose senders wait."""
@@ -155,17 +182,15 @@ class LaneContext(Struct, frozen=True, kw_only=True):
 def replies_of(config: Config) -> dict[str, ReplySpec]:
     """The reply settings of each route whose senders wait for an outcome. Requests between routes have the key
     `route:NAME`."""
-    asked = {
-        f"{ROUTE_PREFIX}{route.name}": route.call_reply
-        for route in config.routes.values()
-        if route.call_reply.kind == "from"
-    }
-    return asked | {
-        route.name: source.reply
-        for route in config.routes.values()
-        for source in route.sources
-        if source.reply.kind != "stored"
-    }
+    replies = {}
+    for route in config.routes.values():
+        if route.call_reply.kind == "from":
+            replies[f"{ROUTE_PREFIX}{route.name}"] = route.call_reply
+    for route in config.routes.values():
+        for source in route.sources:
+            if source.reply.kind != "stored":
+                replies[route.name] = source.reply
+    return replies
 
 
 def policies_of(config: Config) -> dict[str, RetryPolicy]:

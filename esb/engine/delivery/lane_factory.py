@@ -42,16 +42,30 @@ def make_lane(
     has_journal: bool,
     key_owner: Sender | None = None,
 ) -> Lane:
-    """A lane that does not run yet. `lanes` are all lanes of the bus, for a target that is a group of others. With
-    `has_journal` the deliveries are rows of this node's store. `key_owner` sends to the node that owns the key of a
-    message, when the target is that node's internal one."""
-    settings = LaneSettings(spec, config.retry[spec.retry], context.policies, context.unrepeated)
+    """Builds the lane of a target. It does not run yet.
+
+    `lanes` are all lanes of the bus, for a target that is a group of others. With `has_journal` the deliveries are rows
+    of this node's store. `key_owner` sends to the node that owns the key of a message, when the target is that node's
+    internal one.
+    """
+    settings = LaneSettings(
+        spec=spec, policy=config.retry[spec.retry], route_policies=context.policies, unrepeated=context.unrepeated
+    )
     component_context = services.context(spec, f"target.{spec.name}")
     account = find_account(spec, config, component_context) if settings.policy.auth.pause == "target" else None
     login = services.logins.find(account, services.secrets)
-    flow = FlowControl(spec, context.clock, context.pause_store, context.health, context.zone, login=login)
+    flow = FlowControl(
+        spec,
+        clock=context.clock,
+        pause_store=context.pause_store,
+        health=context.health,
+        zone=context.zone,
+        login=login,
+    )
     open_target = partial(blocking_adapter.open_component, spec.component, spec.options, component_context)
-    connection = TargetConnection(spec, open_target, context.watchdog, services.stragglers, services.format.report)
+    connection = TargetConnection(
+        spec, open_target, watchdog=context.watchdog, stragglers=services.stragglers, report=services.format.report
+    )
     templates = compile_templates(spec, services.environment.compile_template)
     secrets = SecretWriter(services.secrets, services.format)
     builder = DeliveryBuilder(
@@ -63,9 +77,9 @@ def make_lane(
         sender = RowSender(sender, connection, builder, context.store.body_rows)
     policy: FailurePolicy = TargetFailurePolicy(settings, flow, repeatable=key_owner is not None)
     if spec.members:
-        sender = policy = TargetGroup(
-            settings, flow, connection, builder, context.store, lanes=lanes, has_journal=has_journal
-        )
+        group = TargetGroup(settings, flow, connection, builder, context.store, lanes=lanes, has_journal=has_journal)
+        sender = group
+        policy = group
     grouping: Grouping = SingleDeliveries(queue, sender, spec.concurrency)
     if key_owner is None and not slots.wrap_grouping and _may_pipeline(spec, context):
         grouping = PipelinedDeliveries(
@@ -93,8 +107,9 @@ def make_lane(
             store=context.store,
             wrapper=wrapper,
         )
-    for wrap in slots.wrap_grouping if key_owner is None else ():
-        grouping = wrap(grouping)
+    if key_owner is None:
+        for wrap in slots.wrap_grouping:
+            grouping = wrap(grouping)
     outage = OutageMonitor(settings, queue, context, may_defer=has_journal and key_owner is None)
     outcomes = OutcomeWriter(settings, policy, flow, queue, context, outage)
     lane = Lane(settings, connection, flow, grouping, outcomes, context, wrapper=wrapper)

@@ -10,18 +10,22 @@ from esb.plugin.unsent_attempts import PooledAttempt
 
 
 class LaneLoad:
-    """`wanting_slot` includes the workers that are `holding_slot`. `pooled` has the attempts that use a shared pool."""
+    """Counts the activities of a lane's workers, so that the status can name the limit of a target's rate."""
 
     def __init__(self, queue: DeliveryQueue) -> None:
         self._queue = queue
         self.workers = 1
         self.under_way = 0
+        """The running attempts."""
         self.wanting_slot = 0
+        """The workers that wait for a slot of the target's `concurrency`, or hold one."""
         self.holding_slot = 0
         self.pooled: dict[asyncio.Task[Any], PooledAttempt] = {}
+        """The running attempts that use a shared pool, by their worker."""
 
     @property
     def waits_for_rate(self) -> bool:
+        """Whether a worker has a slot, but may not start its attempt yet."""
         return self.holding_slot > self.under_way
 
     def is_saturated(self) -> bool:
@@ -32,7 +36,10 @@ class LaneLoad:
         return self.wanting_slot > self.holding_slot or (self.under_way >= self.workers and self._has_ready_row())
 
     def _has_ready_row(self) -> bool:
-        """A delivery that waits for its order key, or for a retry, is not in the queue."""
+        """Whether a delivery is ready in the queue, which is left as it was.
+
+        A delivery that waits for its order key, or for a retry, is not in the queue.
+        """
         row = self._queue.next_ready()
         if row is not None:
             self._queue.requeue(row)

@@ -38,9 +38,12 @@ MAX_DEFERRAL_S: Final = 300.0
 MIN_OUTAGE_S: Final = 10.0
 """Failures within a shorter time are no outage: their retries are near, and an overloaded target needs the backoff."""
 RELEASE_INTERVAL_S: Final = 0.25
-FIRST_RELEASE_ROWS, MAX_RELEASE_ROWS = 10, 2000
-"""Rows that become due in one interval after an outage. The number doubles each time."""
+"""Seconds between two steps of a release."""
+FIRST_RELEASE_ROWS = 10
+"""Rows that become due in the first step after an outage. The number doubles with each step."""
+MAX_RELEASE_ROWS = 2000
 FAILING_RELEASE_ROWS: Final = 200
+"""The most rows of a step while released rows fail."""
 NOT_CONNECTED: Final = ("D411", "D412", "D413", "D414", "D415")
 """Codes of failures that no message can cause."""
 UNAVAILABLE: Final = (*NOT_CONNECTED, Throttled.code)
@@ -51,12 +54,14 @@ UNREACHABLE_AFTER_FAILURES: Final = 100
 """Failures in a row with such codes, after which retries are paced, or deliveries are deferred without an attempt.
 Fewer cost little."""
 PACED_RETRY_INTERVAL_S: Final = 0.5
+"""Seconds between two paced retries."""
 UNREACHABLE_ATTEMPT_INTERVAL_S: Final = 1.0
 """A due delivery is still tried after this time, so that new messages notice a recovery before the next probe does."""
 MAX_UNTRIED_S: Final = 3600.0
 """The longest deferral without an attempt. Each costs a write, and a changed retry policy applies only after it."""
 
 _SERVER_FROM_MESSAGE: Final = re.compile(r"([A-Z]+ +)?([\w+]*://[^/?]*|\w*)\{")
+"""Matches an address with a placeholder before its path, such as `POST https://{tenant}.example.com/orders`."""
 
 
 def has_one_server(spec: TargetSpec) -> bool:
@@ -66,12 +71,17 @@ def has_one_server(spec: TargetSpec) -> bool:
 
 
 class OutageMonitor:
-    """Follows the outcomes of one lane. `may_defer` is false where its deliveries wait in the stores of other nodes,
-    from which this one cannot release them."""
+    """Detects an outage in the outcomes of one lane, puts off its retries, and releases them afterwards.
+
+    `may_defer` is false where the deliveries wait in the stores of other nodes, from which this one cannot release
+    them.
+    """
 
     def __init__(self, settings: LaneSettings, queue: DeliveryQueue, context: LaneContext, *, may_defer: bool) -> None:
         self.is_open = False
+        """Whether the circuit is open: the target is down, and retries are put off."""
         self.answers = 0
+        """How often the target has accepted or rejected deliveries."""
         self.failed_at = 0.0
         self._settings = settings
         self._target = settings.spec.name
@@ -79,15 +89,28 @@ class OutageMonitor:
         self._store = context.store
         self._clock = context.clock
         self._may_defer = may_defer and settings.spec.open_after is None
-        self._failed: set[str] = set()
+        self._failed_ids: set[str] = set()
+        """The deliveries and batches that count towards opening the circuit."""
         self._failures = 0
-        self._began_at = self.answered_at = 0.0
+        """The counted failures since the last answer."""
+        self._began_at = 0.0
+        """The time of the first of these failures."""
+        self.answered_at = 0.0
         self._recovered_at: float | None = None
+        """The end of an outage whose retries are not released yet."""
         self._changed = asyncio.Event()
         self._has_one_server = has_one_server(settings.spec)
-        self._unavailable_failures = self._unreachable_failures = self._probes = 0
-        self._tried_at = self._paced_until = 0.0
+        self._unavailable_failures = 0
+        """Failures in a row with a code of UNAVAILABLE."""
+        self._unreachable_failures = 0
+        """Failures in a row with a code of UNREACHABLE."""
+        self._probes = 0
+        self._tried_at = 0.0
+        """The time of the last attempt at the unreachable target."""
+        self._paced_until = 0.0
+        """The due time of the last paced retry."""
         self._release_due = asyncio.Event()
+        """Wakes `release_untried`."""
 
     @property
     def has_failed(self) -> bool:
@@ -100,8 +123,10 @@ class OutageMonitor:
         return self.is_open and self._unreachable_failures >= UNREACHABLE_AFTER_FAILURES
 
     def record_answer(self, now: float, *, is_retry: bool = False) -> None:
-        """The target has accepted or rejected a delivery. This ends an outage. Retries that were paced while other
-        tenants worked are released only by a retry."""
+        """Notes that the target has accepted or rejected a delivery, which ends an outage.
+
+        Retries that were paced while other tenants worked are released only by a retry.
+        """
         self.answered_at = now
         self.answers += 1
         if not (self._failures or self._unavailable_failures or is_retry):
@@ -113,12 +138,15 @@ class OutageMonitor:
             self._changed.set()
         self._unavailable_failures = 0
         self._end_unreachable()
-        self.is_open, self._failures = False, 0
-        self._failed.clear()
+        self.is_open = False
+        self._failures = 0
+        self._failed_ids.clear()
 
     def record_failure(self, row: StoredDelivery, id: str, failure: Failure, now: float) -> None:
-        """Counts a failure of the delivery or batch `id`. A retry of a message that is older than the last answer does
-        not count, because the message may be the cause."""
+        """Counts a failure of the delivery or batch `id`, and opens the circuit after enough of them.
+
+        A retry of a message that is older than the last answer does not count, because the message may be the cause.
+        """
         if failure.kind == "permanent":
             self.record_answer(now, is_retry=row.attempts > 0)
             return
@@ -126,16 +154,18 @@ class OutageMonitor:
         is_unavailable = failure.code in UNAVAILABLE and failure.after is None
         self._unavailable_failures = self._unavailable_failures + 1 if is_unavailable else 0
         if is_unavailable and self._has_one_server and failure.code in UNREACHABLE:
-            self._unreachable_failures, self._tried_at = self._unreachable_failures + 1, now
+            self._unreachable_failures += 1
+            self._tried_at = now
         else:
             self._end_unreachable()
         if row.attempts and row.accepted_at <= self.answered_at and failure.code not in NOT_CONNECTED:
             return
-        self._began_at = self._began_at if self._failures else now
+        if not self._failures:
+            self._began_at = now
         self._failures += 1
         if not self.is_open and self._applies_to(row, failure):
-            self._failed.add(id)
-            if len(self._failed) >= OPEN_AFTER_DELIVERIES:
+            self._failed_ids.add(id)
+            if len(self._failed_ids) >= OPEN_AFTER_DELIVERIES:
                 log.warning(
                     "target %s: circuit open; one retry at a time tests it",
                     self._target,
@@ -145,26 +175,36 @@ class OutageMonitor:
                 self._changed.set()
 
     def _end_unreachable(self) -> None:
+        """Lets deliveries be tried again, including those that were deferred without an attempt."""
         if self.is_unreachable:
             self._release_due.set()
         self._unreachable_failures = 0
 
     def record_deferral(self) -> None:
-        """A deferral without an attempt is on disk. The release after a recovery may have come before it."""
+        """Notes that a deferral without an attempt is on disk.
+
+        The release after a recovery may have come before that write, and is then repeated.
+        """
         if not self.is_unreachable:
             self._release_due.set()
 
     def untried_until(self, rows: Sequence[StoredDelivery], ages: Sequence[float], now: float) -> float | None:
-        """The time to which these deliveries of an unreachable target wait without an attempt. None: they are tried."""
+        """Decides until when deliveries of an unreachable target wait without an attempt.
+
+        Returns None when they are tried now.
+        """
         if not self._may_defer or abs(now - self._tried_at) >= UNREACHABLE_ATTEMPT_INTERVAL_S:
             self._tried_at = now
             return None
-        until = min(now + MAX_UNTRIED_S, *map(partial(self._latest_attempt, now=now), rows, ages))
+        deadlines = map(partial(self._latest_attempt, now=now), rows, ages)
+        until = min(now + MAX_UNTRIED_S, *deadlines)
         return until if until > now else None
 
     def _latest_attempt(self, row: StoredDelivery, age: float, now: float) -> float:
-        """When the lane must see a delivery again, to let it expire or make it a dead letter, or for its first
-        attempt."""
+        """The latest time at which the lane must see a delivery again.
+
+        Then the delivery expires, becomes a dead letter, or gets its first attempt.
+        """
         policy = self._settings.policy_of(row)
         if policy.transient.attempts != "forever":
             return now
@@ -172,7 +212,10 @@ class OutageMonitor:
         return min(now + max_age - age, row.expires or math.inf)
 
     def defer_retry(self, row: StoredDelivery, failure: Failure, age: float, now: float) -> float | None:
-        """The time to which the open circuit or the pace puts off a retry. None near the end of a delivery's life."""
+        """Puts off a retry while the circuit is open or retries are paced, and returns its new time.
+
+        Returns None when the retry keeps its time, as it does near the end of a delivery's life.
+        """
         is_paced = self._unavailable_failures >= UNREACHABLE_AFTER_FAILURES and not self.is_unreachable
         is_backlog = row.attempts > 0 and row.accepted_at <= self.answered_at
         if not (self.is_open or (is_paced and is_backlog)) or not self._applies_to(row, failure):
@@ -180,13 +223,13 @@ class OutageMonitor:
         policy = self._settings.policy_of(row)
         until = now + min(float(policy.transient.cap), MAX_DEFERRAL_S) if self.is_open else now
         max_age = (policy.throttled if failure.kind == "throttled" else policy.transient).max_age
-        end = min(now + max_age - age, row.expires or math.inf)
-        if until > end:
+        end_of_life = min(now + max_age - age, row.expires or math.inf)
+        if until > end_of_life:
             return None
         if not is_paced:
             return until
         self._paced_until = max(self._paced_until + PACED_RETRY_INTERVAL_S, until)
-        return min(self._paced_until, now + max(MAX_UNTRIED_S, age), end)
+        return min(self._paced_until, now + max(MAX_UNTRIED_S, age), end_of_life)
 
     def _applies_to(self, row: StoredDelivery, failure: Failure) -> bool:
         """Whether a retry may be deferred. Not with a limited number of attempts: probes would use them up."""
@@ -199,7 +242,7 @@ class OutageMonitor:
             try:
                 await self._restore()
                 while True:
-                    await self._step()
+                    await self._probe_or_release()
             except StoreError as error:
                 log.warning("target %s: retries cannot be brought forward now: %s", self._target, error)
                 await self._clock.sleep(PROBE_INTERVAL_S)
@@ -210,9 +253,12 @@ class OutageMonitor:
             return
         now = self._clock.now()
         if await self._store.read(early_retries.next_deferred, self._target, now) is not None:
-            self.is_open, self._failures, self._began_at = True, 1, now
+            self.is_open = True
+            self._failures = 1
+            self._began_at = now
 
-    async def _step(self) -> None:
+    async def _probe_or_release(self) -> None:
+        """Makes the next probe due while the circuit is open, releases the retries after a recovery, or waits."""
         self._changed.clear()
         if self.is_open:
             await sleep_or_event(self._clock, self._probe_interval(), self._changed)
@@ -224,40 +270,51 @@ class OutageMonitor:
                 )
                 self._probes += 1
                 self._queue.refresh()
-        elif (until := self._recovered_at) is not None:
+        elif self._recovered_at is not None:
+            until = self._recovered_at
             self._recovered_at = None
-            await self._release(until)
+            await self._release_retries(until)
         else:
             await self._changed.wait()
 
     def _probe_interval(self) -> float:
-        policy, lasted = self._settings.policy.transient, self._clock.now() - self._began_at
-        seconds = max(float(policy.first), min(lasted, PROBE_INTERVAL_S), lasted / 60)
+        """The seconds until the next probe, which grow with the length of the outage."""
+        policy = self._settings.policy.transient
+        outage_s = self._clock.now() - self._began_at
+        seconds = max(float(policy.first), min(outage_s, PROBE_INTERVAL_S), outage_s / 60)
         return max(min(seconds, float(policy.cap)), RELEASE_INTERVAL_S)
 
-    async def _release(self, until: float) -> None:
+    async def _release_retries(self, until: float) -> None:
         """Makes the retries due in growing steps, the oldest first. Stops when the circuit opens again."""
-        after, limit = 0, FIRST_RELEASE_ROWS
+        last_row = 0
+        limit = FIRST_RELEASE_ROWS
         while not self.is_open:
             rows = await self._store.write(
-                partial(early_retries.release_failed, target=self._target, until=until, after=after, limit=limit)
+                partial(early_retries.release_failed, target=self._target, until=until, after=last_row, limit=limit)
             )
             if not rows:
                 return
             self._queue.refresh()
-            after, limit = rows[-1], await self._wait_for_next_step(limit)
+            last_row = rows[-1]
+            limit = await self._wait_for_next_step(limit)
 
     async def _wait_for_next_step(self, limit: int) -> int:
-        """Returns the size of the next step of a release. While released rows fail, it is small and waits for them:
-        the new messages of other tenants would queue behind them."""
+        """Waits for the next step of a release, and returns its number of rows.
+
+        While released rows fail, the step is small and waits for them: the new messages of other tenants would queue
+        behind them.
+        """
         await self._clock.sleep(RELEASE_INTERVAL_S)
         while self._unavailable_failures and self._queue.in_memory > FIRST_RELEASE_ROWS:
             await self._clock.sleep(RELEASE_INTERVAL_S)
         return min(2 * limit, FAILING_RELEASE_ROWS if self._unavailable_failures else MAX_RELEASE_ROWS)
 
     async def release_untried(self) -> None:
-        """Makes the deliveries that were deferred without an attempt due in growing steps, whenever the target may be
-        reachable. It need not work: their failures are the only way to tell bad messages from an outage."""
+        """Releases the deliveries that were deferred without an attempt, whenever the target may be reachable.
+
+        The target need not work: their failures are the only way to tell bad messages from an outage. Runs until
+        cancelled.
+        """
         if self._store.backlog.has_waiting(self._target):
             self._release_due.set()  # an earlier lane may have deferred them, for another address or policy
         while True:
@@ -271,6 +328,7 @@ class OutageMonitor:
                 await self._clock.sleep(PROBE_INTERVAL_S)
 
     async def _release_untried(self) -> None:
+        """Makes untried deliveries due in growing steps. Stops when the target is unreachable again."""
         limit = FIRST_RELEASE_ROWS
         while not self.is_unreachable:
             rows = await self._store.read(early_retries.list_untried, self._target, self._clock.now(), limit)

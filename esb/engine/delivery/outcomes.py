@@ -294,7 +294,7 @@ class OutcomeWriter:
     def _answered_one(
         self, row: StoredDelivery, result: Receipt | Exception | None, started: float, ended: float
     ) -> None:
-        """Records the result of one delivery. A receipt can still turn out to be a failure."""
+        """Records the result of one delivery. A receipt can still count as a failure."""
         context = self._context
         response_route = row.values.get(RESPONSE_ROUTE_KEY)
         if response_route and isinstance(result, Receipt):

@@ -1,5 +1,7 @@
-"""Pipelining: a worker sends all deliveries that are ready, and then waits for their outcomes. Unlike in a batch, each
-is a request of its own. That saves a change of task for each delivery."""
+"""Pipelining: a worker sends all deliveries that are ready, and then waits for their results.
+
+Unlike in a batch, each delivery is a request of its own. Pipelining saves a change of task for each.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +28,7 @@ MIN_CONCURRENCY = 32
 MAX_APPENDED = 500
 """Deliveries that a worker takes at once for a target that appends. Its `concurrency` counts workers."""
 MAX_SUSPECTS = 64
+"""Remembered rows that may have held up a transaction. Each of them is retried alone."""
 
 
 @runtime_checkable
@@ -33,13 +36,15 @@ class PipelinedTarget(Protocol):
     """A trusted target that can send the next delivery before the last one is confirmed."""
 
     async def deliver_pipelined(self, deliveries: Mapping[int, Delivery], results: dict[int, Result], /) -> None:
-        """Sends deliveries whose bodies are in memory and which the target cannot have yet. Puts each result into
-        `results` by its key, also when it is cancelled. An error that it raises holds for all without a result."""
+        """Sends deliveries, and puts each result into `results` by its key, also when it is cancelled.
+
+        The bodies are in memory, and the target cannot have them yet. An error that is raised holds for all deliveries
+        without a result.
+        """
 
 
 class PipelinedDeliveries(SingleDeliveries):
-    """Sends all ready deliveries together, if the open target supports that. `must_send_singly` returns whether
-    deliveries must go one by one now, `needs_wrapper` whether those of a media type always must."""
+    """Sends all ready deliveries together, if the open target supports that."""
 
     def __init__(
         self,
@@ -57,12 +62,16 @@ class PipelinedDeliveries(SingleDeliveries):
         self._connection = connection
         self._builder = builder
         self._must_send_singly = must_send_singly
+        """Returns whether deliveries must go one by one now."""
         self._needs_wrapper = needs_wrapper
+        """Returns whether deliveries of a media type need the `SendWrapper`, and so always go one by one."""
         self._appends = appends
         self._per_worker = 1
+        """The most deliveries that a worker takes at once."""
         self._suspects: deque[int] = deque(maxlen=MAX_SUSPECTS)
 
     def open(self) -> int:
+        """Decides how many deliveries a worker takes at once. Returns the number of workers."""
         target: object = self._connection.target
         if not isinstance(target, PipelinedTarget) or (self._concurrency < MIN_CONCURRENCY and not self._appends):
             self._per_worker = 1
@@ -71,42 +80,51 @@ class PipelinedDeliveries(SingleDeliveries):
         return self._concurrency if self._appends else WORKERS
 
     async def next(self) -> Batch:
+        """Takes the next delivery, and the ready ones behind it up to the first that must go alone."""
         queue = self.queue
         rows = [await queue.next()]
-        if self._per_worker > 1 and self._is_ordinary(rows[0]) and not self._must_send_singly():
-            timed = self._connection.self_timed
-            most = self._per_worker if timed is None else min(self._per_worker, timed.most_deliveries)
-            rows += queue.take_ready(most - 1)
-            count = len(list(takewhile(self._is_ordinary, rows)))
+        if self._per_worker > 1 and self._can_pipeline(rows[0]) and not self._must_send_singly():
+            self_timed = self._connection.self_timed
+            max_count = self._per_worker if self_timed is None else min(self._per_worker, self_timed.most_deliveries)
+            rows += queue.take_ready(max_count - 1)
+            count = len(list(takewhile(self._can_pipeline, rows)))
             while len(rows) > count:
                 queue.requeue(rows.pop())
-        return Batch("", rows)
+        return Batch(id="", rows=rows)
 
     async def send(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
+        """Sends the deliveries in one call. An error of the call is the result of those that have none yet."""
         if len(batch.rows) == 1:
-            return (await self.sender.send(batch.rows[0], task),)
+            receipt = await self.sender.send(batch.rows[0], task)
+            return (receipt,)
         target: Any = self._connection.target
         if target is None:
             raise Unavailable("it was closed in the meantime")
-        build, results, places = self._builder.build, batch.results, range(len(batch.rows))
+        build = self._builder.build
+        results = batch.results
+        positions = range(len(batch.rows))
         deliveries: dict[int, Delivery] = {}
-        for place, row in enumerate(batch.rows):
+        for position, row in enumerate(batch.rows):
             try:
-                deliveries[place] = build(row)
+                deliveries[position] = build(row)
             except NeedsAttention as error:
-                results[place] = error
+                results[position] = error
         try:
             if deliveries:
                 await self._connection.call(target.deliver_pipelined(deliveries, results), task, deliveries.values())
         except Exception as error:
             if self._connection.self_timed is not None:  # the first may be a locked row, which would stop others again
-                self._suspects.extend([batch.rows[place].row for place in places if place not in results][:1])
-            return [results.get(place, error) for place in places]
-        return [results[place] for place in places]
+                unanswered = [batch.rows[position].row for position in positions if position not in results]
+                self._suspects.extend(unanswered[:1])
+            return [results.get(position, error) for position in positions]
+        return [results[position] for position in positions]
 
-    def _is_ordinary(self, row: StoredDelivery) -> bool:
-        """Whether the body is in memory and complete, and no earlier attempt has an unknown outcome or has held up
-        other deliveries."""
+    def _can_pipeline(self, row: StoredDelivery) -> bool:
+        """Whether a delivery may be sent together with others.
+
+        Its body must be in memory and complete. No earlier attempt may have an unknown outcome, or have held up other
+        deliveries.
+        """
         is_unknown = row.crashes or row.maybe_sent or row.maybe_received
         is_whole = row.content is not None and ROWS_KEY not in row.values
         is_suspect = row.attempts and row.row in self._suspects

@@ -1,5 +1,8 @@
-"""Makes the stored record of an attempt. Logins and secrets are removed here, irreversibly. The values of hidden fields
-stay, as they do in bodies, and are masked when they are shown."""
+"""Makes the stored record of an attempt.
+
+Logins and secrets are removed here, irreversibly. The values of hidden fields stay, as they do in bodies, and are
+masked when they are shown.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,10 @@ _NO_EXCHANGE: Final = Exchange()
 
 
 class SentRecorder:
-    """Makes the records and the notes of the attempts of one lane. Each attempt begins with `prepare`."""
+    """Makes the records and the notes of the attempts of one lane. Each attempt begins with `prepare`.
+
+    Most attempts have the headers, secrets and note of the one before, so the last of each is cached.
+    """
 
     __slots__ = (
         "_headers",
@@ -41,21 +47,27 @@ class SentRecorder:
         self._sent_headers: Mapping[str, str] = {}
         self._login_names: Collection[str] = ()
         self._headers: Mapping[str, str] = {}
+        """The sent headers without logins."""
         self._secrets_of: tuple[frozenset[str], list[str], Collection[str]] = (frozenset(), [], ())
+        """The inputs of `_secrets`: the configured secrets, the logins, and the secrets of templates."""
         self._secrets: frozenset[str] = frozenset()
         self._last_note = ("", "")
+        """The last note, as it came and as it is stored."""
 
     def prepare(self, exchange: Exchange | None, secrets: frozenset[str]) -> None:
         """Takes over the headers and the logins of an attempt. `secrets` are the values of `[secrets]`."""
         exchange = exchange or _NO_EXCHANGE
         logins = self._secrets_of[1]
         if exchange.headers != self._sent_headers or exchange.logins != self._login_names:
-            self._sent_headers, self._login_names = exchange.headers, exchange.logins
+            self._sent_headers = exchange.headers
+            self._login_names = exchange.logins
             self._headers, logins = _split_headers(exchange)
         sent = () if exchange.secrets is None else exchange.secrets.values  # these are hidden however short they are
         if (secrets, logins, sent) != self._secrets_of:
-            self._secrets_of, self._last_note = (secrets, logins, sent), ("", "")
-            self._secrets = frozenset(item for item in (*secrets, *logins) if len(item) >= MIN_SECRET_CHARS).union(sent)
+            self._secrets_of = (secrets, logins, sent)
+            self._last_note = ("", "")
+            long_enough = frozenset(secret for secret in (*secrets, *logins) if len(secret) >= MIN_SECRET_CHARS)
+            self._secrets = long_enough.union(sent)
 
     def without_secrets(self, text: str) -> str:
         """The text of a failure with `***` for each secret."""
@@ -66,27 +78,32 @@ class SentRecorder:
         return search_for(self._secrets, MIN_CUT_CHARS).hide_in_bytes(body)
 
     def note(self, text: str) -> str:
-        """The note of a receipt. An adapter may have cut it in the middle of a secret."""
+        """Returns the note of a receipt without secrets, even where an adapter has cut it within one."""
         if text != self._last_note[0]:
             self._last_note = (text, self._clean_note(text))
         return self._last_note[1]
 
     def _clean_note(self, text: str) -> str:
-        if self._secrets and (search := search_for(self._secrets, MIN_SECRET_CHARS)).may_be_in(text):
-            text = search.hide(text)
+        if self._secrets:
+            search = search_for(self._secrets, MIN_SECRET_CHARS)
+            if search.may_be_in(text):
+                text = search.hide(text)
         return mask_login(_storable(text)[:MAX_NOTE_CHARS])
 
     def record(
         self, row: StoredDelivery, exchange: Exchange | None, at: float, reply: Reply | None, evidence: bytes = b""
     ) -> bytes | None:
         """The SentRecord in MessagePack; None when no adapter got the delivery."""
-        return None if exchange is None else self._record(row, exchange, at, reply, evidence)[1]
+        if exchange is None:
+            return None
+        _, packed = self._record(row, exchange, at, reply, evidence)
+        return packed
 
     def record_all(
         self, rows: Sequence[StoredDelivery], exchange: Exchange, at: float, reply: Reply | None
     ) -> Mapping[int, bytes]:
         """The records of deliveries that differ only in their size, by size."""
-        record, packed = self._record(rows[0], exchange, at, reply, b"")
+        record, packed = self._record(rows[0], exchange, at, reply, evidence=b"")
         sizes = {row.size for row in rows}
         if record.size is None:
             return dict.fromkeys(sizes, packed)
@@ -95,23 +112,29 @@ class SentRecorder:
     def _record(
         self, row: StoredDelivery, exchange: Exchange, at: float, reply: Reply | None, evidence: bytes
     ) -> tuple[SentRecord, bytes]:
-        status, answer = exchange.status, exchange.answer
+        """Builds the record of an attempt, and returns it with its packed form.
+
+        Cleaning is slow, so a success is cleaned only when it may have a secret or cannot be packed.
+        """
+        status = exchange.status
+        answer = exchange.answer
         if answer is None:
-            status, answer = (None, evidence) if reply is None else (reply.status, reply.body)
+            status = None if reply is None else reply.status
+            answer = evidence if reply is None else reply.body
         if exchange.batch or type(answer) is not bytes:
             answer = b""  # the response to a batch is about other messages too
         address = mask_login(exchange.address) if "@" in exchange.address else exchange.address
         record = SentRecord(
-            at,
-            address,
-            self._headers,
-            row.media,
-            row.size if exchange.has_body else None,
-            status,
-            answer[:MAX_ANSWER_BYTES],
-            len(answer),
-            exchange.batch,
-            planned_values(row.values),
+            at=at,
+            address=address,
+            headers=self._headers,
+            media=row.media,
+            size=row.size if exchange.has_body else None,
+            status=status,
+            answer=answer[:MAX_ANSWER_BYTES],
+            answer_size=len(answer),
+            batch=exchange.batch,
+            values=planned_values(row.values),
         )
         try:
             packed = _pack(record)
@@ -124,7 +147,7 @@ class SentRecorder:
         return record, _pack(record)
 
     def _has_secret(self, packed: bytes, answer: bytes) -> bool:
-        """A secret may stand across the place where the answer is cut."""
+        """Whether a packed record may contain a secret, or the beginning of one where its answer is cut."""
         if len(answer) > MAX_ANSWER_BYTES:
             packed += answer[: 2 * MAX_ANSWER_BYTES]
         return search_for(self._secrets).may_be_in(packed.replace(b"\0", b"").decode("latin-1"))
@@ -148,7 +171,8 @@ def _split_headers(exchange: Exchange) -> tuple[Mapping[str, str], list[str]]:
     """The headers without logins, and the values of the logins without a scheme such as `Bearer`."""
     if not exchange.logins and not any(map(is_login_header, exchange.headers)):
         return exchange.headers, []
-    headers, logins = {}, []
+    headers = {}
+    logins = []
     for name, value in exchange.headers.items():
         if name in exchange.logins or is_login_header(name):
             logins.append(value.split(" ", 1)[-1])

@@ -24,16 +24,20 @@ from esb.plugin.targets import NotAttempted, Receipt
 
 MEMBER_FAILURES: Final[frozenset[ErrorClass]] = frozenset({"transient", "throttled", "auth"})
 """Failures of one member after which it certainly has not got the delivery."""
-NO_MEMBER, CUT_OFF, MEMBER_HOLDS = "D491", "D492", "D493"
-"""Error codes: no member can be tried; an attempt was cut off; the member that may have the delivery cannot be
-tried."""
+NO_MEMBER: Final = "D491"
+"""The error code when no member can be tried."""
+CUT_OFF: Final = "D492"
+"""The error code of an interrupted attempt."""
+MEMBER_HOLDS: Final = "D493"
+"""The error code when the member that may have the delivery cannot be tried."""
 
 
 class Attempt(Struct, frozen=True):
-    """The member that a delivery is sent to. `repeated`: that member may have got it before."""
+    """The member that a delivery is sent to."""
 
     member: str
     repeated: bool = False
+    """Whether that member may have got the delivery before."""
 
 
 class TargetGroup:
@@ -67,12 +71,15 @@ class TargetGroup:
         self._shares_ids = bool(settings.spec.option("share_ids"))
         self._attempts: dict[int, Attempt] = {}  # by row: a request in memory has the id of its repeat
         self._tried: dict[str, set[str]] = {}
+        """For each delivery's id the members that have failed since its last wait."""
         self._inflight_slots: dict[int, int] = {}
+        """For each row the slot that names its member in the journal of running attempts."""
 
     async def send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
         """Sends to the first member that can be tried. Raises NotAttempted when there is none."""
         inflight = self._store.inflight
-        member = self._lanes[await self._choose(row)]
+        name = await self._choose_member(row)
+        member = self._lanes[name]
         try:
             self._inflight_slots[row.row] = inflight.enter("member", _inflight_name(row, member.name))
         except StoreError as error:
@@ -89,6 +96,7 @@ class TargetGroup:
         return replace(receipt or Receipt(), note=f"at {member.name} {note}".rstrip())
 
     def _not_attempted(self, row: StoredDelivery, reason: str, code: str) -> NotAttempted:
+        """Forgets the tried members of a delivery, and returns the error that postpones it."""
         self._forget(row)
         return NotAttempted(reason, code=code)
 
@@ -96,34 +104,49 @@ class TargetGroup:
         self._tried.pop(row.id, None)
         self._attempts.pop(row.row, None)
 
-    async def _choose(self, row: StoredDelivery) -> str:
-        """The first member that can be tried and was not tried since the last wait."""
+    async def _choose_member(self, row: StoredDelivery) -> str:
+        """Chooses the first member that admits the delivery and was not tried since the last wait.
+
+        A member that may have the delivery already is the only choice. Raises NotAttempted when there is no choice.
+        """
         target: Any = self._connection.target
         names: Sequence[str] = target.order(self._builder.build(row))
         for name in names:
             if name in self._lanes:
                 await self._lanes[name].connection.was_opened.wait()
         may_have_arrived = row.maybe_received or (self._has_journal and row.maybe_sent)
-        holder = await self._possible_holder(row, names) if may_have_arrived and not target.share_ids else None
+        holder = None
+        if may_have_arrived and not target.share_ids:
+            holder = await self._possible_holder(row, names)
         if holder is not None:
-            if not self._can_try(holder):
+            is_admitted = self._admit(holder)
+            if not is_admitted:
                 reason = f"{holder} may have it already, and is not available now"
                 raise self._not_attempted(row, reason, MEMBER_HOLDS)
             self._attempts[row.row] = Attempt(holder, repeated=True)
             return holder
         tried = self._tried.get(row.id, ())
-        chosen = next((name for name in names if name not in tried and self._can_try(name)), None)
-        if chosen is None:
-            raise self._not_attempted(row, f"none of {', '.join(names)} is available now", NO_MEMBER)
-        self._attempts[row.row] = Attempt(chosen)
-        return chosen
+        for name in names:
+            if name in tried:
+                continue
+            is_admitted = self._admit(name)
+            if is_admitted:
+                self._attempts[row.row] = Attempt(name)
+                return name
+        raise self._not_attempted(row, f"none of {', '.join(names)} is available now", NO_MEMBER)
 
-    def _can_try(self, name: str) -> bool:
-        return name in self._lanes and self._lanes[name].admits_for_group()
+    def _admit(self, name: str) -> bool:
+        """Asks a member to admit a delivery, which may use up its probe. Returns whether it does."""
+        if name not in self._lanes:
+            return False
+        return self._lanes[name].admit_for_group()
 
     async def _possible_holder(self, row: StoredDelivery, names: Sequence[str]) -> str | None:
-        """The member that may have the delivery. None when no member was asked, or when an operator has released the
-        delivery although that member is unknown. Raises NeedsAttention when an operator has to decide."""
+        """Finds the member that may have the delivery.
+
+        Returns None when no member was asked, or when an operator has released the delivery although that member is
+        unknown. Raises NeedsAttention when an operator has to decide.
+        """
         if row.maybe_received:
             raise NeedsAttention("outcome unknown: another node may have sent it to a member")
         attempts = await self._store.query(read_attempts, row.row)
@@ -140,7 +163,10 @@ class TargetGroup:
         return self._own_policy.parks_unknown(row)
 
     def needs_begin_record(self, row: StoredDelivery) -> bool:
-        """True unless the members share ids: another node would not know which member may have the delivery."""
+        """Whether other nodes must learn that this node has begun the delivery.
+
+        They must unless the members share ids: they would not know which member may have it.
+        """
         return not self._shares_ids or self._own_policy.needs_begin_record(row)
 
     def recorded_begins(self) -> int:
@@ -158,8 +184,10 @@ class TargetGroup:
     def decide(
         self, row: StoredDelivery, failure: Failure, history: History, now: float, *, counts: bool = True
     ) -> Disposition:
-        """Tries another member at once where that is safe. When all were tried, the retry policy decides; one attempt
-        at each member counts as one."""
+        """Decides for another member at once, where that is safe.
+
+        When all were tried, the retry policy decides; one attempt at each member counts as one.
+        """
         attempt = self._attempts.get(row.row)
         if attempt is not None:
             self._count_against_member(self._lanes.get(attempt.member), row, failure)
@@ -182,6 +210,7 @@ class TargetGroup:
                 )
 
     def _may_change_member(self, row: StoredDelivery, failure: Failure) -> bool:
+        """Whether another member can get the delivery after this failure without causing a duplicate."""
         target: Any = self._connection.target
         repeats = failure.kind == "unknown" and self._settings.policy_of(row).unknown.as_ == "transient"
         return failure.kind in MEMBER_FAILURES or (repeats and target.share_ids)
@@ -194,19 +223,19 @@ class TargetGroup:
 
     def _has_untried(self, tried: set[str]) -> bool:
         """Whether a member is left that is open and not paused."""
-        left = [self._lanes[name] for name in self._receiving_members if name in self._lanes and name not in tried]
-        return any(lane.is_connected and lane.flow.pause is None for lane in left)
+        untried = [self._lanes[name] for name in self._receiving_members if name in self._lanes and name not in tried]
+        return any(lane.is_connected and lane.flow.pause is None for lane in untried)
 
     def complete(self, row: StoredDelivery, attempt: AttemptRecord) -> AttemptRecord:
-        """The record names the member, and says when it may have the delivery already."""
-        made = self._attempts.pop(row.row, None)
-        if made is None:
+        """Adds the member to the record of an attempt, and whether it may have the delivery already."""
+        choice = self._attempts.pop(row.row, None)
+        if choice is None:
             return attempt
-        params = {**attempt.params, "held": "it may have it already"} if made.repeated else attempt.params
-        return replace(attempt, place=f"target.{made.member}", params=params)
+        params = {**attempt.params, "held": "it may have it already"} if choice.repeated else attempt.params
+        return replace(attempt, place=f"target.{choice.member}", params=params)
 
     def interrupted(self, row: StoredDelivery, now: float) -> AttemptRecord | None:
-        """An attempt that was cut off may have reached its member."""
+        """Returns the record of an attempt that was cut off, and may have reached its member."""
         if row.row not in self._attempts:
             return None
         return self.complete(row, AttemptRecord(n=row.attempts + 1, at=now, kind="unknown", code=CUT_OFF))

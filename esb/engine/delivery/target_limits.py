@@ -17,7 +17,7 @@ class Slots(Protocol):
         ...
 
     def release(self, slot: int, /) -> None:
-        """Returns the slot of a delivery that has ended."""
+        """Frees the slot of a delivery that has ended."""
         ...
 
 
@@ -64,4 +64,5 @@ class LocalLimits:
 
     def token_bucket(self, spec: TargetSpec, /) -> TokenBucket:
         """A token bucket of this process."""
-        return TokenBucket(None if spec.limit is None else spec.limit.per_second, spec.burst, self._clock)
+        rate = None if spec.limit is None else spec.limit.per_second
+        return TokenBucket(rate=rate, burst=spec.burst, clock=self._clock)

@@ -13,13 +13,16 @@ _IF_RIGHT = "if such a response is right, write an ok that recognises it"
 
 
 class UnexpectedResponse(MaybeSent):
-    """Parks the delivery, whatever its retry policy is."""
+    """A success with an unexpected document. It parks the delivery, whatever its retry policy is."""
 
     code = "D543"
 
 
 def to_error(row: StoredDelivery, exchange: Exchange) -> DeliveryError:
-    """The failure in a route with `strict`. The request of a step fails for good, so that its message is held."""
+    """Makes the error for an unexpected response in a route with `strict`.
+
+    The request of a step fails permanently, so that its message is held.
+    """
     reason = f"answered {exchange.status}, but not with the expected document: {exchange.unexpected}; {_IF_RIGHT}"
     evidence = b"" if exchange.batch else (exchange.answer or b"")[:4096]
     if row.is_request:
@@ -28,7 +31,7 @@ def to_error(row: StoredDelivery, exchange: Exchange) -> DeliveryError:
 
 
 def note_unexpected(row: StoredDelivery, exchange: Exchange) -> None:
-    """Reports the message of a delivery that counts as delivered."""
+    """Reports an unexpected response as a notice. The delivery counts as delivered."""
     work = replace(WORK.get(), place=("target", row.target), route=row.route, uid=row.uid)
     call_with(WORK, work, _note, row.target, exchange.unexpected)
 

@@ -133,7 +133,7 @@ class TargetQuestion:
         lane = self._lanes.get(self._asked)
         if lane is not None:
             await lane.connection.was_opened.wait()
-        if lane is None or not lane.admits_for_group():
+        if lane is None or not lane.admit_for_group():
             return Verdict("later", "is down, paused or off")
         try:
             receipt = await lane.send_for_group(request, task)

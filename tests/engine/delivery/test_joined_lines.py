@@ -15,7 +15,7 @@ from support.remote_folders import COMPONENTS
 from support.waiting import until
 
 from esb import BodyLines, Delivery, Incoming, Rejected
-from esb.engine.delivery.batch_body import _Lines
+from esb.engine.delivery.batch_body import _LineJoiner
 from esb.message.guesses import noting_guesses
 
 TARGETS = {
@@ -146,7 +146,7 @@ async def test_a_batch_leaves_out_no_header_behind_lines_of_unknown_columns() ->
     bodies = [b"a\n1\n", b"b\n2\n", b"a\n3\n"]
     common: dict[str, Any] = {"id": "d", "message_id": "m", "route": "r", "target": "t"}
     with pytest.raises(Rejected, match="different headers"):
-        await _Lines().join("t", [Delivery(joining=it, **common) for it in ("header", "", "header")], bodies)
+        await _LineJoiner().join("t", [Delivery(joining=it, **common) for it in ("header", "", "header")], bodies)
 
 
 @pytest.mark.parametrize("body", [b"", b"{\n", b"[1]\n[2]\n", b"\xff\xfe\n", b"[" * 5000 + b"\n" + b"]" * 4999])
