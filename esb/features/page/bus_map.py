@@ -1,11 +1,13 @@
-"""The flow diagram: sources, routes, cases and targets with their rates and states.
+"""The detailed flow diagram: sources, routes, cases and targets with their rates and states.
 
 Each route has a band of its own, with its sources at the left and its cases at the right. Only the recipients are
-shared. A route or topic that is a recipient appears again as a source, so that no line runs backwards."""
+shared. A route or topic that is a recipient appears again as a source, so that its lines run forwards.
+A queue that joins routes appears once, as a source, and a line leads back to it from each target that fills it."""
 
 from __future__ import annotations
 
 import math
+import re
 import textwrap
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -13,22 +15,23 @@ from statistics import fmean
 from typing import Final, Literal
 
 import msgspec
-from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.monitoring.traffic import SOURCE_SEPARATOR, GraphJson
 from esb.admin.store.message_queries import QUEUE_STATES
 from esb.config.tools.graph import RouteLinks, System
-from esb.features.page.figures import Overview, Row, State, filter_rows
-from esb.features.page.formats import format_count, format_number, format_percent
-from esb.features.page.overview import parse_paging, read_overview
+from esb.config.tools.systems import SystemMap, Use
+from esb.features.page.figures import Overview, Row, State
+from esb.features.page.formats import format_count, format_number, format_percent, wrap_address
 from esb.features.page.rendering import url
-from esb.features.page.visit import Visit
 from esb.groups import group_by, group_pairs
+from esb.message.topic_names import TOPIC_PREFIX
 from esb.redaction import printable
 
 Column = Literal["source", "route", "case", "target"]
+Conditions = Mapping[tuple[str, str], str]
+"""The text that replaces the name of a case, by its route and that name."""
 
 WIDTH: Final = 1240
 COLUMNS: Final[Mapping[Column, tuple[int, int, int]]] = {
@@ -41,6 +44,9 @@ COLUMNS: Final[Mapping[Column, tuple[int, int, int]]] = {
 _TOP, _GAP, _BAND_GAP = 44, 8, 20
 _SOURCE_CHARS, _LINE_HEIGHT = 30, 15
 """A longer source gets further lines."""
+_CASE_CHARS: Final = 26
+_MAX_CASE_LINES: Final = 4
+_SERVER: Final = re.compile(r"[\w+]+://[^/\s]*(/$)?")
 _WITHOUT_CASE: Final = "all messages"
 _ENDINGS: Final = {
     "drop": "dropped",
@@ -51,11 +57,9 @@ _ENDINGS: Final = {
     "note": "noted",
 }
 
-ROUTES_OF_PAGE: Final = 30
-
 
 class Box(Struct, frozen=True):
-    """`y` is the middle of its height. `kind` is the adapter of a target, `lines` the wrapped title of a source."""
+    """`y` is the middle of its height. `kind` is the connection or adapter of a target, `lines` the wrapped title."""
 
     column: Column
     y: float
@@ -86,9 +90,11 @@ class Drawing(Struct, frozen=True):
     height: float
 
 
-def draw_map(graph: GraphJson, overview: Overview, routes: Sequence[Row]) -> Drawing:
+def draw_map(
+    graph: GraphJson, systems: SystemMap, overview: Overview, routes: Sequence[Row], conditions: Conditions
+) -> Drawing:
     """The diagram of these routes, from the response of `/graph`."""
-    sketch = _Sketch(graph, overview, routes)
+    sketch = _Sketch(graph, systems, overview, shown=routes, conditions=conditions)
     for row in routes:
         sketch.add_route(row)
     return sketch.finish()
@@ -116,12 +122,41 @@ def _connect(left: Box, right: Box, per_minute: int, tone: str = "") -> Line:
     return Line(path, tone or ("flowing" if per_minute else "idle"), round(1.25 + math.log10(1 + per_minute) / 1.5, 1))
 
 
-def _source_box(name: str) -> Box:
-    """The box of a source, which has no place yet."""
-    kind, _, place = printable(name).partition(" ")
-    box = _inner_box("source", 0, name) or Box("source", 0, place, kind, symbol="source")
+def _lead_back(target: Box, queue: Box, level: float, lane: int) -> Line:
+    """The line from a target to the queue that it fills. It runs between the columns, and at `level` between two
+    bands. Lines with different lanes stay apart."""
+    gutter = COLUMNS["target"][0] - 10 - 5 * (lane % 6)
+    path = f"M{COLUMNS['target'][0]} {target.y + 16:.0f}H{gutter}V{level:.0f}H4V{queue.y:.0f}H{COLUMNS['source'][0]}"
+    return Line(f"{path}m-6 -4l6 4l-6 4", "joining", 1.25)
+
+
+def _source_box(name: str, connection: str = "") -> Box:
+    """The box of a source, which has no position yet. The name of its connection replaces the server."""
+    kind, _, address = printable(name).partition(" ")
+    box = _inner_box("source", 0, name) or Box("source", 0, address, kind, symbol="source")
     parts = box.title.split(SOURCE_SEPARATOR)
-    return replace(box, lines=[line for part in parts for line in textwrap.wrap(part, _SOURCE_CHARS)])
+    if connection:
+        parts = [printable(connection), _SERVER.sub("", parts[0]), *parts[1:]]
+        box = replace(box, symbol="connection")
+    return replace(box, lines=[line for part in parts if part for line in wrap_address(part, _SOURCE_CHARS)])
+
+
+def _case_box(title: str, note: str) -> Box:
+    """The box of a case, which has no position yet. The note needs room at the end of the last line."""
+    lines = textwrap.wrap(printable(title), _CASE_CHARS, max_lines=_MAX_CASE_LINES, placeholder=" …")
+    if lines and len(lines[-1]) + len(note) > _CASE_CHARS:
+        lines.append("")
+    return Box("case", 0, title, note, lines=lines)
+
+
+def _stack(boxes: Sequence[Box], middle: float) -> list[Box]:
+    """The boxes below each other, around this height."""
+    top = middle - _measure(boxes) / 2
+    stacked = []
+    for box in boxes:
+        stacked.append(replace(box, y=top + box.height / 2))
+        top += box.height + _GAP
+    return stacked
 
 
 def _measure(boxes: Sequence[Box]) -> int:
@@ -150,12 +185,21 @@ def _inner_box(column: Column, y: float, name: str) -> Box | None:
 class _Sketch:
     """A diagram that grows from the top."""
 
-    def __init__(self, graph: GraphJson, overview: Overview, shown: Sequence[Row]) -> None:
+    def __init__(
+        self, graph: GraphJson, systems: SystemMap, overview: Overview, shown: Sequence[Row], conditions: Conditions
+    ) -> None:
+        self._conditions = conditions
+        self._joins = systems.joins
+        self._uses = {route.name: route.uses for route in systems.routes}
+        self._system_kinds = {system.name: system.kind for system in systems.systems}
         self._overview = overview
         self._routes = {item.name: item for item in msgspec.convert(graph["routes"], list[RouteLinks])}
         self._targets = {row.name: row for row in overview.targets}
-        systems = msgspec.convert(graph["systems"], list[System])
-        self._kinds = {item.name: item.kind.removeprefix("to ") for item in systems if item.kind.startswith("to ")}
+        ends = msgspec.convert(graph["systems"], list[System])
+        self._kinds = {item.name: item.kind.removeprefix("to ") for item in ends if item.kind.startswith("to ")}
+        for use in (use for route in systems.routes for use in route.uses):
+            if self._system_kinds[use.system] == "connection":
+                self._kinds[use.target] = use.system
         self._sources = graph.get("sources", {})
         self._callers = group_pairs((name, f"route:{item.name}") for item in self._routes.values() for name in item.to)
         self._endings = group_by(graph["endings"], lambda ending: ending["route"])
@@ -168,51 +212,94 @@ class _Sketch:
         self._boxes: list[Box] = []
         self._lines: list[Line] = []
         self._cases_of: dict[str, list[tuple[Box, int, str]]] = {}
+        self._queues: dict[int, tuple[Box, float]] = {}
+        """By the number of a join: its box, and the free height above its band."""
         self._bottom: float = _TOP
 
     def add_route(self, row: Row) -> None:
-        links = self._routes.get(row.name)  # another node may run other routes
-        own_sources = self._sources.get(row.name, links.sources if links else ())  # a node of 0.5.0 has only the links
-        sources = [_source_box(name) for name in (*own_sources, *self._callers.get(f"route:{row.name}", ()))]
-        endings = self._endings.get(row.name, [])
-        cases = self._group_by_case(links.to if links else {})
-        count, distance = len(cases) + len(endings), COLUMNS["case"][2] + _GAP
-        height = max(_measure(sources), COLUMNS["route"][2], count * distance - _GAP)
-        note, address = _describe(row, row.route["open"]), url("/ui/routes", row.name)
-        route = Box("route", self._bottom + height / 2, row.name, note, address, row.state)
-        self._bottom += height + _BAND_GAP
+        """Adds the band of a route below the others."""
+        sources = self._list_sources(row.name)
+        cases = self._list_cases(row.name)
+        case_boxes = [box for box, _ in cases]
+        new_sources = [box for box, join in sources if join not in self._queues]
+        height = max(_measure(new_sources), COLUMNS["route"][2], _measure(case_boxes))
+        route = Box(
+            column="route",
+            y=self._bottom + height / 2,
+            title=row.name,
+            note=_describe(row, row.route["open"]),
+            address=url("/ui/routes", row.name),
+            state=row.state,
+        )
         self._add_sources(route, sources, row.rates.per_minute if len(sources) == 1 else 0)
         self._boxes.append(route)
-        places = iter(spread([route.y] * count, distance, 0))
-        lines = Counter(name for recipients in cases.values() for name in recipients)
-        for title, recipients in cases.items():
-            rates = {name: self._rate(row.name, name) for name in recipients}
-            own = [rate for name, rate in rates.items() if lines[name] == 1 and name in self._targets]
-            is_direct = title == _WITHOUT_CASE and count == 1
-            case = Box(
-                "case", next(places), "" if is_direct else title, f"{format_number(max(own))}/min" if own else ""
-            )
+        for case, (_, rates) in zip(_stack(case_boxes, route.y), cases, strict=True):
             self._add_case(route, case, rates)
-        for ending, y in zip(endings, places, strict=True):
-            self._boxes.append(Box("case", y, ending["case"], _ENDINGS[ending["outcome"]]))
-            self._lines.append(_connect(route, self._boxes[-1], 0))
+        self._bottom += height + _BAND_GAP
 
-    def _add_sources(self, route: Box, sources: Sequence[Box], per_minute: int) -> None:
-        top = route.y - _measure(sources) / 2
-        for box in sources:
-            self._boxes.append(replace(box, y=top + box.height / 2))
-            top += box.height + _GAP
-            self._lines.append(_connect(self._boxes[-1], route, per_minute))
+    def _list_sources(self, route: str) -> list[tuple[Box, int | None]]:
+        """The box of each source and each caller, with the number of the join that it reads."""
+        links = self._routes.get(route)  # another node may run other routes
+        names = self._sources.get(route, links.sources if links else ())  # a node of 0.5.0 has only the links
+        uses = self._match_uses(route, names)
+        joins = {at: number for number, join in enumerate(self._joins) for at in join.readers.get(route, ())}
+        callers = self._callers.get(f"route:{route}", ())
+        sources: list[tuple[Box, int | None]] = []
+        for index, name in enumerate(names):
+            if index in uses:
+                use = uses[index]
+                connection = use.system if self._system_kinds[use.system] == "connection" else ""
+                sources.append((_source_box(name, connection), joins.get(use.position)))
+            elif not (callers and name.startswith("route ")):  # the callers say more than `route = true`
+                sources.append((_source_box(name), None))
+        sources += [(_source_box(name), None) for name in callers]
+        return sources
 
-    def _group_by_case(self, cases_of: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:
+    def _match_uses(self, route: str, sources: Sequence[str]) -> dict[int, Use]:
+        """The use of a system by each source, by its index. That is not its position in `from`: topics come last."""
+        outer = [index for index, name in enumerate(sources) if not name.startswith(("route ", TOPIC_PREFIX))]
+        inputs = [use for use in self._uses.get(route, ()) if use.role == "from"]
+        uses = [use for use in inputs if self._system_kinds[use.system] != "bus"]
+        return dict(zip(outer, uses, strict=True)) if len(uses) == len(outer) else {}
+
+    def _add_sources(self, route: Box, sources: Sequence[tuple[Box, int | None]], per_minute: int) -> None:
+        """A queue that an earlier route reads too has its box already."""
+        drawn = [self._queues[join][0] for _, join in sources if join is not None and join in self._queues]
+        new = [(box, join) for box, join in sources if join not in self._queues]
+        boxes = _stack([box for box, _ in new], route.y)
+        for box, (_, join) in zip(boxes, new, strict=True):
+            if join is not None:
+                self._queues[join] = (box, self._bottom - _BAND_GAP / 2)
+        self._boxes += boxes
+        self._lines += [_connect(box, route, per_minute) for box in (*drawn, *boxes)]
+
+    def _list_cases(self, route: str) -> list[tuple[Box, dict[str, int]]]:
+        """The box of each case, with the rate of each of its recipients."""
+        endings = self._endings.get(route, [])
+        groups = self._group_by_case(route, self._routes[route].to) if route in self._routes else []
+        lines = Counter(name for _, recipients in groups for name in recipients)
+        cases = []
+        for title, recipients in groups:
+            rates = {name: self._rate(route, name) for name in recipients}
+            own = [rate for name, rate in rates.items() if lines[name] == 1 and name in self._targets]
+            note = f"{format_number(max(own))}/min" if own else ""
+            is_direct = title == _WITHOUT_CASE and len(groups) == 1 and not endings
+            cases.append((_case_box("" if is_direct else title, note), rates))
+        for ending in endings:
+            title = self._name_cases(route, [ending["case"]])
+            cases.append((_case_box(title, _ENDINGS[ending["outcome"]]), {}))
+        return sorted(cases, key=lambda case: case[0].title == "otherwise")
+
+    def _name_cases(self, route: str, cases: Sequence[str]) -> str:
+        titles = [self._conditions.get((route, case), case) for case in cases]
+        return ", ".join(titles) if len(titles) < 4 else f"{format_count(len(titles), 'case')}: {titles[0]}, …"
+
+    def _group_by_case(self, route: str, cases_of: Mapping[str, Sequence[str]]) -> list[tuple[str, Sequence[str]]]:
         """The recipients of each box. A case is in one box, together with the cases that have the same recipients."""
         ordered = sorted(cases_of, key=lambda name: fmean(self._bands[name]))  # fewer lines cross
         recipients_of = group_pairs((case, name) for name in ordered for case in cases_of[name] or [_WITHOUT_CASE])
         alike = group_pairs((tuple(names), case) for case, names in recipients_of.items())
-        return {
-            ", ".join(cases) if len(cases) < 4 else f"{format_count(len(cases), 'case')}: {cases[0]}, …": list(names)
-            for names, cases in alike.items()
-        }
+        return [(self._name_cases(route, cases), names) for names, cases in alike.items()]
 
     def _rate(self, route: str, recipient: str) -> int:
         return link["last_minute"] if (link := self._overview.links.get(f"{route} {recipient}")) else 0
@@ -225,7 +312,7 @@ class _Sketch:
             tone = target.state.tone if target is not None and target.state.tone in ("failing", "paused") else ""
             self._cases_of.setdefault(recipient, []).append((case, per_minute, tone))
             tones.add(tone)
-        line = _connect(route, case, max(rates.values()), tones.pop() if len(tones) == 1 else "")
+        line = _connect(route, case, max(rates.values(), default=0), tones.pop() if len(tones) == 1 else "")
         self._boxes += [case] if case.title else []
         self._lines.append(line if case.title else replace(line, path=f"{line.path}h{COLUMNS['case'][1]}"))
 
@@ -238,6 +325,9 @@ class _Sketch:
             box = self._recipient_box(name, y)
             self._boxes.append(box)
             self._lines += [_connect(case, box, rate, tone) for case, rate, tone in self._cases_of[name]]
+            for join, (queue, level) in self._queues.items():
+                if any(name in targets for targets in self._joins[join].writers.values()):
+                    self._lines.append(_lead_back(box, queue, level, lane=join))
         return Drawing(self._boxes, self._lines, max([self._bottom, *(y + height / 2 + _BAND_GAP for y in places)]))
 
     def _recipient_box(self, name: str, y: float) -> Box:
@@ -245,28 +335,3 @@ class _Sketch:
             return _inner_box("target", y, name) or Box("target", y, name, symbol="target")
         note = _describe(row, row.target["waiting"] + row.target.get("in_turn", 0))
         return Box("target", y, name, note, url("/ui/targets", name), row.state, kind=self._kinds.get(name, ""))
-
-
-async def show_map(visit: Visit) -> web.Response:
-    """The page, or with `save` its diagram as a file."""
-    overview, query = await read_overview(visit), visit.request.query
-    text = query.get("filter", "")
-    routes = filter_rows(overview.routes, text)
-    paging = parse_paging(query.get("routes", ""), len(routes), ROUTES_OF_PAGE)
-    place = {item["name"]: number for number, item in enumerate(overview.status["routes"])}
-    shown = sorted(routes[paging.start : paging.end], key=lambda row: place[row.name])  # a new state moves no box
-    response = visit.render(
-        "map.svg" if "save" in query else "map.html",
-        drawing=draw_map(await visit.get(GraphJson, "/graph"), overview, shown),
-        width=WIDTH,
-        columns=COLUMNS,
-        text=text,
-        paging=paging,
-        count=len(routes),
-        problems=[item for item in overview.problems if item.stops_bus],
-        status=overview.status,
-    )
-    if "save" in query:
-        response.content_type = "image/svg+xml"
-        response.headers["Content-Disposition"] = 'attachment; filename="flow.svg"'
-    return response

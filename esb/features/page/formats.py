@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from datetime import UTC, datetime, tzinfo
 from itertools import pairwise
@@ -21,6 +22,27 @@ def format_number(value: float) -> str:
     if value == int(value) or abs(value) >= 10:
         return f"{value:,.0f}"
     return f"{value:.2g}" if abs(value) >= 0.01 else "< 0.01"
+
+
+def format_short_number(count: int) -> str:
+    """A count in at most four characters, rounded down: "999", "1.2k", "12k", "3M"."""
+    for unit, letter in ((10**9, "G"), (10**6, "M"), (10**3, "k")):
+        if count >= 10 * unit:
+            return f"{count // unit}{letter}"
+        if count >= unit:
+            return f"{count * 10 // unit / 10:g}{letter}"
+    return str(count)
+
+
+def wrap_address(text: str, width: int) -> list[str]:
+    """Lines of at most `width` characters. A word or a number is broken only if it is longer than a line, and a port
+    keeps its colon."""
+    lines = [""]
+    for piece in re.findall(rf":?[^\W_]{{1,{width - 2}}}[-./_]?|.", text):
+        if len(lines[-1] + piece.rstrip()) > width:
+            lines.append("")
+        lines[-1] += piece
+    return [line.strip() for line in lines]
 
 
 def format_percent(share: float) -> str:

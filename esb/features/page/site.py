@@ -18,9 +18,9 @@ from esb.admin.api.problem_responses import error_response
 from esb.admin.request_parsing import NotFound
 from esb.errors import EsbError
 from esb.features.page import (
-    bus_map,
     configuration,
     connections,
+    flow,
     held,
     held_item,
     help,
@@ -47,7 +47,7 @@ PAGES: Final = (
     Page("POST", "/ui/connections/{name}/resume", connections.resume),
     Page("GET", "/ui/help", help.show_search),
     Page("GET", "/ui/help/{path:.*}", help.show_page),
-    Page("GET", "/ui/map", bus_map.show_map, is_live=True),
+    Page("GET", "/ui/map", flow.show_flow, is_live=True),
     Page("GET", "/ui/messages", message.show_search),
     Page("GET", "/ui/messages/{id}", message.show_message),
     Page("POST", "/ui/messages/{id}", message.show_unmasked),

@@ -150,6 +150,7 @@ async def test_no_answer_page_or_log_line_has_a_hidden_value(
         for asked in asked_for(door.path, ids):
             answers[f"{door.path} {asked}"] = json.dumps(await door.handler(control, asked | config), default=str)
     answers["page"] = await read_page(bus.bus, "/") + await read_page(bus.bus, "/ui/map")
+    answers["page"] += await read_page(bus.bus, "/ui/map?view=routes")
     for page in (*BOXES, *(f"{kind}/replay" for kind in BOXES), f"dead/item/{ids['dead']}.erp"):
         answers[page] = await read_page(bus.bus, f"/ui/held/{page}")
     answers["log"] = caplog.text

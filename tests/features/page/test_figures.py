@@ -206,7 +206,8 @@ async def test_the_map_has_sources_cases_and_targets_with_rates_and_states(tmp_p
         await send(bus, "orders", 2)
         await pause(bus, "erp")
         await send(bus, "orders")
-        whole, filtered = await read_document(bus, "/ui/map"), await read_document(bus, "/ui/map?filter=archive")
+        whole = await read_document(bus, "/ui/map?view=routes")
+        filtered = await read_document(bus, "/ui/map?filter=archive")
     assert set(whole.xpath("//g/title/text()")) >= {
         "orders, memory", "orders: target paused, 3/min · 1 waiting", "known, 2/min", "trial, dropped", "copies, route",
         "erp: paused, 2/min · 1 waiting", "archive: ok, 3/min",

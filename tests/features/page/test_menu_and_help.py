@@ -111,6 +111,7 @@ async def test_the_overview_quotes_a_value_only_for_those_who_may_see_it(bus: Pa
 async def test_the_flow_has_its_name_in_the_menu_and_each_case_once(bus: PageBus) -> None:
     page = await read(bus, "/ui/map")
     assert [item.text_content().strip() for item in page.xpath("//nav//a[@href='/ui/map'] | //h1")] == ["Flow", "Flow"]
+    page = await read(bus, "/ui/map?view=routes")
     cases = page.xpath("//g[contains(@class, 'case')]/text[1]/text()")
     assert sorted(cases) == ["large", "rest"]
 

@@ -75,7 +75,7 @@ async def test_an_open_page_follows_the_bus_and_keeps_the_input_of_the_user(brow
 
 async def test_a_page_says_when_it_is_paused_or_out_of_date(browser: Browser, tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG, sources=True) as bus, open_tab(browser, bus.url) as tab:
-        await tab.goto("/ui/map")
+        await tab.goto("/ui/map?view=routes")
         await tab.get_by_role("button", name="Live").click()
         await expect(tab.locator("#stale")).to_contain_text("Updates are paused.")
         await break_target(bus, "orders", "erp")

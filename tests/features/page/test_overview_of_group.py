@@ -27,7 +27,9 @@ async def test_the_overview_and_the_map_of_a_node_have_the_messages_of_all_nodes
         await until(has_counted_both)
         connector = aiohttp.UnixConnector(path=str(nodes[0].bus.config.data_folder / "admin.sock"))
         client = await stack.enter_async_context(aiohttp.ClientSession("http://esb", connector=connector))
-        overview, drawn = [html.fromstring(await (await client.get(path)).text()) for path in ("/", "/ui/map")]
+        overview, drawn = [
+            html.fromstring(await (await client.get(path)).text()) for path in ("/", "/ui/map?view=routes")
+        ]
     assert overview.xpath("//*[@id='target-erp']/td[2]/text()") == ["2"]
     assert "2 nodes" in overview.get_element_by_id("about").text_content()
     assert drawn.xpath("//svg/a/@href") == ["/ui/routes/orders", "/ui/targets/erp"]

@@ -91,4 +91,4 @@ async def test_a_target_names_the_messages_that_wait_for_their_turn_before_it(tm
         assert "Waiting for their turn 6" in await read_words(bus, "/ui/targets/erp")
         assert "2 deliveries wait, and 6 wait for their turn" in await read_words(bus, "/")
         assert "+ 6 wait for their turn" in await read_words(bus, "/ui/targets")
-        assert "erp: failing, 0/min · 8 waiting" in await read_words(bus, "/ui/map")
+        assert "erp: failing, 0/min · 8 waiting" in await read_words(bus, "/ui/map?view=routes")

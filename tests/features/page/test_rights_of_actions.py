@@ -125,5 +125,5 @@ async def test_hidden_fields_stay_hidden_in_the_reply_to_a_sent_message(tmp_path
 async def test_the_map_shows_no_login_that_an_address_has(tmp_path: Path) -> None:
     config = CONFIG.replace('memory = "erp"', 'memory = "erp --password=Wren"').replace('"orders" }', '"token=Wren" }')
     async with open_page_bus(tmp_path, config + USERS) as bus:
-        for path in ("/graph", "/ui/map"):
+        for path in ("/graph", "/ui/map", "/ui/map?view=routes"):
             assert "Wren" not in await read(bus, "vera", path)

@@ -66,7 +66,7 @@ async def test_the_page_of_the_supervisor_adds_up_all_workers_also_in_its_stream
         sockets = {str(number): item.bus.config.data_folder / "admin.sock" for number, item in enumerate(workers, 1)}
         api = WorkersApi(load(tmp_path / "routes.toml", load_plugins()), WorkersClient(sockets))
         client = await stack.enter_async_context(TestClient(TestServer(api.build_application())))
-        drawn = html.fromstring(await (await client.get("/ui/map")).text())
+        drawn = html.fromstring(await (await client.get("/ui/map?view=routes")).text())
         assert drawn.xpath("//svg/a/@href") == ["/ui/routes/orders", "/ui/targets/erp"]
         async with client.get("/", headers={"Accept": "text/event-stream"}) as stream:
             await stream.content.readuntil(b"event: page\ndata: ")

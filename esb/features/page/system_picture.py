@@ -1,0 +1,203 @@
+"""The picture of systems: a box for each system, and an arrow for the routes from one to another. Pure functions."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Collection, Sequence
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from esb.admin.monitoring.traffic import GraphJson
+from esb.config.tools.graph import RouteLinks
+from esb.config.tools.graph import System as End
+from esb.config.tools.systems import ASKING, Arrow, System, SystemMap
+from esb.features.page.figures import Overview, State
+from esb.features.page.formats import format_count, format_short_number, wrap_address
+from esb.features.page.problems import Problem
+from esb.features.page.ring_layout import Curve, Layout, Pair, Rectangle, lay_out
+from esb.groups import group_by
+from esb.redaction import printable
+
+BUS: Final = System("this bus", "bus", "esb", about="Messages begin or end within the bus.")
+"""The box for arrows that have no system at one end."""
+_NAME_CHARS: Final = 18
+_SYMBOLS: Final = {"connection": "connection", "callers": "source", "local": "audit", "bus": "map", "timer": "waiting"}
+
+
+class SystemBox(Struct, frozen=True, kw_only=True):
+    name: str
+    lines: Sequence[str]
+    """The name, wrapped."""
+    note: str
+    description: str
+    """The text of the tooltip and for screen readers."""
+    symbol: str
+    tone: str
+    """Empty unless the system has a problem: esb does not know that an idle system works."""
+    area: Rectangle
+
+
+class Bundle(Struct, frozen=True, kw_only=True):
+    """All routes from one system to another, as one arrow."""
+
+    start: str
+    end: str
+    count: str
+    description: str
+    tone: str
+    """The tone of a problem, "flowing" or "idle"."""
+    width: float
+    only_asks: bool
+    curve: Curve | None
+    label: complex | None
+
+
+class Picture(Struct, frozen=True):
+    boxes: Sequence[SystemBox]
+    bundles: Sequence[Bundle]
+    height: int
+    most_used: str
+    """The system that most routes send to."""
+
+
+def bundle_arrows(systems: SystemMap) -> dict[Pair, list[Arrow]]:
+    """The arrows of all roles, by their two boxes."""
+    return group_by(systems.arrows, lambda arrow: (arrow.start or BUS.name, arrow.end or BUS.name))
+
+
+def list_routes_at(systems: SystemMap, name: str) -> set[str]:
+    """The routes of all arrows from and to a box."""
+    touching = [arrow for arrow in systems.arrows if name in (arrow.start or BUS.name, arrow.end or BUS.name)]
+    return {route for arrow in touching for route in arrow.routes}
+
+
+def draw_picture(graph: GraphJson, systems: SystemMap, overview: Overview) -> Picture:
+    """The picture with the present states and counts."""
+    arrows = bundle_arrows(systems)
+    shown = list(systems.systems)
+    if any(BUS.name in pair for pair in arrows):
+        shown.append(BUS)
+    layout = lay_out(tuple(system.name for system in shown), tuple(arrows))
+    main_ways = _find_main_ways(systems, msgspec.convert(graph["routes"], list[RouteLinks]))
+    groups = [end for end in msgspec.convert(graph["systems"], list[End]) if end.members]
+    bundles = []
+    for pair, bundled in arrows.items():
+        components = _list_components(bundled, systems, groups)
+        trouble = next((problem.severity for problem in overview.problems if _concerns(problem, pair, components)), "")
+        bundles.append(_draw_bundle(pair, bundled, overview, layout, main_ways=main_ways, trouble=trouble))
+    senders = Counter(arrow.end for arrow in systems.arrows for _ in arrow.last_routes)
+    return Picture(
+        boxes=[_draw_box(system, systems, overview, layout) for system in shown],
+        bundles=bundles,
+        height=layout.height,
+        most_used=max(senders, key=senders.__getitem__, default=""),
+    )
+
+
+def _find_main_ways(systems: SystemMap, links: Sequence[RouteLinks]) -> set[tuple[str, str]]:
+    """Each route that takes from one system, with each target that it reaches without a case, a step or a group.
+
+    Messages are counted by route, so on any other way the count is only an upper limit."""
+    mixed = {route.name for route in systems.routes if len(route.takes_from) > 1}
+    unmixed = [route for route in links if route.name not in mixed]
+    return {(route.name, target) for route in unmixed for target, cases in route.to.items() if not cases}
+
+
+def _draw_box(system: System, systems: SystemMap, overview: Overview, layout: Layout) -> SystemBox:
+    routes = format_count(len(list_routes_at(systems, system.name)), "route")
+    joins = [join.name for join in systems.joins if join.system == system.name]
+    note = f"{system.adapter} · {routes}"
+    facts = [note, *joins, *(server for server in system.servers if server != system.name), system.about]
+    trouble = _find_trouble(system, systems, overview)
+    if trouble is not None:
+        note = trouble.word
+        facts.insert(0, trouble.word)
+    elif len(joins) == 1 and joins[0].startswith("queue "):
+        note = joins[0]
+    return SystemBox(
+        name=system.name,
+        lines=_wrap_name(printable(system.name)),
+        note=note,
+        description=f"{system.name}: {', '.join(filter(None, facts))}",
+        symbol=_SYMBOLS.get(system.kind, "system"),
+        tone="" if trouble is None else trouble.tone,
+        area=layout.boxes[system.name],
+    )
+
+
+def _wrap_name(name: str) -> list[str]:
+    """At most two lines. A longer name loses its middle, since its end has the port."""
+    lines = wrap_address(name, _NAME_CHARS)
+    return lines if len(lines) <= 2 else [name[:_NAME_CHARS], "…" + name[_NAME_CHARS:][1 - _NAME_CHARS :]]
+
+
+def _find_trouble(system: System, systems: SystemMap, overview: Overview) -> State | None:
+    """The problem of the system's connection, or else its targets that fail or are paused."""
+    for problem in overview.problems:
+        if problem.component == f"connection.{system.name}":
+            return State(problem.severity, problem.severity)
+    targets = {target for arrow in systems.arrows if arrow.end == system.name for target in arrow.targets}
+    tones = [row.state.tone for row in overview.targets if row.name in targets]
+    for tone in ("failing", "paused"):
+        if tone in tones:
+            return State(tone, f"{format_count(tones.count(tone), 'target')} {tone}")
+    return None
+
+
+def _draw_bundle(
+    pair: Pair,
+    arrows: Sequence[Arrow],
+    overview: Overview,
+    layout: Layout,
+    main_ways: Collection[tuple[str, str]],
+    trouble: str,
+) -> Bundle:
+    start, end = pair
+    routes = sorted({route for arrow in arrows for route in arrow.routes})
+    targets = {target for arrow in arrows for target in arrow.targets}
+    last_routes = {route for arrow in arrows for route in arrow.last_routes}
+    counted = [row for row in overview.routes if row.name in last_routes and row.traffic.get("today")]
+    today = sum(row.traffic["today"] for row in counted)
+    is_whole = all(any((row.name, target) in main_ways for target in targets) for row in counted)
+    word = trouble or ("ok" if overview.status["running"] else "stopped")
+    only_asks = all(arrow.role in ASKING for arrow in arrows)
+    names = ", ".join(routes if len(routes) <= 6 else [*routes[:5], "…"])
+    figures = f"{format_count(today, 'message')} today in {format_count(len(routes), 'route')}"
+    if not is_whole:
+        figures = f"up to {figures}"
+    return Bundle(
+        start=start,
+        end=end,
+        count=("" if is_whole else "≤") + format_short_number(today),
+        description=f"{start} {'asks' if only_asks else 'to'} {end}: {word}, {figures} ({names})",
+        tone=trouble or ("flowing" if today else "idle"),
+        width=round(1.1 + math.log10(max(1, today)) / 4, 1),
+        only_asks=only_asks,
+        curve=layout.curves.get(pair),
+        label=layout.labels.get(pair),
+    )
+
+
+def _list_components(arrows: Sequence[Arrow], systems: SystemMap, groups: Sequence[End]) -> set[str]:
+    """The routes and targets that these arrows need, with groups and the targets whose answers the routes wait for."""
+    routes = {route for arrow in arrows for route in arrow.routes}
+    targets = {target for arrow in arrows for target in arrow.targets}
+    uses = [use for route in systems.routes if route.name in routes for use in route.uses]
+    targets |= {use.target for use in uses if use.role == "request" and not use.has_standby}
+    targets |= {group.name for group in groups if targets.intersection(group.members)}
+    return {f"route.{route}" for route in routes} | {f"target.{target}" for target in targets}
+
+
+def _concerns(problem: Problem, pair: Pair, components: Collection[str]) -> bool:
+    """Whether a problem concerns the arrow with these routes and targets.
+
+    The problem of a target does not concern the arrows of its routes to other systems."""
+    kind, _, name = problem.component.partition(".")
+    if any(part in components for part in (problem.component, *problem.parts)):
+        return True
+    if kind == "target" or (kind == "connection" and name not in pair):
+        return False
+    return any(f"route.{route['name']}" in components for route in problem.routes)
