@@ -9,9 +9,10 @@ from msgspec.structs import replace
 
 from esb.config.model import ReplySpec
 from esb.config.sections.callable_routes import has_answers_step
-from esb.config.ways import steps_of
+from esb.config.ways import BY_STEPS
 from esb.engine.ingress.ingress_context import IngressContext
 from esb.engine.ingress.preparer import FindPlanner
+from esb.engine.routing.compiled_route import all_steps
 from esb.engine.routing.reply_correlation import (
     accepted_reply,
     decode_reply,
@@ -96,7 +97,10 @@ class ReplyWaiter:
         if message.answer is not None or message.stage or requested_route(self._reply.target or "") != message.route:
             return False
         planner = self._find_planner(message.route)
-        return planner is not None and not has_answers_step(steps_of(planner.spec, {}))
+        if planner is None:
+            return False
+        steps = all_steps(planner.route, without=BY_STEPS)  # a copy or a request cannot reply
+        return not has_answers_step(step.spec for step in steps)
 
     async def _wait_for_new_uid(self, message: NewMessage, is_abandoned: Callable[[], bool] | None) -> Reply:
         """Waits for a message that got another uid in the commit: its key was used again after its end.

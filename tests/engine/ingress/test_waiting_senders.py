@@ -131,3 +131,36 @@ async def test_the_reply_of_a_second_source_counts_too_r6() -> None:
         sent = await intake(Incoming(body=b"1"))
         assert sent.reply is not None
         assert sent.reply.status == 200
+
+
+ANSWERED_IN_OWN_ROUTE = """
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+http = "POST http://127.0.0.1:1/orders"
+[target.archive]
+http = "POST http://127.0.0.1:1/confirmations"
+do = [%(target)s]
+[route.orders]
+from = { http = "POST /orders", reply = { from = "route:orders", timeout = "20s" } }
+do = [{ read = "json" }]
+keys = { order = "{body.id}" }
+cases = [
+  { when = "has(body.about)", do = [%(case)s], to = ["archive"] },
+  { when = "!has(body.about)", to = ["erp"] },
+]
+"""
+
+
+@pytest.mark.parametrize("place", ["case", "target"])
+async def test_a_sender_waits_for_an_answer_from_its_own_route_wherever_the_step_is(place: str) -> None:
+    steps = {"case": "", "target": "", place: '{ answers = "{body.about}", status = 201 }'}
+    async with open_harness(ANSWERED_IN_OWN_ROUTE % steps) as bus:
+        order = asyncio.ensure_future(bus.send("orders", '{"id": "1"}'))
+        await bus.advance(1)
+        confirmation = asyncio.ensure_future(bus.send("orders", '{"id": "2", "about": "1"}'))
+        await bus.advance(30)
+        accepted, _ = await asyncio.gather(order, confirmation)
+        assert accepted.reply is not None
+        assert accepted.reply.status == 201
