@@ -289,7 +289,7 @@ async def test_a_list_under_another_name_is_a_problem_at_once(name: str, format:
 async def test_an_ordinary_message_is_not_searched_after_a_long_run(monkeypatch: pytest.MonkeyPatch) -> None:
     async with running(CASES["limit"]) as route:
         await route.send(USUAL, LONG_RUN)
-        monkeypatch.delattr(NameRun, "see")
+        monkeypatch.delattr(NameRun, "count_present")
         await route.send(USUAL)
         assert route.count_delivered() == LONG_RUN + 1
 
