@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from esb.config.model import Config, StepSpec
-from esb.config.tools.body_encoding import ways_to_target
+from esb.config.ways import ways_of
 from esb.errors import EsbError
 from esb.message.comparison import DocumentFormat, read_document
 from esb.message.content_type import ContentType
@@ -53,8 +53,10 @@ def _list_last_codecs(config: Config, route: str, target: str) -> Iterator[StepS
     """The read or write that gives the body its format, for each way to the target. Other routes come last: the
     message may have been handed on."""
     for spec in sorted(config.routes.values(), key=lambda spec: spec.name != route):
-        for steps in ways_to_target(config, spec, target):
-            changing = [step for step in steps if step.effect.body not in ("same", "changed", "parts")]
+        for way in ways_of(spec, config.targets):
+            if way.to.target != target:
+                continue
+            changing = [step for step in way.steps if step.effect.body not in ("same", "changed", "parts")]
             yield from (step for step in changing[-1:] if step.effect.has_codec)
 
 

@@ -21,7 +21,7 @@ from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.sections.option_values import leaves
 from esb.config.tools.affected_routes import used_places
 from esb.config.tools.hot_reload_rules import NO_RESTART
-from esb.config.ways import with_inner_steps
+from esb.config.ways import steps_of, with_inner_steps
 from esb.dry_run.replan import ReplanResult
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.option_types import Duration, Expression, Template
@@ -197,8 +197,8 @@ def marks_of(result: ReplanResult, steps: Iterable[Place]) -> set[Place]:
 
 
 def _steps_of(route: RouteSpec) -> list[StepSpec]:
-    lists = (route.do, *(item.do for item in route.cases), *(item.do for item in route.recipients))
-    return [step for steps in lists for step in with_inner_steps(steps)]
+    """The steps that are written in the route. Each target is a part of its own."""
+    return steps_of(route, {})
 
 
 def _name_of_step(owner: str, step: StepSpec) -> str:

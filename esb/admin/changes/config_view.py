@@ -258,6 +258,7 @@ async def show_route(control: ControlBus, request: Named) -> RouteConfig:
     return {
         "why": route.why,
         "sources": [_describe_component(source, mask) for source in route.sources],
+        # A subscription is among the sources.
         "from_routes": RouteGraph(bus.config.routes, without=("topic",)).preceding()[route.name],
         "steps": [_with_writes(_describe_step(step, mask), describe_changes(bus.config, step)) for step in route.do],
         "cases": [

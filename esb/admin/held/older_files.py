@@ -173,7 +173,8 @@ class OlderFileDoubts:
         if self._places is None or self._places.config is not config:
             self._places = OverwrittenPlaces(self._bus)
             readers = [name for name, route in config.routes.items() if list_orders(route)]
-            self._file_routes = {route.name for route in RouteGraph(config.routes, without=("topic",)).reached(readers)}
+            graph = RouteGraph(config.routes, without=("topic",))  # the message of a subscriber belongs to no file
+            self._file_routes = set(graph.paths(readers))
             self._newer.clear()
         return self._places
 

@@ -79,7 +79,7 @@ class OverwrittenPlaces:
         config = self.config = bus.config
         self._bus = bus
         self._planners = bus.planners.all()
-        self._graph = RouteGraph(config.routes, without=("topic",))
+        self._graph = RouteGraph(config.routes, without=("topic",))  # `_only_delivers` excludes publishers
         keys = {name: find_overwritten(config, it) for name, it in config.targets.items() if takes_repeats(config, it)}
         self.keys = {name: key for name, key in keys.items() if key and _is_reliable(key)}
         self._value_names = {
@@ -98,7 +98,9 @@ class OverwrittenPlaces:
         }
 
     def _sets_fields(self, spec: RouteSpec) -> bool:
-        """Whether a step may add a field, which the plan for the keys would lack."""
+        """Whether a step may add a field, which the plan for the keys would lack.
+
+        The steps for a copy or a request do not change the message."""
         steps = steps_of(spec, self.config.targets, without=BY_STEPS)
         return any(path.startswith("body") for step in steps for path in step.effect.sets)
 

@@ -24,6 +24,7 @@ from esb.admin.store.dead_letters import in_whole_batches
 from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.admin.store.released_items import Watched
 from esb.config.route_graph import RouteGraph
+from esb.config.ways import OUTSIDE_TO, receivers_of
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.newer_values import NewerValues, Outdated, sort_by_age
 from esb.engine.store.outbox.reentry import Item, PlanAgain, Release, Replay, reenter
@@ -120,7 +121,8 @@ class RunningRelease:
         routes = self.control.config.routes
         direct = RouteGraph(routes, without=("topic",)).paths(self._routes)
         behind = [route for route in RouteGraph(routes).reached(self._routes) if route.name not in direct]
-        targets = {to.name for route in behind for to in route.recipients}.intersection(self._guard.targets)
+        receivers = receivers_of(self.control.config, behind, without=OUTSIDE_TO)  # as the guard itself
+        targets = set(receivers).intersection(self._guard.targets)
         return [
             f"a released message may overwrite a newer value at {name}: esb does not compare values behind a topic"
             for name in sorted(targets)

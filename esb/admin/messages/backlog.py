@@ -30,7 +30,7 @@ from esb.config.head import bus_time_zone
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import part_size
-from esb.config.ways import targets_of
+from esb.config.ways import OUTSIDE_TO, receivers_of, targets_of
 from esb.engine.bus import Bus
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
 from esb.engine.store.journeys import DeliveryRow, MessageRow
@@ -162,7 +162,8 @@ class Backlog:
         routes = [route for route in self._config.routes.values() if part_size(route) > 1]
         known = {} if self._bus is None else self._bus.parts[BacklogTrend].joined_rows
         found: dict[str, int] = {}
-        for name in {item.name for route in routes for item in route.recipients}.intersection(counts):
+        receivers = receivers_of(self._config, routes, without=OUTSIDE_TO)  # only these get joined rows
+        for name in set(receivers).intersection(counts):
             if counts[name] <= MAX_COUNTED_DELIVERIES:
                 asked = waiting_queries.count_joined_rows, name, state, known.get((name, state), {})
                 known[name, state] = await self._query(*asked) if counts[name] else {}
@@ -170,7 +171,9 @@ class Backlog:
         return found
 
     async def count_in_turn(self) -> Counter[str]:
-        """For each target, the messages that wait for their turn on a route that may lead to it."""
+        """For each target, the messages that wait for their turn on a route that may lead to it.
+
+        A turn does not wait for the targets behind a topic."""
         found, config = Counter[str](), self._config
         for name, count in await self._query(waiting_queries.count_in_turn):
             routes = RouteGraph(config.routes, without=("topic",)).reached([name])

@@ -43,7 +43,7 @@ async def explain_with(control: ControlBus, config: Config, request: PlaygroundR
     headers = {name.lower(): value for name, value in request.get("headers", {}).items()}
     row = example_message(route, body, headers, control.current_time, request.get("name", ""))
     redactor = Redactor(control.config).with_pasted(body, config)
-    routes = RouteGraph(config.routes, without=("topic",)).paths([route])
+    routes = RouteGraph(config.routes, without=("topic",)).paths([route])  # an explanation ends at an event
     await require_tables(control, request, routes)
     async with control.past_configs.open_rerun(config, route) as replanner:
         with noting_protected_uses() as used:

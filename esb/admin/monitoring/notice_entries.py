@@ -14,6 +14,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import InformationJson, ProblemJson
 from esb.config.model import Config
 from esb.config.sections.waivers import first_not_waived
+from esb.config.ways import links_of
 from esb.engine.notices import notice_reason, notice_title
 from esb.engine.routing.guess_places import MadeGuess, list_lines, locate_guess
 from esb.engine.store import notice_table
@@ -130,9 +131,10 @@ def _describe_repair(item: _Stored, config: Config) -> str:
 def _is_only_asked(made: MadeGuess, config: Config) -> bool:
     """Whether the route sends only the requests of its steps to the target of this guess."""
     route = config.routes.get(made.route)
-    if route is None or any(to.name == made.target for to in route.recipients):
+    if route is None:
         return False
-    return any(made.target in step.callees for step in route.do)
+    links = {link for link, name in links_of(route, config.targets) if name == made.target}
+    return "request" in links and "to" not in links
 
 
 def _as_problem(entry: InformationJson) -> ProblemJson:

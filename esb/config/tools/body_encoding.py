@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
-from esb.config.model import Config, RouteSpec, StepSpec
+from esb.config.model import Config, StepSpec
+from esb.config.ways import ways_of
 
 
 def named_encoding(config: Config, route_name: str, target: str = "") -> str:
@@ -15,15 +16,9 @@ def named_encoding(config: Config, route_name: str, target: str = "") -> str:
         return ""
     if not target:
         return next(iter(_list_encodings(route.do)), "")
-    found = {next(reversed(_list_encodings(steps)), "") for steps in ways_to_target(config, route, target)}
+    ways = [way for way in ways_of(route, config.targets) if way.to.target == target]
+    found = {next(reversed(_list_encodings(way.steps)), "") for way in ways}
     return found.pop() if len(found) == 1 else ""
-
-
-def ways_to_target(config: Config, route: RouteSpec, target: str) -> Iterator[Sequence[StepSpec]]:
-    """The steps of each way through the route to a target."""
-    last = config.targets[target].do if target in config.targets else ()
-    for steps, recipients in (((), route.to), *((case.do, case.to) for case in route.cases)):
-        yield from ((*route.do, *steps, *item.do, *last) for item in recipients if item.target == target)
 
 
 def _list_encodings(steps: Sequence[StepSpec]) -> list[str]:

@@ -63,7 +63,8 @@ class Choices:
 
     def __init__(self, config: Config, route: str, environment: Environment) -> None:
         self._config, self._environment = config, environment
-        self._steps = list(steps_of(config.routes[route], config.targets, without=BY_STEPS))
+        # A branch that only a copy or a request reads is still missing in the result.
+        self._steps = steps_of(config.routes[route], config.targets, without=BY_STEPS)
 
     @cached_property
     def _paths(self) -> _StepPaths:

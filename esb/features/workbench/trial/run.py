@@ -12,7 +12,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from esb.config.model import Config, Place
-from esb.config.ways import BY_STEPS, steps_of
+from esb.config.ways import OUTSIDE_TO, steps_of, targets_of
 from esb.dry_run.explain import example_message, outcome_text
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.result_format import find_result_format
@@ -221,12 +221,18 @@ class _TrialView:
     def _add_rejected(self) -> None:
         """A result that breaks its contract is shown too."""
         route, codecs = self._config.routes[self._trial.route], self._trial.services.codec
-        first = next((to.target for to in route.recipients if to.target), "")
+        first = self._first_target()
         for place, (map, message) in self._recorder.rejected.items():
             target = str(place[1]) if place[0] == "target" else first
             format = find_result_format(self._config, codecs, route.name, target, message.body, message.media_type)
             self._delivered.setdefault(target, Delivered(message.body, format, 1))
             self._recorder.maps.setdefault(target, map)
+
+    def _first_target(self) -> str:
+        """The first target in a `to`, since only those get the result of the route; "" if there is none."""
+        route = self._config.routes[self._trial.route]
+        targets = targets_of(self._config, [route], without=OUTSIDE_TO)
+        return targets[0].name if targets else ""
 
     def _read_wanted(self, sample: Sample) -> Iterator[tuple[str, Any]]:
         """The trees of the wanted results, by target."""
@@ -257,7 +263,7 @@ class _TrialView:
 
     def _describe_unwritten(self, map: str, tree: Any) -> Output:
         """A body that reaches no target. Its values are not in the wanted format yet, so only missing fields show."""
-        first = next((to.target for to in self._config.routes[self._trial.route].recipients if to.target), "")
+        first = self._first_target()
         for target, given in self._given.items():
             codecs, body = self._trial.services.codec, given.content
             format = find_result_format(self._config, codecs, self._trial.route, target or first, body)
@@ -267,7 +273,7 @@ class _TrialView:
         return _make_output("", map, tree, None, None)
 
     def _describe_step_errors(self) -> Iterator[Fault]:
-        specs = list(steps_of(self._config.routes[self._trial.route], self._config.targets, without=BY_STEPS))
+        specs = steps_of(self._config.routes[self._trial.route], self._config.targets)
         errors = [(step, error) for step, error in self._recorder.errors.values() if hasattr(error, "code")]
         for step, error in errors:
             same = (spec.place for spec in specs if spec.component.name == step.name and spec.effect == step.effect)

@@ -11,13 +11,14 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from esb.config.model import StepSpec
-from esb.config.tools.body_encoding import ways_to_target
+from esb.config.ways import ways_of
 from esb.features.new_map.names import local_name
 from esb.features.workbench.requests import TargetField, TargetTree
 from esb.features.workbench.trial.job import Focus
 from esb.features.workbench.trial.sample_tree import shorten
 from esb.features.workbench.trial.services import TrialServices
 from esb.features.workbench.trial.xml_names import find_prefixes
+from esb.groups import group_pairs
 from esb.message.comparison import format_value
 from esb.message.element_text import element_text
 from esb.message.shapes.shape import Field, Shape
@@ -32,8 +33,9 @@ _ROWS: Final = "rows"
 def describe_target(services: TrialServices, route: str, focus: Focus, results: Mapping[str, Any]) -> TargetTree | None:
     """The tree of the target in focus, or else of the first one with a contract. `results` are those of the maps."""
     config = services.config
+    ways = group_pairs((way.to.target, way.steps) for way in ways_of(config.routes[route], config.targets))
     for target in filter(None, (focus.target, *config.targets)):
-        for way in ways_to_target(config, config.routes[route], target):
+        for way in ways.get(target, ()):
             at = max((at for at, step in enumerate(way) if step.effect.map), default=len(way))
             checked = (str(step.effect.contract) for step in reversed(way[at:]) if step.effect.is_check)
             if contract := next((name for name in checked if services.contract(name).shape.fields()), ""):

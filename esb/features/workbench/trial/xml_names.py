@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from esb.config.model import Config
-from esb.config.tools.body_encoding import ways_to_target
+from esb.config.ways import ways_of
 from esb.message.xml_content import OrderedFields
 
 _NAMESPACE_KEY: Final = "@xmlns"
@@ -14,7 +14,8 @@ _NAMESPACE_KEY: Final = "@xmlns"
 
 def find_prefixes(config: Config, route: str, target: str) -> dict[str, str]:
     """The prefix of each namespace that the route can write for a target; "" for its default namespace."""
-    steps = (step for way in ways_to_target(config, config.routes[route], target) for step in way)
+    ways = [way for way in ways_of(config.routes[route], config.targets) if way.to.target == target]
+    steps = (step for way in ways for step in way.steps)
     options = [step.options.codec_options for step in steps if step.effect.has_codec]
     declared = {**config.namespaces, **(options[-1].get("namespaces", {}) if options else {})}
     default = declared.pop("default", "")
