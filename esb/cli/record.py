@@ -20,6 +20,7 @@ from esb.cli.terminal import print_line
 from esb.clock import SystemClock
 from esb.config.model import Config, StepSpec
 from esb.config.pseudonyms import build_mask, load_key
+from esb.config.ways import ways_of
 from esb.engine.routing.component_services import BusServices
 from esb.errors import MessageError, StoreError, counted
 from esb.plugin.registry import Registry
@@ -101,8 +102,9 @@ def _steps(config: Config, kind: str, name: str) -> list[StepSpec]:
         return list(config.routes[name].do)
     steps = list(reversed(config.targets[name].do))
     for route in config.routes.values():
-        for recipient in (item for item in route.recipients if item.target == name):
-            steps += reversed([*route.do, *recipient.do])
+        for way in ways_of(route, config.targets):
+            if way.to.target == name:
+                steps += reversed(way.before)
     return steps
 
 

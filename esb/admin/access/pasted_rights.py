@@ -14,7 +14,7 @@ from esb.admin.request_parsing import Forbidden
 from esb.admin.request_types import OnBehalf
 from esb.config.model import Config
 from esb.config.sections.option_values import leaves
-from esb.config.ways import BY_STEPS, steps_of
+from esb.config.ways import steps_of
 from esb.plugin.option_types import Secret
 from esb.redaction import STORED_BODY
 
@@ -36,7 +36,7 @@ async def require_tables(control: ControlBus, caller: OnBehalf, routes: Collecti
 
 def list_held_secrets(config: Config, routes: Collection[str]) -> set[str]:
     """The secrets of steps of other authors. Such a step may have read them when it was opened, which no trial sees."""
-    steps = (step for name in routes for step in steps_of(config.routes[name], config.targets, without=BY_STEPS))
+    steps = (step for name in routes for step in steps_of(config.routes[name], config.targets))
     values = (value for step in steps if not step.component.trusted for _, value in leaves(step.options))
     return {_SECRET_PREFIX + value.removeprefix(_SECRET_PREFIX) for value in values if isinstance(value, Secret)}
 

@@ -22,7 +22,7 @@ from esb.clock import SystemClock
 from esb.config.model import Config, RouteSpec, StepSpec
 from esb.config.pseudonyms import build_mask, with_secret_variables
 from esb.config.sections.part_keys import part_keys
-from esb.config.ways import BY_STEPS, steps_of
+from esb.config.ways import steps_of
 from esb.engine.routing.masked_text import may_have_renamed_values
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import Journey, read_journey
@@ -171,7 +171,7 @@ class Redactor:
             return True
         if self._config.field_classes and not has_named_fields(body, media, self._mask):
             return True
-        steps = () if self._route is None else steps_of(self._route, self._config.targets, without=BY_STEPS)
+        steps = () if self._route is None else steps_of(self._route, self._config.targets)
         return is_opaque(body, self._mask, list(steps))
 
     def with_pasted(self, body: bytes, config: Config) -> Redactor:

@@ -16,7 +16,7 @@ from esb.config.lint.remotes import list_login_uses, remotes_of
 from esb.config.model import ComponentSpec, Config, Place, SourceSpec
 from esb.config.sections.expressions import build_environment
 from esb.config.tools.describe import describe_value
-from esb.config.ways import BY_STEPS, targets_of
+from esb.config.ways import targets_of
 from esb.engine.routing.component_services import BusServices
 from esb.message.masking import Mask
 from esb.network.options import LISTENER_PREFIX, PORT_PREFIX
@@ -125,8 +125,7 @@ def _list_new_targets(before: Config, after: Config) -> Iterator[tuple[str, Comp
     """The new targets of new routes."""
     for name, route in after.routes.items():
         if name not in before.routes and route.off is None:
-            used = targets_of(after, [route], without=BY_STEPS)
-            yield from ((name, target) for target in used if target.name not in before.targets)
+            yield from ((name, target) for target in targets_of(after, [route]) if target.name not in before.targets)
 
 
 def _check_folders(config: Config, source: SourceSpec, made: list[Path]) -> Iterator[tuple[str, bool]]:

@@ -12,10 +12,12 @@ from esb.config.route_graph import RouteGraph
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import required_places, used_maps
 from esb.config.sections.waivers import GUESS_WARNING
-from esb.config.ways import BY_STEPS, steps_of, with_inner_steps
+from esb.config.ways import receivers_of, steps_of, with_inner_steps
 from esb.expressions.encoding_functions import SIGNING_PREFIX
 from esb.groups import group_pairs
+from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.option_types import Secret
+from esb.plugin.remote_steps import ROUTE_PREFIX
 
 
 def affected_routes(before: Config, after: Config, *, files_changed: bool = False) -> frozenset[str]:
@@ -113,7 +115,7 @@ def _route_inputs(config: Config, name: str, files_changed: bool) -> Any:
     places = set(_reachable_places(config, name))
     inputs: dict[Place, Any] = {place: _spec_at(config, place) for place in places}
     routes = [config.routes[str(place[1])] for place in places if place[0] == "route" and place[1] in config.routes]
-    steps = [step for route in routes for step in steps_of(route, config.targets, without=BY_STEPS)]
+    steps = [step for route in routes for step in steps_of(route, config.targets)]
     steps += [step for place in places for step in _steps_of_target(config, place)]
     if any(route.strict for route in routes):
         inputs["waive",] = [(item.at, item.until) for item in config.waivers if item.code == GUESS_WARNING]
@@ -125,7 +127,9 @@ def _route_inputs(config: Config, name: str, files_changed: bool) -> Any:
 
 
 def _reachable_places(config: Config, name: str) -> Iterator[Place]:
-    """The places that are used by a route and by the routes that it passes messages to."""
+    """The places that are used by a route and by the routes that it passes messages to.
+
+    They end at a topic: a subscriber plans its own messages, and has its own rights."""
     yield ("route", name)
     for route in RouteGraph(config.routes, without=("topic",)).reached([name]):
         yield ("route", route.name)
@@ -134,20 +138,28 @@ def _reachable_places(config: Config, name: str) -> Iterator[Place]:
 
 def used_places(config: Config, route: RouteSpec) -> Iterator[Place]:
     """The places that a route itself uses, with those of the steps of its targets."""
-    tapped = [
-        ("target", name) for step in steps_of(route, config.targets, without=BY_STEPS) for name in step.target_names
-    ]
-    for place in (*required_places(route, config.targets, config.maps), *tapped):
-        yield place
-        target = config.targets.get(str(place[1])) if place[0] == "target" else None
-        yield from (("target", name) for name in (() if target is None else target.linked_targets))
-        for name in () if target is None else target.request_maps:
-            yield from used_maps(name, config.maps, set())
-        for step in _steps_of_target(config, place):  # also of a target that is asked, or gets copies
-            yield from (("target", name) for name in step.target_names)
-            yield from () if step.effect.lookup is None else [("lookup", step.effect.lookup)]
-            yield from () if step.effect.map is None else used_maps(step.effect.map, config.maps, set())
-    yield from (("topic", recipient.topic) for recipient in route.recipients if recipient.topic is not None)
+    yield from required_places(route, config.targets, config.maps)
+    for name in receivers_of(config, [route]):
+        if name.startswith(TOPIC_PREFIX):
+            yield ("topic", name.removeprefix(TOPIC_PREFIX))
+        elif not name.startswith(ROUTE_PREFIX):
+            yield from _places_of_target(config, name)
+
+
+def _places_of_target(config: Config, name: str) -> Iterator[Place]:
+    """A target, and the steps, lookups and maps that it uses."""
+    yield ("target", name)
+    target = config.targets.get(name)
+    if target is None:
+        return
+    maps = list(target.request_maps)
+    for step in with_inner_steps(target.do):
+        yield step.place[:2]
+        maps += step.maps
+        if step.effect.lookup is not None:
+            yield ("lookup", step.effect.lookup)
+    for map_name in maps:
+        yield from used_maps(map_name, config.maps, set())
 
 
 def _steps_of_target(config: Config, place: Place) -> Iterator[StepSpec]:

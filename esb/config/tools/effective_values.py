@@ -15,6 +15,7 @@ from esb.config.model import ComponentSpec, Config, OutcomeSpec, Place, RouteSpe
 from esb.config.sections.component_options import OPPOSITE_USE
 from esb.config.toml.diagnostics import Location
 from esb.config.toml.structs import fields_of
+from esb.config.ways import steps_of
 from esb.plugin.option_types import Duration, Percent, Rate, Size
 from esb.plugin.registry import Registry
 
@@ -195,9 +196,7 @@ def _all_components(config: Config) -> Iterator[ComponentSpec]:
     for target in config.targets.values():
         yield from (target, *target.do)
     for route in config.routes.values():
-        yield from (*route.sources, *route.do)
-        steps: Iterator[StepSpec] = (step for to in route.recipients for step in to.do)
-        yield from (*steps, *(step for case in route.cases for step in case.do))
+        yield from (*route.sources, *steps_of(route, config.targets))
 
 
 def _is_nested(value: Any) -> bool:

@@ -9,7 +9,7 @@ from typing import Any
 from msgspec import Struct
 
 from esb.config.model import ComponentSpec, Config, RouteSpec, TargetSpec
-from esb.config.ways import steps_of, with_inner_steps
+from esb.config.ways import steps_of, targets_of, with_inner_steps
 from esb.plugin.registry import PluginFile, Registry
 
 
@@ -28,7 +28,7 @@ def find_plugin_usage(config: Config, registry: Registry) -> Mapping[str, Plugin
     targets = {name: _components_of_target(target, functions) for name, target in config.targets.items()}
     routes = {
         name: _components_of_route(route, functions).union(
-            *(targets.get(to.target or "", ()) for to in route.recipients)
+            *(targets[target.name] for target in targets_of(config, [route]))
         )
         for name, route in config.routes.items()
     }
@@ -71,7 +71,7 @@ def _names_with_reason(reason_text: str, reasons: Mapping[str, str]) -> Sequence
 
 
 def _components_of_route(route: RouteSpec, functions: Sequence[str]) -> set[str]:
-    steps = list(steps_of(route, {}))
+    steps = steps_of(route, {})  # `_components_of_target` has the others
     texts = [route.once, route.order_by, *route.keys.values(), *(case.when for case in route.cases)]
     return {*_component_names([*route.sources, *steps]), *_function_names([*route.sources, *steps, *texts], functions)}
 

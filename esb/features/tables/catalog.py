@@ -15,7 +15,7 @@ from esb.config.route_graph import RouteGraph
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.sections.table_uses import find_table_uses
 from esb.config.tools.affected_routes import used_places
-from esb.config.ways import BY_STEPS, steps_of, with_inner_steps
+from esb.config.ways import steps_of, with_inner_steps
 from esb.engine.bus import Bus
 from esb.features.tables.changes import read_definition
 from esb.features.tables.table import Table
@@ -49,7 +49,7 @@ def _used_sections(config: Config, route: RouteSpec, files: Mapping[str, bytes])
     """The sections that a route needs. A lookup whose name is computed may be any lookup."""
     places = set(used_places(config, route))
     of_targets = [step for name, item in config.targets.items() if ("target", name) in places for step in item.do]
-    steps = *steps_of(route, config.targets, without=BY_STEPS), *with_inner_steps(of_targets)
+    steps = *steps_of(route, config.targets), *with_inner_steps(of_targets)
     decisions = {step.effect.decision for step in steps}
     places |= {("decision", name) for name in decisions if name}
     text = str([config.raw_values.get(str(place[0]), {}).get(place[1]) for place in places])
@@ -59,5 +59,7 @@ def _used_sections(config: Config, route: RouteSpec, files: Mapping[str, bytes])
 
 
 def with_feeding_routes(config: Config, routes: Collection[str]) -> set[str]:
-    """These routes, and the routes whose messages may enter them."""
+    """These routes, and the routes whose messages may enter them.
+
+    The messages of a subscriber are compared without those of its publishers."""
     return RouteGraph(config.routes, without=("topic",)).feeding(routes)

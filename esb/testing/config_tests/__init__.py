@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from esb.clock import VirtualClock
 from esb.config.model import Config, TestSpec
 from esb.config.route_graph import RouteGraph
-from esb.config.ways import BY_STEPS, steps_of
+from esb.config.ways import receivers_of
 from esb.dry_run.explain import Explanation, example_message, explain
 from esb.dry_run.replan import open_watched_replanner
 from esb.engine.store.journeys import MESSAGE, MessageRow, message_row
@@ -162,10 +162,7 @@ def restrict_to_routes(config: Config, routes: Sequence[str]) -> Config:
     """The configuration with only these routes and the routes and targets that they lead to, with every target open. A
     bus with less to open starts much sooner."""
     names = set(RouteGraph(config.routes).paths(routes))
-    targets = {to.target for name in names for to in config.routes[name].recipients}
-    steps = [step for name in names for step in steps_of(config.routes[name], config.targets, without=BY_STEPS)]
-    targets |= {target for step in steps for target in (*step.target_names, *step.callees)}
-    targets |= {member for name, spec in config.targets.items() if name in targets for member in spec.linked_targets}
+    targets = receivers_of(config, [config.routes[name] for name in names])
     return replace(
         config,
         routes={name: route for name, route in config.routes.items() if name in names},
