@@ -6,6 +6,7 @@ import asyncio
 import json
 import sqlite3
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 from time import thread_time
@@ -16,10 +17,12 @@ from msgspec import Struct, field
 from esb.clock import SystemClock
 from esb.config.model import Config, Place
 from esb.config.pseudonyms import build_mask, with_secret_variables
+from esb.config.route_graph import RouteGraph
 from esb.dry_run.changed_fields import MAX_FIELDS
 from esb.dry_run.differences import Difference, DifferenceKind, PlanComparison, TargetChange
 from esb.dry_run.replan import Replanner, ReplanResult, open_replanner
 from esb.dry_run.seen_messages import SeenMessages
+from esb.dry_run.subscribers import count_failures, describe_failures, describe_subscribers, find_changed_topics
 from esb.dry_run.successors import is_successor, read_successors, routes_with_successors
 from esb.dry_run.touched_parts import TouchedParts, marks_of
 from esb.engine.routing.purpose import planning_with, previewing
@@ -28,7 +31,7 @@ from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.body_file import body_file_of
 from esb.engine.store.staged.open_messages import messages_with_answers, read_newest
 from esb.engine.store.staged.stages import OpenMessage
-from esb.errors import BodyDamaged, NotReady
+from esb.errors import BodyDamaged, ConfigError, NotReady
 from esb.groups import batched, group_pairs
 from esb.message.message import Message
 from esb.plugin.registry import Registry
@@ -118,7 +121,8 @@ class RepliesMissing(Exception):
 
 class ImpactComparison:
     """Plans messages with two configurations and counts the differences in `impact`. `files` are the changed files
-    beside the configuration. `reached` has the changed parts that compared messages have reached."""
+    beside the configuration. `reached` has the changed parts that compared messages have reached, and the topics
+    (`topic:NAME`) whose events they change."""
 
     def __init__(
         self, before: Replanner, after: Replanner, max_examples: int = MAX_EXAMPLES, files: Collection[str] = ()
@@ -188,6 +192,7 @@ class ImpactComparison:
         if not found or (is_duplicate and before.key is not None and before.key == after.key):
             self.impact.same += 1
             return []
+        found = [*self._follow_events(before, after, targets), *found]
         self.impact.changed += 1
         self.impact.parts += self._count_changed_parts(before, after)
         for kind in {shift.kind for shift in found}:
@@ -197,6 +202,20 @@ class ImpactComparison:
         for name, change in targets.items():
             self._count_deliveries(name, change)
         return [shift.kind for shift in found]
+
+    def _follow_events(
+        self, before: ReplanResult, after: ReplanResult, changes: Mapping[str, TargetChange]
+    ) -> Iterable[Difference]:
+        """Notes the topics whose events change, and returns the new failures of their subscribers."""
+        topics = find_changed_topics(changes)
+        self.reached |= topics
+        if not topics or not before.made:  # a plan that was read from the store has no events to follow
+            return ()
+        return describe_failures(count_failures(self._after, after) - count_failures(self._before, before))
+
+    def left_out(self, reached: Collection[str]) -> list[str]:
+        """The subscribers of changed events and the changed parts that were not reached, each with the reason."""
+        return [*describe_subscribers(self._after.config, reached), *self.touched.left_out(reached)]
 
     def _count_changed_parts(self, before: ReplanResult, after: ReplanResult) -> int:
         """0 when the parts cannot be paired by their places."""
@@ -252,17 +271,26 @@ async def impact_on(
     if not (changed and chosen):
         touched = await asyncio.to_thread(TouchedParts, before[0], after[0], files)
         return Impact(examined=unchanged, same=unchanged, left_out=touched.left_out())
-    watchdog, clock = Watchdog(float(after[0].bus.step_timeout)), SystemClock()
+    watchdog = Watchdog(float(after[0].bus.step_timeout))
     with watchdog.watching():
-        async with (
-            open_replanner(*before, clock, watchdog, changed) as old,
-            open_replanner(*after, clock, watchdog, changed) as new,
-        ):
+        async with AsyncExitStack() as stack:
+            try:
+                routes = {name for config, _ in (before, after) for name in RouteGraph(config.routes).paths(changed)}
+                old, new = await _open_both(stack, (before, after), watchdog, routes)
+            except ConfigError:  # a subscriber may need a secret that only the bus has
+                old, new = await _open_both(stack, (before, after), watchdog, changed)
             comparison = await asyncio.to_thread(ImpactComparison, old, new, files=files)
             await asyncio.to_thread(_compare, comparison, chosen, changed, last)
     comparison.impact.examined += unchanged
     comparison.impact.same += unchanged
     return comparison.impact
+
+
+async def _open_both(
+    stack: AsyncExitStack, sides: Iterable[PlannedConfig], watchdog: Watchdog, routes: Collection[str]
+) -> list[Replanner]:
+    """Opens these routes with each configuration. Raises ConfigError."""
+    return [await stack.enter_async_context(open_replanner(*side, SystemClock(), watchdog, routes)) for side in sides]
 
 
 def compare_newest(comparison: ImpactComparison, stores: Sequence[Path], last: int, routes: Collection[str]) -> Impact:
@@ -294,7 +322,7 @@ def _compare(
                 found = [row for row in stored if row.made == "source" or is_successor(row)]
                 comparison.add(found, reader.query(_find_duplicates, page))
                 comparison.impact.examined += len(found)
-    comparison.impact.left_out = comparison.touched.left_out(comparison.reached)
+    comparison.impact.left_out = comparison.left_out(comparison.reached)
 
 
 def plan_to_compare(replanner: Replanner, row: OpenMessage, seen: SeenMessages) -> tuple[ReplanResult, set[Place]]:

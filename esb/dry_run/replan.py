@@ -77,6 +77,8 @@ class ReplanResult(Struct, frozen=True):
     group: str | None = None
     made: str = ""
     headers: Mapping[str, str] = {}
+    event: OpenMessage | None = None
+    """In a comparison: the message itself, if it is an event."""
 
     def content(self, delivery: NewDelivery | None = None) -> bytes:
         """The bytes of a delivery, or of the message itself. Raises BodyDamaged and OSError."""
@@ -228,6 +230,7 @@ class _Continuation(Struct, frozen=True):
             group=self._group_of(new, row),
             made=new.made,
             headers=new.headers,
+            event=as_stored(new, None) if new.made == "event" else None,
         )
 
     def _group_of(self, new: NewMessage, row: OpenMessage | None) -> str | None:
@@ -399,7 +402,7 @@ async def open_watched_replanner(
 
 def _with_entered_routes(config: Config, names: Collection[str]) -> dict[str, RouteSpec]:
     """These routes and the routes that their messages may enter, in the order of the configuration."""
-    found = RouteGraph(config.routes, without=("topic",)).paths(names)
+    found = RouteGraph(config.routes, without=("topic",)).paths(names)  # a plan ends at an event
     return {name: spec for name, spec in config.routes.items() if name in found}
 
 

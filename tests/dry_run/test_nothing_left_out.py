@@ -353,6 +353,40 @@ async def test_a_canary_is_not_proven_until_a_message_has_reached_the_changed_ca
     assert await try_for_real(route("r", LOG, RARE), *[1] * 100, 100) == (True, [], 1)
 
 
+PUBLISHER = route("r", f"{PRICE}, {WRITE}", 'to = ["topic:sold"]')
+ONLY_CHEAP = 'cases = [{ when = \'body.price < 100 && source.topic != ""\', to = ["out"] }]'
+SUBSCRIBER = route("billing", LOG, source='topic = "sold"')
+FAILING_SUBSCRIBERS = {
+    "subscriber": route("billing", LOG, ONLY_CHEAP, 'topic = "sold"'),
+    "second topic": route("relay", LOG, 'to = ["topic:relayed"]', 'topic = "sold"')
+    + route("billing", LOG, ONLY_CHEAP, 'topic = "relayed"'),
+}
+LEFT_OUT = "route billing: it subscribes to topic:sold, whose events change"
+
+
+async def test_a_subscriber_is_left_out_only_if_its_events_change() -> None:
+    impact, _ = await plan(PUBLISHER + SUBSCRIBER)
+    assert (impact["left_out"], impact["counts"]["fails"]) == ([LEFT_OUT], 0)
+    impact, _ = await plan(PUBLISHER + SUBSCRIBER, new="* (3 + 4)")
+    assert impact["left_out"] == []
+
+
+@pytest.mark.parametrize("way", FAILING_SUBSCRIBERS)
+async def test_a_failure_behind_a_changed_event_is_found(way: str) -> None:
+    impact, lines = await plan(PUBLISHER + FAILING_SUBSCRIBERS[way])
+    assert impact["counts"]["fails"] == 2
+    assert has(lines, "fail in route billing and be parked")
+
+
+async def test_a_subscriber_that_has_failed_before_is_no_new_failure() -> None:
+    impact, _ = await plan(PUBLISHER + FAILING_SUBSCRIBERS["subscriber"].replace("< 100", "< 0"))
+    assert impact["counts"]["fails"] == 0
+
+
+async def test_a_canary_names_the_subscriber_of_a_changed_event_and_can_be_proven() -> None:
+    assert await try_for_real(PUBLISHER + SUBSCRIBER, *[1] * 100) == (True, [LEFT_OUT], 100)
+
+
 BEFORE_A_REQUEST = route("r", f"{PRICE}, {WRITE}", 'to = ["route:next"]') + route(
     "next", f"{enrich('erp', '{body.n}')}"
 )

@@ -88,6 +88,11 @@ def event_source_id(subscription: str, rewinds: int, event: str) -> str:
     return f"{subscription}:{rewinds}:{event}"
 
 
+def event_fields(topic: str, uid: str, published: float) -> dict[str, str | datetime]:
+    """The source fields that a subscriber's message gets, beside those of its event."""
+    return {"topic": topic, "event": uid, "published": datetime.fromtimestamp(published, UTC)}
+
+
 def incoming_event(event: Event, state: SubscriptionState) -> Incoming:
     """The event as the subscriber's message. Its source message id makes it one message, however often it is read; a
     subscription that was set back gets a new id."""
@@ -97,9 +102,7 @@ def incoming_event(event: Event, state: SubscriptionState) -> Incoming:
         headers=event.headers,
         about={
             **({UNREADABLE_KEY: damage} if damage else event.source),
-            "topic": event.topic,
-            "event": event.uid,
-            "published": datetime.fromtimestamp(event.published, UTC),
+            **event_fields(event.topic, event.uid, event.published),
         },
         source_id=event_source_id(state.name, state.round, event.uid),
         media_type=event.media,

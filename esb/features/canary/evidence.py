@@ -98,7 +98,12 @@ class CanaryEvidence:
     @property
     def left_out(self) -> list[str]:
         """The changed parts whose effect no member has compared, each with the reason."""
-        return self._comparison.touched.left_out(self.total.reached)
+        return self._comparison.left_out(self.total.reached)
+
+    @property
+    def has_reached_all(self) -> bool:
+        """Whether compared messages have reached every changed part."""
+        return not self._comparison.touched.left_out(self.total.reached)
 
     @property
     def own(self) -> Evidence:

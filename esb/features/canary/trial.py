@@ -147,7 +147,7 @@ class CanaryTrial:
         """Whether the trial has run for its full time, with enough messages that have reached every changed part, and
         was not undone."""
         over = self._clock.now() >= self.until
-        is_enough = has_enough_evidence(self.evidence.total, self.spec.share) and not self.evidence.left_out
+        is_enough = has_enough_evidence(self.evidence.total, self.spec.share) and self.evidence.has_reached_all
         return self.state == "tried" and over and is_enough
 
     def choose(self, planner: Planner, message: Message, size: int, *, compared: bool) -> Planner:
