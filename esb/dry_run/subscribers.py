@@ -4,6 +4,7 @@ A comparison finds the subscribers that would fail. It does not compare their de
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
@@ -21,6 +22,8 @@ from esb.errors import NotReady
 from esb.message.topic_names import TOPIC_PREFIX
 
 _NOT_COMPARED: Final = "route {route}: it subscribes to {topic}, whose events change"
+NAMED_SUBSCRIBER: Final = re.compile(r"route ([^\s:]+)(?=: it subscribes | behind a topic)")
+"""Matches a route in the texts of this module, to hide it from a person without the right to see it."""
 
 Failures = Counter[tuple[str, Destination]]
 """The number of failed messages for each route and end."""
@@ -58,7 +61,8 @@ def count_failures(replanner: Replanner, published: ReplanResult) -> Failures:
 def describe_failures(failures: Failures) -> Iterator[Difference]:
     """One difference for each failure. It shows no values: the reader may have no right to see that route."""
     for route, end in failures:
-        yield Difference("fails", f"{end} in route {route}", f"fail in route {route} and {end.describe()}")
+        where = f"in route {route} behind a topic"
+        yield Difference("fails", f"{end} {where}", f"fail {where} and {end.describe()}")
 
 
 def _plan_subscribers(replanner: Replanner, published: ReplanResult, passed: Collection[str]) -> Iterator[ReplanResult]:

@@ -375,12 +375,21 @@ async def test_a_subscriber_is_left_out_only_if_its_events_change() -> None:
 async def test_a_failure_behind_a_changed_event_is_found(way: str) -> None:
     impact, lines = await plan(PUBLISHER + FAILING_SUBSCRIBERS[way])
     assert impact["counts"]["fails"] == 2
-    assert has(lines, "fail in route billing and be parked")
+    assert has(lines, "fail in route billing behind a topic and be parked")
 
 
 async def test_a_subscriber_that_has_failed_before_is_no_new_failure() -> None:
     impact, _ = await plan(PUBLISHER + FAILING_SUBSCRIBERS["subscriber"].replace("< 100", "< 0"))
     assert impact["counts"]["fails"] == 0
+
+
+async def test_the_review_of_a_table_finds_a_subscriber_that_would_fail(tmp_path: Path) -> None:
+    routes = PUBLISHER.replace("body.n * 7", f"int({PLANT})") + FAILING_SUBSCRIBERS["subscriber"]
+    config = HEAD.replace('name = "b"', 'admin = "127.0.0.1:1"') + routes + TABLE
+    async with open_table_bus(tmp_path, config, {"lookups/sites.csv": b"code,plant\nA,10\n"}) as tables:
+        await send(tables.harness, 1)
+        review = await tables.get("/review", draft=(await tables.draft("sites.csv", code="A", plant="3000"))["id"])
+    assert {"the last message would fail", f"not compared: {LEFT_OUT}"} <= set(review["summary"])
 
 
 async def test_a_canary_names_the_subscriber_of_a_changed_event_and_can_be_proven() -> None:

@@ -14,6 +14,7 @@ from esb.admin.monitoring.incidents import route_of
 from esb.admin.serializers import to_plain
 from esb.admin.store import dead_letter_queries, part_activity
 from esb.config.tools.systems import SystemMap, limit_systems
+from esb.dry_run.subscribers import NAMED_SUBSCRIBER
 
 _STATUS_FIELDS: Final = (
     "bus",
@@ -251,11 +252,36 @@ async def in_plan(limit: Limit, request: Fields, response: Fields) -> Fields:
         else {**_only(item, "route", "is_serious"), "text": "reads where the target of another route writes"}
         for item in response.get("notes", ())
     ]
-    return {**_only(response, *_PLAN_FIELDS), **({"targets": [], "notes": notes} if "targets" in response else {})}
+    plan = _only(response, *_PLAN_FIELDS)
+    if "targets" in response:
+        plan |= {"targets": [], "notes": notes}
+    if "as_planned" in plan:
+        plan["as_planned"] = _without_other_subscribers(limit, plan["as_planned"])
+    if plan.get("impact"):
+        plan["impact"] = _hide_subscribers(limit, plan["impact"])
+    return plan
+
+
+def _hide_subscribers(limit: Limit, impact: Fields) -> Fields:
+    """The impact without the names of other routes behind a topic."""
+
+    def hide(text: str) -> str:
+        return NAMED_SUBSCRIBER.sub(lambda match: match[0] if limit.covers([match[1]]) else "another route", text)
+
+    groups = [{**group, "what": hide(group["what"]), "effect": hide(group["effect"])} for group in impact["groups"]]
+    return {**impact, "groups": groups, "left_out": [hide(part) for part in impact["left_out"]]}
+
+
+def _without_other_subscribers(limit: Limit, waiting: list[Fields]) -> list[Fields]:
+    """Leaves out the targets that only other routes send to, since a right ends at a topic."""
+    return [item for item in waiting if limit.shows_target(item["target"])]
 
 
 async def in_applied(limit: Limit, request: Fields, response: Fields) -> Fields:
-    return {**_only(response, "table", "before", "disk", "waiting", "leftovers"), "back": [], "next": "esb status"}
+    applied = _only(response, "table", "before", "disk", "waiting", "leftovers")
+    if "waiting" in applied:
+        applied["waiting"] = _without_other_subscribers(limit, applied["waiting"])
+    return {**applied, "back": [], "next": "esb status"}
 
 
 async def _of_messages(limit: Limit, entries: list[Fields]) -> list[Fields]:

@@ -12,6 +12,7 @@ from esb.admin.api.merge_rules import Identity
 from esb.admin.changes import applying as config_versions
 from esb.admin.changes import approvals
 from esb.admin.changes.approvals import BREAK_GLASS, ChangeState
+from esb.admin.changes.unplanned_messages import list_unplanned
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import Resent, parse_outputs, write_outputs
 from esb.admin.messages.message_words import release_command
@@ -28,7 +29,7 @@ from esb.admin.serializers import TargetWaiting, WithNext, format_time
 from esb.admin.store import dead_letter_queries, outdated_deliveries, replay
 from esb.config.locations import decode_companion_files
 from esb.config.model import Config
-from esb.config.tools.affected_routes import affected_targets
+from esb.config.tools.affected_routes import affected_targets, targets_behind
 from esb.config.tools.leftovers import describe_leftovers
 from esb.engine.bus import Bus
 from esb.engine.store.config_changes import Plan, read_history
@@ -209,9 +210,11 @@ def withdraw_rows(bus: Bus, rows: Sequence[DeliveryRow]) -> Iterator[list[str]]:
 
 async def list_outdated_plans(bus: Bus, before: Config) -> list[TargetWaiting]:
     """The targets with deliveries that an earlier configuration planned and the current one would plan differently,
-    with their number."""
+    with their number. That is 0 for a target whose old deliveries are still to be made."""
     definitions = [await bus.store.read(engine_queries.definition, name) for name in (before.hash, bus.config.hash)]
     files = [None if item is None else decode_companion_files(item) for item in definitions]
     others = affected_targets(before, bus.config, files_changed=files[0] != files[1])
     waiting = await bus.store.query(engine_queries.waiting_by_target)
-    return [{"target": name, "waiting": waiting[name][0]} for name in sorted(others) if waiting.get(name, (0,))[0]]
+    counts = {name: rows for name, (rows, _) in waiting.items() if rows}
+    expecting = targets_behind(bus.config, [group.route for group in await list_unplanned(bus)])
+    return [{"target": name, "waiting": counts.get(name, 0)} for name in sorted(others & {*counts, *expecting})]

@@ -32,7 +32,10 @@ UNCHANGED: Final = {
 UNKNOWN: Final = {
     "untried": "planning again is not possible",
     "derived": "made of another message, whose steps do not run again",
+    "stale": "made of an event or a reply of another route, whose steps do not run again",
     "unfinished": "an earlier configuration still splits, gathers or enriches the message, and makes its deliveries",
+    "in_turn": "the message waits for its turn, and keeps its earlier configuration",
+    "unread": "an event of an earlier configuration that its subscriber has not read yet",
 }
 REMARKS: Final = {"rekeyed": "with new content under the old order key (later messages can overtake)"}
 """The findings in words, by what an update does with the delivery."""

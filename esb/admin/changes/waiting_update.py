@@ -8,13 +8,13 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.config_versions import withdraw_rows
-from esb.admin.changes.waiting_report import MAX_EXAMPLES, PARKED, REPLACED, UpdateReport, add_report, first_examples
+from esb.admin.changes.unplanned_messages import current_hashes, list_unplanned
+from esb.admin.changes.waiting_report import PARKED, REPLACED, UpdateReport, add_report, first_examples
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
@@ -26,6 +26,7 @@ from esb.admin.store import outdated_deliveries, replay
 from esb.admin.store.outdated_deliveries import Candidate
 from esb.admin.store.replay import Selected
 from esb.config.tools.affected_routes import routes_reaching
+from esb.dry_run.stale_inputs import includes_changed
 from esb.engine.bus import Bus
 from esb.engine.delivery.flow_control import Pause
 from esb.engine.store.journal_chain import OperatorAction
@@ -41,9 +42,19 @@ BATCH_BYTES: Final = 4_000_000
 
 Routes = Collection[str] | None
 """The routes whose deliveries are meant; None for all."""
-Findings = dict[Candidate, str]
-"""A key of the groups in `waiting_report`, or "same". "rekeyed" stands for "changes" too."""
 _REPLACING: Final = (*REPLACED, "rekeyed")
+
+
+class Finding(NamedTuple):
+    """The result of comparing one waiting delivery."""
+
+    name: str
+    """A key of the groups in `waiting_report`, or "same". "rekeyed" stands for "changes" too."""
+    stale_routes: tuple[str, ...] = ()
+    """As in `DeliveryTrial`."""
+
+
+Findings = dict[Candidate, Finding]
 
 
 async def compare_waiting(control: ControlBus, request: OutdatedRequest) -> UpdateReport:
@@ -86,15 +97,16 @@ async def _process(
     bus, target = control.require_bus(), check_name("target", request["target"], control.config.targets)
     cursor, pause = parse_cursor(request, control.access.node), _find_pause(bus, target)
     findings, last = ({}, None) if cursor is None else await _scan(control, target, cursor[0], action, routes)
-    found = [(item, finding) for item, own in findings.items() for finding in _reported(bus, item, own)]
+    found = [(item, finding) for item, own in findings.items() for finding in _reported(bus, item, own, routes)]
     examples = first_examples({"id": item.id, "message": item.uid, "finding": finding} for item, finding in found)
     counts = Counter(finding for _, finding in found)
     if cursor is not None and cursor[0] == 0:
-        routes = routes_reaching(bus.config, target) | {item.route for item in findings}
-        uids, counts["unfinished"] = await control.query(
-            outdated_deliveries.read_unfinished, routes, _current_hashes(bus), MAX_EXAMPLES
-        )
-        examples += [{"id": uid, "message": uid, "finding": "unfinished"} for uid in uids]
+        senders = routes_reaching(bus.config, target) | {item.route for item in findings}
+        for group in await list_unplanned(bus):
+            if group.route in senders:
+                counts[group.finding] += group.messages
+                examples += [{"id": uid, "message": uid, "finding": group.finding} for uid in group.examples]
+        examples = first_examples(examples)
     names = await name_messages(control, [item["id"] for item in examples]) if examples else {}
     return {
         "target": target,
@@ -119,7 +131,7 @@ async def _scan(
     bus, deadline = control.require_bus(), time.monotonic() + REQUEST_S
     known = await control.remember(f"outdated {target}", _no_findings) if after == 0 else {}
     candidates, last = await control.query(
-        outdated_deliveries.read_candidates, target, after, REQUEST_ROWS, _current_hashes(bus), bus.started
+        outdated_deliveries.read_candidates, target, after, REQUEST_ROWS, current_hashes(bus), bus.started
     )
     findings: Findings = {}
     for batch in _in_batches(item for item in candidates if routes is None or item.route in routes):
@@ -128,7 +140,7 @@ async def _scan(
             break
         if action is None:
             new, _ = await _compare(control, target, [item for item in batch if item not in known])
-            findings |= {item: new.get(item) or known.get(item, "untried") for item in batch}
+            findings |= {item: new.get(item) or known.get(item, Finding("untried")) for item in batch}
         else:
             findings |= await _update(control, target, batch, action)
     if action is None:
@@ -140,11 +152,6 @@ async def _scan(
 
 async def _no_findings() -> Findings:
     return {}
-
-
-def _current_hashes(bus: Bus) -> list[str]:
-    """The running configuration, and that of a canary, whose deliveries differ on purpose."""
-    return [bus.config.hash, *bus.parts[ChangeState].trials.config_hashes()]
 
 
 def _in_batches(candidates: Iterable[Candidate]) -> Iterator[list[Candidate]]:
@@ -176,7 +183,11 @@ async def _compare(
             verdicts[item.id] = "rekeyed"
     edits = await control.query(outdated_deliveries.find_corrected, [item.id for item in batch if item.edited])
     is_restored = (pause := _find_pause(bus, target)) is not None and pause.by == RESTORE_ACTOR
-    return {item: _judge(item, verdicts.get(item.id, "same"), item.id in edits, is_restored) for item in batch}, trials
+    findings: Findings = {}
+    for item in batch:
+        name = _judge(item, verdicts.get(item.id, "same"), item.id in edits, is_restored)
+        findings[item] = Finding(name, trials[item.id].stale_routes if item.id in trials else ())
+    return findings, trials
 
 
 def _judge(item: Candidate, verdict: str, is_edited: bool, is_restored: bool) -> str:
@@ -192,8 +203,9 @@ def _judge(item: Candidate, verdict: str, is_edited: bool, is_restored: bool) ->
     return next((name for name, applies in obstacles.items() if applies), verdict)
 
 
-def _reported(bus: Bus, item: Candidate, finding: str) -> Iterator[str]:
+def _reported(bus: Bus, item: Candidate, result: Finding, routes: Routes) -> Iterator[str]:
     """Yields the findings that a person needs to know. A parked delivery is not sent in any case."""
+    finding = result.name
     is_older = item.config_hash != bus.config.hash
     if finding == "rekeyed":
         yield finding
@@ -202,8 +214,12 @@ def _reported(bus: Bus, item: Candidate, finding: str) -> Iterator[str]:
         return
     if finding != "same" and (is_older or finding not in ("untried", "edited")):
         yield finding
-    if is_older and finding in ("same", *REPLACED) and _has_earlier_steps(bus, item):
+    if not is_older or finding not in ("same", *REPLACED):
+        return
+    if _has_earlier_steps(bus, item):
         yield "derived"
+    elif includes_changed(result.stale_routes, routes):
+        yield "stale"
 
 
 def _has_earlier_steps(bus: Bus, item: Candidate) -> bool:
@@ -220,7 +236,7 @@ async def _update(control: ControlBus, target: str, batch: Sequence[Candidate], 
     bus = control.require_bus()
     skips = (spec := bus.config.targets.get(target)) is not None and spec.when_stuck == "skip"
     findings, trials = await _compare(control, target, batch)
-    wanted = {item.id: finding for item, finding in findings.items() if finding in _REPLACING or finding in PARKED}
+    wanted = {item.id: finding.name for item, finding in findings.items() if finding.name in (*_REPLACING, *PARKED)}
     if not wanted:
         return findings
     with withdraw_rows(bus, await control.query(replay.read_deliveries, wanted)) as free:
@@ -235,4 +251,4 @@ async def _update(control: ControlBus, target: str, batch: Sequence[Candidate], 
 
         missed = wanted.keys() - await control.access.commit(change)
     bus.outbound.wake()
-    return {item: "in_progress" if item.id in missed else finding for item, finding in findings.items()}
+    return {item: Finding("in_progress") if item.id in missed else finding for item, finding in findings.items()}

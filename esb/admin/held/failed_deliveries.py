@@ -28,6 +28,7 @@ from esb.config.pseudonyms import build_mask
 from esb.dry_run.differences import FAILED_STATES
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.seen_messages import SeenMessages
+from esb.dry_run.stale_inputs import find_stale_routes
 from esb.engine.staged.repeated_requests import has_succeeded
 from esb.engine.store.outbox.engine_queries import body_sha256
 from esb.engine.store.outbox.rows import DeliveryParams
@@ -70,6 +71,8 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
     is_partial: bool = False
     unchanged_rows: tuple[int, ...] = ()
     has_more: bool = False
+    stale_routes: tuple[str, ...] = ()
+    """The routes whose stored event or reply was used, though they may give another one now."""
 
 
 class StoredItem(Struct, frozen=True):
@@ -132,6 +135,8 @@ class _OriginPlans(Struct, eq=False):
     uid: str = ""
     plans: dict[str, ReplanResult] = {}
     seen: SeenMessages = field(default_factory=SeenMessages)
+    stale_routes: dict[str, tuple[str, ...]] = {}
+    """By the id of a message, since many parts have one origin."""
 
     def plan(self, item: StoredItem, mask: Mask) -> tuple[ReplanResult, Mask, bool]:
         """The plan, the mask with its hidden values, and whether earlier steps could not run again."""
@@ -143,6 +148,16 @@ class _OriginPlans(Struct, eq=False):
                 return found, self.seen.hidden_by(mask), False
         result = self.replanner.plan(item.message, seen := SeenMessages())
         return result, seen.hidden_by(mask), origin is not item.message or item.message.made == "gathered"
+
+    def list_stale_routes(self, item: StoredItem) -> tuple[str, ...]:
+        """The routes whose events and replies the message and its origins keep."""
+        chain = (item.message, *item.origins)
+        routes: tuple[str, ...] = ()
+        for message in chain[: chain.index(self._find_origin(item)) + 1]:
+            if message.uid not in self.stale_routes:
+                self.stale_routes[message.uid] = find_stale_routes(self.replanner, message)
+            routes += self.stale_routes[message.uid]
+        return routes
 
     def _find_origin(self, item: StoredItem) -> OpenMessage:
         """The first message, or its part if it was only read and split."""
@@ -196,6 +211,7 @@ def _try_item(item: StoredItem, plans: _OriginPlans | None, mask: Mask, as_sent:
         # A damaged output is only compared: the replay replaces it.
         before = _sent_body(sent, replace(item, sent_sha256=None))
         trial = _compare(item, sent, before, result, plans.replanner, mask)
+        trial = replace(trial, stale_routes=plans.list_stale_routes(item))
     return replace(trial, edited_body=result.content() if letter.edited else None, is_partial=is_partial)
 
 

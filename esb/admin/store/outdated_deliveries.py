@@ -15,10 +15,12 @@ from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import ordering, transitions
-from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, is_slip
+from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, IS_TO_RECIPIENT, is_slip
 from esb.engine.store.outbox.reentry import UNSENT
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.staged import inherited
+from esb.engine.store.staged import inherited, topic_events
+from esb.groups import group_pairs
+from esb.message.topic_names import topic_matches
 
 SCANNED_ROWS: Final = 20_000
 """Waiting deliveries that one query reads."""
@@ -49,12 +51,26 @@ AND state <> 'superseded'"""
 _LATEST = """SELECT target, order_key, max(message) FROM delivery WHERE message > ? AND state <> 'superseded'
 AND order_key IN (SELECT value FROM json_each(?)) GROUP BY 1, 2"""
 _UNSENT_ROW = f"SELECT id FROM delivery WHERE id = ? AND {UNSENT}"
-_UNFINISHED = f"""SELECT uid, count(*) OVER () FROM (
-SELECT uid, route, {inherited.CONFIG_HASH} AS config_hash FROM message m INDEXED BY message_staged
-WHERE stage <> '' AND state = 'open'
-UNION SELECT m.uid, s.route, s.table_hash FROM state s CROSS JOIN item i ON i.round = s.round AND i.step = s.step
-CROSS JOIN message m ON m.id = i.message WHERE s.held > 0
-) WHERE route IN (SELECT value FROM json_each(?)) AND config_hash NOT IN (SELECT value FROM json_each(?)) LIMIT ?"""
+_UNFINISHED = f"""SELECT route, finding, total, uid FROM (
+SELECT route, finding, uid, count(*) OVER alike AS total, row_number() OVER alike AS position FROM (
+SELECT uid, route, {inherited.CONFIG_HASH} AS config_hash, iif({IS_NOT_IN_TURN}, 'unfinished', 'in_turn') AS finding
+FROM message m INDEXED BY message_staged WHERE stage <> '' AND state = 'open'
+UNION SELECT m.uid, s.route, s.table_hash, 'unfinished' FROM state s
+CROSS JOIN item i ON i.round = s.round AND i.step = s.step CROSS JOIN message m ON m.id = i.message WHERE s.held > 0
+) WHERE config_hash NOT IN (SELECT value FROM json_each(?)) WINDOW alike AS (PARTITION BY route, finding)
+) WHERE position <= ?"""
+_UNREAD = f"""SELECT :route, 'unread', count(*) OVER (), m.uid FROM event e CROSS JOIN message m ON m.id = e.message
+WHERE e.topic IN (SELECT value FROM json_each(:topics)) AND e.seq > :position
+AND {inherited.CONFIG_HASH} NOT IN (SELECT value FROM json_each(:current)) LIMIT :limit"""
+
+
+class UnplannedGroup(Struct, frozen=True):
+    """The number of messages that a route has still to plan for one reason, and the ids of some."""
+
+    route: str
+    finding: str
+    messages: int
+    examples: list[str]
 
 
 class Candidate(Struct, frozen=True):
@@ -92,12 +108,33 @@ def read_candidates(
     return found, rows[-1] if len(rows) == SCANNED_ROWS else None
 
 
-def read_unfinished(
-    db: sqlite3.Connection, routes: Iterable[str], current: Sequence[str], limit: int
-) -> tuple[list[str], int]:
-    """Some ids and the number of messages in these routes that an earlier configuration still plans or gathers."""
-    rows = db.execute(_UNFINISHED, (json.dumps(list(routes)), json.dumps([*current, ""]), limit)).fetchall()
-    return [uid for uid, _ in rows], next((count for _, count in rows), 0)
+def read_unfinished(db: sqlite3.Connection, current: Sequence[str], limit: int) -> list[UnplannedGroup]:
+    """The messages that an earlier configuration still plans or gathers, with `limit` examples for each group."""
+    return _to_groups(db.execute(_UNFINISHED, (json.dumps([*current, ""]), limit)))
+
+
+def read_unread(
+    db: sqlite3.Connection, subscribers: Mapping[str, str], current: Sequence[str], limit: int
+) -> list[UnplannedGroup]:
+    """The unread events that an earlier configuration has published. `subscribers` are routes by subscription."""
+    groups = []
+    for subscription in topic_events.read_subscriptions(db):
+        if subscription.lag and subscription.name in subscribers:
+            topics = [topic for topic in topic_events.read_topics(db) if topic_matches(subscription.pattern, topic)]
+            given = {
+                "route": subscribers[subscription.name],
+                "topics": json.dumps(topics),
+                "position": subscription.position,
+                "current": json.dumps([*current, ""]),
+                "limit": limit,
+            }
+            groups += _to_groups(db.execute(_UNREAD, given))
+    return groups
+
+
+def _to_groups(rows: Iterable[tuple[str, str, int, str]]) -> list[UnplannedGroup]:
+    examples = group_pairs(((route, finding, total), uid) for route, finding, total, uid in rows)
+    return [UnplannedGroup(*group, examples=uids) for group, uids in examples.items()]
 
 
 def find_corrected(db: sqlite3.Connection, names: Iterable[str]) -> set[str]:

@@ -12,7 +12,7 @@ from esb.config.route_graph import RouteGraph
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import required_places, used_maps
 from esb.config.sections.waivers import GUESS_WARNING
-from esb.config.ways import receivers_of, steps_of, with_inner_steps
+from esb.config.ways import receivers_of, steps_of, targets_of, with_inner_steps
 from esb.expressions.encoding_functions import SIGNING_PREFIX
 from esb.groups import group_pairs
 from esb.message.topic_names import TOPIC_PREFIX
@@ -40,13 +40,18 @@ def affected_targets(before: Config, after: Config, *, files_changed: bool = Fal
     common = {name: spec for name, spec in before.targets.items() if name in after.targets}
     steps = {name: replace(spec, do=after.targets[name].do) for name, spec in common.items()}
     names = affected_routes(before, replace(after, targets={**after.targets, **steps}), files_changed=files_changed)
-    places = (place for name in names for place in _reachable_places(before, name))
-    return frozenset(str(place[1]) for place in places if place[0] == "target") & common.keys()
+    return frozenset(targets_behind(before, names) & common.keys())
+
+
+def targets_behind(config: Config, routes: Iterable[str]) -> set[str]:
+    """The targets that the messages of these routes can reach, by any link and through other routes."""
+    return {target.name for target in targets_of(config, RouteGraph(config.routes).reached(routes))}
 
 
 def routes_reaching(config: Config, target: str) -> set[str]:
-    """The routes whose messages can reach a target, also through other routes."""
-    return {name for name in config.routes if ("target", target) in _reachable_places(config, name)}
+    """The routes whose messages can reach a target, by any link and through other routes."""
+    senders = [name for name, route in config.routes.items() if target in receivers_of(config, [route])]
+    return RouteGraph(config.routes).feeding(senders)
 
 
 def places_of_route(config: Config, name: str) -> set[Place]:

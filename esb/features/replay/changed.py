@@ -24,6 +24,7 @@ from esb.admin.store.dead_letter_queries import Selection, read_keys
 from esb.config.pseudonyms import build_mask
 from esb.dry_run.changed_fields import FieldNames
 from esb.dry_run.replan import Replanner
+from esb.dry_run.stale_inputs import includes_changed
 from esb.engine.routing.purpose import previewing
 from esb.engine.store.journeys import list_routes
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
@@ -117,9 +118,7 @@ class _Search:
 
     def _compare(self, items: Sequence[StoredItem]) -> Iterator[_Found]:
         trials = list(zip(items, try_stored(items, self._running, self._mask), strict=True))
-        self.counts["not_compared"] += sum(
-            new.verdict == "untried" or (new.verdict == "same" and new.is_partial) for _, new in trials
-        )
+        self.counts["not_compared"] += sum(self._is_unknown(item, new) for item, new in trials)
         trials = [(item, new) for item, new in trials if new.verdict in ("changes", "elsewhere", "fails")]
         others = [item for item, _ in trials]
         earlier = try_stored(others, self._change.before, self._mask) if self._change else [None] * len(others)
@@ -135,6 +134,14 @@ class _Search:
                 was, now = sent.outputs[0], new.outputs[0]
                 fields = self._field_names.list_changed(was.body, now.body, (was.media, now.media))
                 yield _Found(replace(new, outputs=()), fields, item.letter.ended_at or 0.0)
+
+    def _is_unknown(self, item: StoredItem, trial: DeliveryTrial) -> bool:
+        """Whether a delivery may have an old value, though its trial shows none."""
+        if trial.verdict != "same":
+            return trial.verdict == "untried"
+        is_older = item.message.config_hash != self._running.config.hash
+        changed = None if self._change is None else self._change.routes
+        return trial.is_partial or (is_older and includes_changed(trial.stale_routes, changed))
 
     def _has_old_value(self, sent: DeliveryTrial, old: DeliveryTrial, new: DeliveryTrial) -> bool:
         """Whether the change replaces a value that was sent. A delivery may also differ because of other changes."""

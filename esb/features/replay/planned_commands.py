@@ -102,7 +102,8 @@ def run_replay(
         )
         hint += f"; {_describe_unstored(unstored)}" if unstored else ""
         raise CommandError(f"there is nothing to replay{hint}", 1)
-    counts, partly = count_verdicts(trials), sum(item.is_partial and item.verdict == "same" for item in trials)
+    counts = count_verdicts(trials)
+    partly = sum(item.is_partial or bool(item.stale_routes) for item in trials if item.verdict == "same")
     trials = [item for item in trials if item.verdict == "changes"] if only_changed else trials
     trials, has_more = trials[:MAX_DELIVERIES], len(trials) > MAX_DELIVERIES
     ready = [item for item in trials if is_sent(item, request["kind"])]

@@ -21,12 +21,13 @@ from esb.admin.store.dead_letter_queries import DeadLetter
 from esb.admin.store.message_queries import HeldQueue
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.case_file import NAME_SEPARATOR
+from esb.config.tools.affected_routes import targets_behind
 from esb.dry_run.replan import Replanner
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, counted
 from esb.features.drafts.draft import actor_of
 from esb.features.replay.handlers import list_replays, start_replay
-from esb.features.tables.catalog import read_catalog
+from esb.features.tables.catalog import read_catalog, with_feeding_routes
 from esb.features.tables.changes import TableConflict, read_table_file
 from esb.features.tables.editing import read_contents
 from esb.features.tables.held_items import examine_held, has_its_row_now, is_altered, of_routes
@@ -42,16 +43,19 @@ OLD_ROWS_UNFIT: Final = "the rows before this change no longer fit the configura
 
 
 def dependent_routes(table: Table) -> set[str]:
-    """The routes whose deliveries may depend on the table."""
-    return set(
-        RouteGraph(table.config.routes, without=("topic",)).paths(() if table.kind == "holidays" else table.routes)
-    )
+    """The routes whose deliveries may depend on the table: its users, their callers, and all that follow them."""
+    if table.kind == "holidays":
+        return set()
+    routes = table.config.routes
+    replying = with_feeding_routes(table.config, table.routes)
+    callers = [name for name, route in routes.items() if replying.intersection(route.called_routes)]
+    return set(RouteGraph(routes).paths([*table.routes, *callers]))
 
 
 def targets_of(table: Table, before: bytes = b"") -> list[str]:
     """The targets whose deliveries may depend on the table, or on its earlier content. Blocks."""
-    config, routes = table.config, dependent_routes(table)
-    names = {to.target or "" for route in routes for to in config.routes[route].recipients}
+    config = table.config
+    names = targets_behind(config, dependent_routes(table))
     if before and table.kind == "routing" and (at := (file := table.read(before)).column_index("to")) is not None:
         names |= {name for record in file.rows for name in NAME_SEPARATOR.split(record.cells[at])}
     return sorted(names & config.targets.keys())

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from esb.config.route_graph import RouteGraph
 from esb.dry_run.replan import Replanner, open_replanner
 from esb.engine.bus import Bus
 from esb.errors import Problem
@@ -33,6 +34,8 @@ async def open_version(
         if is_draft:
             warnings = [*await require_rules(bus, table.name, config), *warnings]
         routes = await asyncio.to_thread(with_feeding_routes, config, table.routes)
+        if is_draft:  # its review looks for subscribers that would fail
+            routes = set(RouteGraph(config.routes).paths(routes))
         async with open_replanner(config, bus.registry, bus.clock, bus.watchdog, routes) as replanner:
             yield replanner, warnings
     finally:

@@ -347,6 +347,23 @@ async def test_an_own_change_does_not_start_the_canary_of_another_route(tmp_path
         assert (await call(bus, "apply", "/apply", plan=plan))[0] == 403
 
 
+@pytest.mark.slow
+async def test_a_change_of_an_own_event_names_no_other_subscriber_and_none_of_its_targets(tmp_path: Path) -> None:
+    publish = """to = [{ target = "topic:sold", do = [{ set = { "header.x-a" = '"1"' } }] }]"""
+    text = CONFIG + f'[route.shop2]\nfrom = {{ memory = "shop2" }}\n{publish}\n'
+    text += '[target.wages]\nmemory = "wages"\npaused = "later"\n[route.bonus]\nfrom = { topic = "sold" }\n'
+    text += """cases = [{ when = 'header["x-a"] == "1"', to = ["wages"] }]\n"""
+    async with open_page_bus(tmp_path, text) as bus:
+        await bus.harness.send("shop2", "{}")
+        await bus.harness.settled()
+        write_config(tmp_path, text.replace(publish, publish.replace("1", "2")), {})
+        plan = await (await bus.client.get("/plan", headers=bearer("apply"))).json()
+        assert "fail in another route" in str(plan)
+        status, applied = await call(bus, "apply", "/apply", plan=plan["hash"])
+    assert status == 200
+    assert not re.search("bonus|wages", f"{plan} {applied}")
+
+
 def test_a_request_that_one_store_forbids_is_forbidden() -> None:
     responses = [MemberResponse("worker 1", 200, {"released": 0})]
     responses.append(MemberResponse("worker 2", *error_response(Forbidden("this needs a right"))))

@@ -1,0 +1,49 @@
+"""Finds the events and replies that a message keeps when it is planned again, and that may be outdated."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from esb.config.route_graph import RouteGraph
+from esb.dry_run.replan import Replanner, ReplanResult, with_successors
+from esb.engine.routing.purpose import previewing
+from esb.engine.store.staged.stages import OpenMessage
+from esb.errors import BodyDamaged, NotReady
+
+
+def find_stale_routes(replanner: Replanner, message: OpenMessage) -> tuple[str, ...]:
+    """The route that has published a message, and the called routes if they may give it another reply now."""
+    graph = RouteGraph(replanner.config.routes)
+    routes: list[str] = []
+    source = message.source
+    if "event" in source and message.route in graph.subscribers(str(source.get("topic"))):
+        routes.append(str(source.get("route")))
+    route = graph.routes.get(message.route)
+    if route is not None and route.called_routes and _may_get_other_reply(replanner, message):
+        routes += route.called_routes
+    return tuple(routes)
+
+
+def includes_changed(routes: Collection[str], changed: Collection[str] | None) -> bool:
+    """Whether one of the routes is among the `changed` ones. With None any route may have changed."""
+    return any(changed is None or route in changed for route in routes)
+
+
+def _may_get_other_reply(replanner: Replanner, message: OpenMessage) -> bool:
+    """Whether the deliveries may differ if the called routes run again. Only a plan `to_compare` runs them."""
+    if message.body is None and message.body_file is None:
+        return True
+    try:
+        with previewing():
+            recorded = replanner.plan(message)
+            called = replanner.plan(message, to_compare=True)
+    except (KeyError, OSError, BodyDamaged, NotReady):
+        return True
+    return called.lacks_reply or list(_list_sent(recorded)) != list(_list_sent(called))
+
+
+def _list_sent(result: ReplanResult) -> Iterator[object]:
+    """The deliveries of a plan with their content. Copies are left out: only one kind of plan has them all."""
+    for plan in with_successors(result):
+        if not plan.tapped:
+            yield from ((delivery, plan.content(delivery)) for delivery in plan.deliveries)
