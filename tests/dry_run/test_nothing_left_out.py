@@ -361,12 +361,12 @@ FAILING_SUBSCRIBERS = {
     "second topic": route("relay", LOG, 'to = ["topic:relayed"]', 'topic = "sold"')
     + route("billing", LOG, ONLY_CHEAP, 'topic = "relayed"'),
 }
-LEFT_OUT = "route billing: it subscribes to topic:sold, whose events change"
+BILLING_LEFT_OUT = "route billing: it subscribes to topic:sold, whose events change"
 
 
 async def test_a_subscriber_is_left_out_only_if_its_events_change() -> None:
     impact, _ = await plan(PUBLISHER + SUBSCRIBER)
-    assert (impact["left_out"], impact["counts"]["fails"]) == ([LEFT_OUT], 0)
+    assert (impact["left_out"], impact["counts"]["fails"]) == ([BILLING_LEFT_OUT], 0)
     impact, _ = await plan(PUBLISHER + SUBSCRIBER, new="* (3 + 4)")
     assert impact["left_out"] == []
 
@@ -389,11 +389,11 @@ async def test_the_review_of_a_table_finds_a_subscriber_that_would_fail(tmp_path
     async with open_table_bus(tmp_path, config, {"lookups/sites.csv": b"code,plant\nA,10\n"}) as tables:
         await send(tables.harness, 1)
         review = await tables.get("/review", draft=(await tables.draft("sites.csv", code="A", plant="3000"))["id"])
-    assert {"the last message would fail", f"not compared: {LEFT_OUT}"} <= set(review["summary"])
+    assert {"the last message would fail", f"not compared: {BILLING_LEFT_OUT}"} <= set(review["summary"])
 
 
 async def test_a_canary_names_the_subscriber_of_a_changed_event_and_can_be_proven() -> None:
-    assert await try_for_real(PUBLISHER + SUBSCRIBER, *[1] * 100) == (True, [LEFT_OUT], 100)
+    assert await try_for_real(PUBLISHER + SUBSCRIBER, *[1] * 100) == (True, [BILLING_LEFT_OUT], 100)
 
 
 BEFORE_A_REQUEST = route("r", f"{PRICE}, {WRITE}", 'to = ["route:next"]') + route(
