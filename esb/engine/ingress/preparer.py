@@ -321,12 +321,13 @@ class Preparer:
             planner = context.choose_planner(planner, message, body.size)
         finally:
             journal.leave(slot)
-        if incoming.once is not None:
+        sender_key = incoming.once
+        if sender_key is not None:
             reading = planner.route.reading
             if reading.applies_to(incoming.about):
                 incoming = replace(incoming, once=None)  # a repeat needs a new result, above all after a 503
             elif reading.passed_headers:
-                once = key_of_caller(incoming.once, message.headers, reading.passed_headers)
+                once = key_of_caller(sender_key, message.headers, reading.passed_headers)
                 incoming = replace(incoming, once=once)
         return Planning(
             incoming=incoming,
