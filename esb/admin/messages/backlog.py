@@ -141,7 +141,7 @@ class Backlog:
     ) -> TargetBacklog:
         """The backlog of one target, with the wait reason of its oldest delivery."""
         oldest = await self._query(waiting_queries.open_deliveries, target=item.target, limit=1)
-        waits = (await self.describe_delivery(oldest[0], halts, redactor))["waits"] if oldest else None
+        waits = await self._explain_backlog(oldest[0], item.waiting, halts, redactor) if oldest else None
         backlog: TargetBacklog = {
             "target": item.target,
             "waiting": item.waiting,
@@ -150,6 +150,15 @@ class Backlog:
         }
         rows = (await self.count_waiting_rows([item])).get(item.target, WaitingRows())
         return {**backlog, **rows} if waits is None else {**backlog, **rows, **waits}
+
+    async def _explain_backlog(
+        self, oldest: DeliveryRow, count: int, halts: Mapping[str, Halt], redactor: Redactor
+    ) -> WaitJson | None:
+        """The wait reason for `count` deliveries. While the oldest is being sent, the others may still be queued."""
+        waits = (await self.describe_delivery(oldest, halts, redactor))["waits"]
+        if waits is not None and count > 1 and self._is_in_progress(oldest):
+            waits["why"] = f"the oldest: {waits['why']}"
+        return waits
 
     async def count_waiting_rows(self, figures: Iterable[message_queries.TargetFigures]) -> dict[str, WaitingRows]:
         """The backlog in rows of those targets to which a split with `size` sends."""

@@ -1,0 +1,42 @@
+"""The line of a target in `esb waiting` does not call deliveries sent that are still queued."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from support.waiting import until
+
+from esb.admin.control_bus import create_control_bus
+from esb.testing.harness import open_harness
+
+CONFIG = """
+esb = 1
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+concurrency = 2
+[route.orders]
+from = { http = "POST /orders" }
+to = ["erp"]
+"""
+SENT = "sent, waiting for the response"
+QUEUED = "not sent yet: other deliveries are before it"
+
+
+@pytest.mark.parametrize(
+    ("reasons", "summary"), [([SENT], SENT), ([SENT, SENT, QUEUED, QUEUED], f"the oldest: {SENT}")]
+)
+async def test_the_backlog_of_a_slow_target_is_not_called_sent(reasons: list[str], summary: str) -> None:
+    async with open_harness(CONFIG) as harness:
+        released = asyncio.Event()
+        for _ in reasons:
+            harness.targets["erp"].answer(lambda _: released.wait())
+            await harness.send("orders", b"{}")
+        await until(lambda: harness.bus.outbound.lanes["erp"].load.under_way == reasons.count(SENT))
+        waiting = await create_control_bus(harness.bus).backlog.list_waiting({})
+        released.set()
+        await harness.settled()
+    assert [delivery["waits"]["why"] for delivery in waiting["deliveries"]] == reasons
+    assert [group["why"] for group in waiting["groups"]] == [summary]
