@@ -94,12 +94,14 @@ class HeaderRule:
 
     @staticmethod
     def note_titles(rows: Sequence[Sequence[str]], width: int, setting: str) -> None:
-        """Reports the rows that were passed over, as a problem if one may be data. The `setting` would skip them."""
+        """Reports the rows that were passed over. The `setting` would skip them.
+
+        One that looks like data is only information too: `Customer`, `4711` is a usual title of a workbook."""
         remedy = f"move a row below the header; if each file has this title, write {setting}"
         if all(_is_title(_filled(cells), width) for cells in rows):
             note_guess("a title above the header is passed over", remedy, is_information=True)
         else:
-            note_guess("a line above the header looks like a row, and is passed over", remedy, is_notice=True)
+            note_guess("a line above the header looks like a row, and is passed over", remedy, is_information=True)
 
 
 def _is_title(cells: Sequence[str], width: int) -> bool:

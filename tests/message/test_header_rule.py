@@ -83,12 +83,12 @@ def test_a_row_above_the_header_is_no_title(reader: str, above: str) -> None:
     assert ROW not in rows
 
 
-def test_a_title_is_information_and_a_skipped_row_of_a_workbook_is_a_problem() -> None:
+def test_a_skipped_line_is_reported_and_leaves_a_right_job_green() -> None:
     guesses: list[Guess] = []
     call_with(LISTENER, guesses.append, codec().decode, TEXTS["title"].encode())
     body = workbook([["A2", 7], ["sku", "price", "note"], ["A1", 5, "x"]])
     call_with(LISTENER, guesses.append, xlsx_codec(columns=["sku", "price", "note"]).decode, body)
-    assert [(guess.is_notice, guess.is_information) for guess in guesses] == [(True, True), (True, False)]
+    assert [(guess.is_notice, guess.is_information) for guess in guesses] == [(True, True), (True, True)]
 
 
 @pytest.mark.parametrize(

@@ -78,8 +78,7 @@ CAUSES = {
     "a batch of HL7": ["without BTS"],
     'with `short = "pad"`': ["a short last line"],
     "CSV in a found form": ["CSV is sent on"],
-    "a narrow line": ["a title above the header"],
-    "a row above": ["a line above the header"],
+    "a narrow line": ["a title above the header", "a line above the header"],
     "a line of totals": [
         "looks like totals",
         "the declared columns",
