@@ -23,9 +23,9 @@ from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.config.locations import save_last_good
 from esb.engine.bus import open_bus
-from esb.engine.routing.compiled_route import RouteCompiler
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import compile_planners
+from esb.engine.routing.route_compiler import RouteCompiler
 from esb.engine.staged.part_reader import stored_message
 from esb.engine.store.reader import open_reader
 from esb.engine.store.records import NewBody

@@ -17,9 +17,9 @@ from pathlib import Path
 
 from esb.clock import VirtualClock
 from esb.config.loader import load
-from esb.engine.routing.compiled_route import RouteCompiler
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import compile_planners
+from esb.engine.routing.route_compiler import RouteCompiler
 from esb.engine.store.records import NewBody
 from esb.message.message import Headers, Message
 from esb.plugin.registry import load_plugins

@@ -1,51 +1,30 @@
-"""Compiles a route for planning: opens its steps, compiles its expressions and resolves its names."""
+"""A route as the planner uses it: open steps, compiled expressions and resolved names. `RouteCompiler` builds it."""
 
 from __future__ import annotations
 
-import asyncio
-import inspect
 import json
-import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import AsyncExitStack
-from functools import cached_property, partial
-from itertools import groupby
-from typing import Any, Literal, Protocol
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Any, Literal
 
 from msgspec import Struct
-from msgspec.structs import replace
 
-from esb.config.lint.step_reads import reads_of_step
-from esb.config.lint.variables import Reading, route_readings
-from esb.config.maps.attributes import with_attribute_defaults
-from esb.config.maps.compiler import MapCompiler
 from esb.config.model import (
     CaseSpec,
-    ComponentSpec,
-    Config,
     OutcomeSpec,
-    RecipientSpec,
     RouteSpec,
     StepSpec,
     TargetSpec,
-    TopicSpec,
 )
-from esb.config.passed_logins import passed_logins
-from esb.config.reading_routes import ReadingRoute, find_reading
-from esb.config.request_inputs import InputFinder, RequestInputs
-from esb.config.route_graph import RouteGraph
-from esb.config.sections.overwrites import takes_repeats
-from esb.config.sections.part_keys import has_order, is_streamed, mentions_body, part_keys, part_once, part_order
-from esb.config.sections.topics import local_subscriptions
-from esb.config.sender_properties import SenderProperties, find_sender_properties
-from esb.config.ways import BY_STEPS, BY_TARGETS, Link, links_of, requests_of, targets_of, with_inner_steps
-from esb.config.writes import may_change
-from esb.engine.routing.content_router import Router, build_router
-from esb.engine.routing.held_row_keys import HeldRowKey, compile_held_row_keys
-from esb.engine.routing.indexed_reads import Path, find_reads
-from esb.engine.routing.overwrite_key import FindKey, compile_overwrite_key
+from esb.config.reading_routes import ReadingRoute
+from esb.config.request_inputs import RequestInputs
+from esb.config.sender_properties import SenderProperties
+from esb.config.ways import Link, with_inner_steps
+from esb.engine.routing.content_router import Router
+from esb.engine.routing.held_row_keys import HeldRowKey
+from esb.engine.routing.indexed_reads import Path
+from esb.engine.routing.overwrite_key import FindKey
 from esb.engine.routing.topic_publisher import CompiledTopic
-from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import Environment, Program, TemplateProgram
 from esb.expressions.address_parts import AddressPart, address_parts
 from esb.expressions.body_reads import Read
@@ -54,26 +33,15 @@ from esb.expressions.url_query import join_filled
 from esb.message.config_format import ConfigFormat
 from esb.message.delivery_marks import placeholder_key
 from esb.message.guesses import Guess
-from esb.message.joined_rows import ANY_KEY
 from esb.message.masking import Mask
-from esb.message.topic_names import topic_matches
 from esb.plugin.component import ListKey, Trait
 from esb.plugin.effects import StepEffect
-from esb.plugin.loop_affinity import loop_bound, noting_affinity
-from esb.plugin.members import CodecMembers, FoldMembers, StepMembers, step_members
+from esb.plugin.members import CodecMembers, FoldMembers, StepMembers
 from esb.plugin.numbering import Numbering
-from esb.plugin.old_names import with_new_names
-from esb.plugin.option_types import AS_KEY, QUOTING, RequestMap, Template
-from esb.plugin.registry import is_shipped_file
-from esb.plugin.remote_steps import RemoteStep, SerialStep, requested_route
-from esb.plugin.steps import Block, Fold, Step
-from esb.redaction import Secrets, one_line
+from esb.plugin.option_types import AS_KEY, QUOTING, Template
+from esb.redaction import Secrets
 
 StepKind = Literal["read", "check", "pure", "split", "fold", "remote"]
-MANY_CASES = 200
-"""Compiling more cases at once would hold up the event loop."""
-_PART_COUNT = re.compile(r"\bpart\W+count\b|(?<![\w./-])part\s*([,)\]}]|$)")
-"""`part.count`, or `part` with all its fields."""
 
 STAGED_KINDS = ("split", "fold", "remote")
 """Kinds of staged steps. Planning stops in front of them; they run after the commit, from the store, because they take
@@ -295,7 +263,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     @cached_property
     def only_overwrites(self) -> bool:
         """Whether all recipients and taps are targets that overwrite by a key."""
-        targets = [None if to.response else to.target for to in _all_recipients(self.cases, self.always)]
+        targets = [None if to.response else to.target for to in all_recipients(self.cases, self.always)]
         if not targets:
             return False
         return all(target is not None and target.takes_repeats for target in (*targets, *self.taps.values()))
@@ -305,13 +273,13 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
         """The targets that get parts of many rows."""
         if not any(step.effect.rows > 1 for step in self.steps):
             return {}
-        recipients = _all_recipients(self.cases, self.always)
+        recipients = all_recipients(self.cases, self.always)
         return {to.name: to.target for to in recipients if to.target is not None and to.target.takes_rows}
 
     @cached_property
     def list_targets(self) -> Mapping[str, CompiledTarget]:
         """The targets that take whole lists."""
-        recipients = _all_recipients(self.cases, self.always)
+        recipients = all_recipients(self.cases, self.always)
         return {to.name: to.target for to in recipients if to.target is not None and to.target.list_key is not None}
 
     def report_guess(self, guess: Guess) -> None:
@@ -380,425 +348,7 @@ def first_read_encoding(route: CompiledRoute) -> str | None:
     return CodecMembers.of(first.step.codec).encoding
 
 
-class ComponentOpener(Protocol):
-    """Opens one configured component in its context. The component stays open as long as `stack`."""
-
-    async def __call__(self, spec: ComponentSpec, name: str, stack: AsyncExitStack, /) -> Any: ...
-
-
-class RouteCompiler:
-    """Compiles the routes of a configuration: opens their steps and compiles their expressions."""
-
-    def __init__(
-        self,
-        config: Config,
-        environment: Environment,
-        opener: ComponentOpener,
-        stack: AsyncExitStack,
-        numberings: Mapping[str, Numbering] = {},
-        secrets: Secrets | None = None,
-    ) -> None:
-        self._secrets = secrets
-        self._numberings = numberings
-        self._config = config
-        self.environment = environment
-        self._opener = opener
-        self.stack = stack
-        self._targets: dict[str, CompiledTarget] = {}
-
-    async def compile_route(self, spec: RouteSpec) -> CompiledRoute:
-        """Compiles one route. Raises ConfigError with the place of a step or expression that is wrong."""
-        place = f"route.{spec.name}"
-        steps = await self._compile_steps(spec.do, place, spec.to, spec.cases)
-        cases = await self._compile_cases(spec.cases, place)
-        always = await self._compile_recipients(spec.to, place)
-        split_index = next((index for index, step in enumerate(steps) if step.kind == "split"), None)
-        keys = {name: self._compile_key(text) for name, text in spec.keys.items()}
-        streaming = is_streamed(spec)
-        taps = await self._compile_taps(spec)
-        list_steps = partial(_list_steps, steps, cases, always, taps)
-        # A subscriber reads its topic at its own pace and in its own order.
-        routes = RouteGraph(self._config.routes, without=("topic",)).reached([spec.name])
-        row_keys = compile_held_row_keys(spec, self._config, self.environment)
-        return CompiledRoute(
-            spec=spec,
-            steps=steps,
-            cases=tuple(cases),
-            always=always,
-            router=await self._compile_router(spec),
-            once=self._optional_key(spec.once),
-            keys=keys,
-            part_once=self._optional_key(part_once(spec)),
-            order_by=self._optional_key(spec.order_by),
-            part_order_by=self._optional_key(part_order(spec)),
-            part_keys={name: self._compile_key(text) for name, text in part_keys(spec).items()},
-            prefix_length=_count_leading(steps),
-            split_index=split_index,
-            stops=_find_stops(steps, split_index),
-            streaming=streaming,
-            counts_parts=streaming and self._reads_part_count(spec, list_steps()),
-            ignores_body=streaming or not (steps or _decides_by_body(spec) or _uses_body(cases, always)),
-            blocking=_needs_threads(list_steps(without=BY_STEPS), list_steps()),
-            secrets=self._secrets,
-            config_hash=self._config.hash,
-            namespaces=self._config.namespaces,
-            format=self.environment.format,
-            targets=self._find_backlogs(routes, steps),
-            is_ordered=self._is_ordered(routes),
-            has_trigger=split_index is not None and self._has_trigger(spec),
-            reading=find_reading(self._config, spec),
-            expects_body=spec.name not in self._config.routes_without_body,
-            is_unstored=any("unstored" in source.traits for source in spec.sources),
-            inputs_by_callee={name: self._input_finder.find(name) for _, name in requests_of(spec)},
-            passed_logins=passed_logins(self._config, spec),
-            reads_cookie=spec.name not in self._config.routes_without_cookie,
-            passes_headers=self._config.passes_headers,
-            sender_properties=find_sender_properties(self._config, spec),
-            taps=taps,
-            hide=tuple(self._config.hidden_fields),
-            numberings=self._numberings,
-            indexed_reads=self._find_indexed_reads(spec, steps, list_steps(without=["copy"])),
-            held_row_keys=row_keys,
-            key_reads={name: await self._compile_step(key.read, place) for name, key in row_keys.items() if key.read},
-        )
-
-    def _find_indexed_reads(
-        self, spec: RouteSpec, steps: Sequence[CompiledStep], reached: Sequence[CompiledStep]
-    ) -> dict[int, tuple[Path, ...]]:
-        """Finds the responses of which the route needs only the first page.
-
-        Code of others among the `reached` steps may read anything. The steps of copies are not among them, since a copy
-        must not fail its message. A saga and a step that follows pages judge each response as it comes."""
-        if any(step.foreign for step in reached):
-            return {}
-        templates = [program.text for step in reached for program in step.members.programs]
-        return {
-            index: find_reads(spec, index, self._readings.get(spec.name, ()), templates)
-            for index, step in enumerate(steps)
-            if step.kind == "remote" and not (step.serial and (step.effect.responses or step.effect.undoes))
-        }
-
-    @cached_property
-    def _readings(self) -> dict[str, list[Reading]]:
-        """The expressions and steps that a message passes, by route."""
-        by_route = groupby(route_readings(self._config), key=lambda item: item[0].name)
-        return {name: [reading for _, reading in items] for name, items in by_route}
-
-    def _has_trigger(self, spec: RouteSpec) -> bool:
-        """Whether each source that leads to the route waits for a trigger file. A subscription counts as a source."""
-        names = RouteGraph(self._config.routes, without=("topic",)).feeding([spec.name])
-        sources = [source for name in names for source in self._config.routes[name].sources]
-        return bool(sources) and all(getattr(source.options, "trigger", None) for source in sources)
-
-    def _find_backlogs(self, routes: Sequence[RouteSpec], steps: Sequence[CompiledStep]) -> frozenset[str]:
-        """The targets of these routes, and the routes that these steps call.
-
-        The full backlog of a tap drops copies, and must refuse no message. A delivery for a member or with a question
-        waits in the backlog of the target that names them."""
-        targets = [target.name for target in targets_of(self._config, routes, without=("copy", *BY_TARGETS))]
-        asked = [name for step in steps for name in step.request_targets]
-        return frozenset(targets + asked)
-
-    def _is_ordered(self, routes: Sequence[RouteSpec]) -> bool:
-        """Whether one of these routes or their targets keeps an order. Members and questions have no line of theirs."""
-        targets = targets_of(self._config, routes, without=BY_TARGETS)
-        return any(map(has_order, routes)) or any(target.keeps_order for target in targets)
-
-    def _reads_part_count(self, spec: RouteSpec, steps: Iterable[CompiledStep]) -> bool:
-        """Whether the configuration, or a file of one of these steps, reads `part.count` for this route."""
-        texts = (program.text for step in steps for program in step.members.programs)
-        return spec.name in self._counting_routes or any(map(_PART_COUNT.search, texts))
-
-    @cached_property
-    def _input_finder(self) -> InputFinder:
-        return InputFinder(self._config)
-
-    @cached_property
-    def _counting_routes(self) -> set[str]:
-        """The routes that reach a text of the configuration with `part.count`."""
-        readings = route_readings(self._config)
-        return {route.name for route, (text, *_) in readings if isinstance(text, str) and _PART_COUNT.search(text)}
-
-    async def _compile_taps(self, spec: RouteSpec) -> Mapping[str, CompiledTarget]:
-        """Compiles the targets of copies: those that steps name, and the members of groups that compare them.
-
-        The route also runs when this machine lacks one of them."""
-        names: list[str] = []
-        for link, name in links_of(spec, self._config.targets):
-            if link == "copy":
-                names.append(name)
-            group = self._config.targets.get(name)
-            if group is not None and group.component.shadow_targets is not None:
-                names += group.members
-        return {target.name: await self.compile_target(target) for target in self._config.find_targets(names)}
-
-    async def _compile_cases(self, specs: Sequence[CaseSpec], place: str) -> list[CompiledCase]:
-        """Compiles the steps and recipients of cases. Other tasks run within a long list."""
-        cases = []
-        for case in specs:
-            cases.append(await self._compile_case(case, place))
-            if len(cases) % MANY_CASES == 0:
-                await asyncio.sleep(0)
-        return cases
-
-    async def _compile_router(self, spec: RouteSpec) -> Router:
-        """Compiles the conditions of the cases, a long list in a thread."""
-
-        def build() -> Router:
-            return build_router(spec, self.environment)
-
-        return build() if len(spec.cases) < MANY_CASES else await asyncio.to_thread(build)
-
-    async def _compile_case(self, spec: CaseSpec, place: str) -> CompiledCase:
-        place = f"{place}.{spec.name}"
-        to = await self._compile_recipients(spec.to, place)
-        return CompiledCase(spec=spec, steps=await self._compile_steps(spec.do, place, spec.to), to=to)
-
-    async def _compile_recipients(self, specs: Sequence[RecipientSpec], place: str) -> tuple[RecipientItem, ...]:
-        """Compiles the items of a `to`. All recipients of one choice are one item."""
-        items: list[RecipientItem] = []
-        for choice, group in groupby(specs, key=lambda to: to.choice):
-            compiled = [(spec.name, await self._compile_recipient(spec, place)) for spec in group]
-            if choice is None:
-                items += [to for _, to in compiled]
-            else:
-                names = self.environment.compile_template(choice.selector)
-                items.append(CompiledChoice(names=names, slip=choice.slip, allowed=dict(compiled)))
-        return tuple(items)
-
-    async def _compile_recipient(self, spec: RecipientSpec, place: str) -> CompiledRecipients:
-        target = None if spec.target is None else await self.compile_target(self._config.targets[spec.target])
-        topic = None if spec.topic is None else self._compile_topic(spec.topic)
-        steps = await self._compile_steps(spec.do, place)
-        is_plain = target is not None and not (steps or target.steps or target.shadow_targets or spec.response)
-        return CompiledRecipients(
-            name=spec.name,
-            target=target,
-            route=spec.route,
-            topic=topic,
-            steps=steps,
-            direct=target if is_plain else None,
-            response=spec.response,
-        )
-
-    def _compile_topic(self, name: str) -> CompiledTopic:
-        """Compiles a topic, with the names of its present subscribers."""
-        subscribers = [
-            str(source.name)
-            for _, source in local_subscriptions(self._config)
-            if topic_matches(source.options.topic, name)
-        ]
-        partition_by = self._config.topics.get(name, TopicSpec()).partition_by
-        return CompiledTopic(
-            name=name,
-            about=f"for {', '.join(subscribers)}" if subscribers else "it has no subscribers",
-            partition_by=None if partition_by is None else self._compile_key(partition_by),
-        )
-
-    async def compile_target(self, spec: TargetSpec) -> CompiledTarget:
-        """Compiles a target. All routes that name it share the result."""
-        if spec.name not in self._targets:
-            list_key = spec.overwrites if isinstance(spec.overwrites, ListKey) else None
-            if list_key is not None and not list_key.fields:  # its rows overwrite nothing, and need no keys
-                spec = replace(spec, order_by=Template(ANY_KEY), overwrites=None)
-            self._targets[spec.name] = CompiledTarget(
-                name=spec.name,
-                steps=await self._compile_steps(spec.do, f"target.{spec.name}"),
-                order_by=None if spec.order_by is None else self._compile_key(spec.order_by),
-                placeholders=self._placeholders(spec),
-                expires=spec.expires,
-                shadow_targets=self._shadow_chooser(spec),
-                responds_once=spec.responds == "once",
-                has_default_order=spec.has_default_order,
-                overwrite_key=compile_overwrite_key(spec.overwrites, self.environment) if spec.overwrites else None,
-                former_overwrite_key=(
-                    compile_overwrite_key(spec.former_overwrites, self.environment) if spec.former_overwrites else None
-                ),
-                has_key_in_body=callable(spec.overwrites),
-                joins_lines=spec.joins_lines,
-                takes_rows="rows" in spec.traits,
-                list_key=list_key,
-                takes_repeats=takes_repeats(self._config, spec),
-            )
-        return self._targets[spec.name]
-
-    def _shadow_chooser(self, spec: TargetSpec) -> Callable[[Mapping[str, str]], Sequence[str]] | None:
-        """A function from planned values to the targets that get a copy of the delivery for comparison."""
-        choose = spec.component.shadow_targets
-        if choose is None:
-            return None
-        if not is_shipped_file(getattr(choose, "__module__", "")):
-            choose = loop_bound(choose)
-        programs = {
-            path: (self.environment.compile_template(text), QUOTING[type(text)])
-            for path, text in iter_templates(spec.options)
-        }
-
-        def choose_shadows(values: Mapping[str, str]) -> Sequence[str]:
-            filled = {path: fill_template(program, quote, values) for path, (program, quote) in programs.items()}
-            return choose(spec.options, filled)
-
-        return choose_shadows
-
-    def _placeholders(self, spec: TargetSpec) -> tuple[Placeholder, ...]:
-        """Compiles the placeholders of a target, of its question, and of its members, which may get the delivery."""
-        specs = [spec, *filter(None, map(self._config.targets.get, spec.linked_targets))]
-        options = [*(target.options for target in specs), question_body(spec, self.environment)]
-        placeholders: list[Placeholder] = []
-        for option in options:
-            placeholders += iter_placeholders(option, self.environment)
-        request = None if spec.ask_first is None else spec.ask_first.body
-        if isinstance(request, RequestMap):
-            make_body = MapCompiler(self._config.maps, self.environment).compile_request(request)
-            program = self.environment.compile("toJson(body)")
-            placeholders.append(Placeholder(key=str(request), program=program, quote=None, make_body=make_body))
-        return _merge_placeholders(placeholders)
-
-    def compile_stand_in(self, name: str) -> CompiledTarget | None:
-        """A target that gets the deliveries of a test message in place of another target. None for an unknown name."""
-        spec = self._config.targets.get(name)
-        if spec is None:
-            return None
-        return CompiledTarget(
-            name=name,
-            steps=(),
-            order_by=None if spec.order_by is None else self._compile_key(spec.order_by),
-            placeholders=self._placeholders(spec),
-            expires=spec.expires,
-        )
-
-    def _optional_key(self, text: str | None) -> KeyTemplate | None:
-        return None if text is None else self._compile_key(text)
-
-    def _compile_key(self, text: str) -> KeyTemplate:
-        return KeyTemplate(self.environment.compile_template(text), self.environment.format)
-
-    async def _compile_steps(
-        self, specs: Sequence[StepSpec], place: str, to: Sequence[RecipientSpec] = (), cases: Sequence[CaseSpec] = ()
-    ) -> tuple[CompiledStep, ...]:
-        """Opens a list of steps. `to` and `cases` follow it, and decide whether its maps keep the attributes of XML."""
-        completed = with_attribute_defaults(specs, cases, to, self._config.targets)
-        return tuple([await self._compile_step(spec, place) for spec in completed])
-
-    async def _compile_step(self, spec: StepSpec, place: str) -> CompiledStep:
-        """Opens one step, and checks that it has the methods of its kind. Raises ConfigError."""
-        if spec.place[:1] == ("topic",):
-            place = f"topic.{spec.place[1]}"  # the check belongs to the topic, not to the publishing route
-        try:
-            with noting_affinity() as affinity:
-                step = await self._opener(spec, f"{place}.{spec.component.name}", self.stack)
-            members = step_members(step, spec.effect, trusted=spec.component.trusted)
-            fold_members = FoldMembers.of(step) if spec.component.stateful else FoldMembers()
-        except OptionError as error:
-            raise ConfigError([self._locate(spec, error)]) from error
-        kind = _step_kind(spec, step)
-        if kind == "remote" and not isinstance(step, (RemoteStep, SerialStep)):
-            text = f"step {spec.component.name} waits (async apply), which is not in this version of esb"
-            raise ConfigError([self._locate(spec, OptionError("", text, "make apply a plain function", code="E150"))])
-        if kind == "fold" and not isinstance(step, Fold):
-            text = f"step {spec.component.name} is declared as stateful, but lacks methods of esb.Fold"
-            raise ConfigError([self._locate(spec, OptionError("", text, "see esb.Fold", code="E344"))])
-        blocking = spec.component.blocking or members.blocking or "packed" in spec.codec_traits
-        asked = step.targets if kind == "remote" else ()
-        is_serial = kind == "remote" and isinstance(step, SerialStep)
-        if kind == "fold":
-            step = with_new_names(step, Fold)
-        elif kind == "remote":
-            step = with_new_names(step, RemoteStep)
-        return CompiledStep(
-            name=spec.component.name,
-            spec=spec,
-            title=_title(spec),
-            kind=kind,
-            step=step,
-            condition=None if spec.condition is None else self.environment.compile(spec.condition),
-            bad=spec.bad,
-            effect=spec.effect,
-            codec_traits=spec.codec_traits,
-            members=members,
-            fold_members=fold_members,
-            reads=reads_of_step(spec, self._config, self.environment, members),
-            foreign=members.foreign,
-            blocking=blocking,
-            needs_loop=(affinity.is_bound or members.foreign) and not blocking,
-            request_targets={name: await self._compile_request_target(spec, name) for name in asked},
-            serial=is_serial,
-            inner=tuple([await self._compile_steps(inner, place) for inner in spec.inner]),
-        )
-
-    async def _compile_request_target(self, step: StepSpec, name: str) -> CompiledTarget:
-        """A target that a step sends requests to. For a route only the time limit of its reply is set."""
-        route = requested_route(name)
-        changes = may_change(self._config, step, name)
-        if route is not None:
-            reply = self._config.routes[route].call_reply
-            timeout = reply.timeout if reply.kind == "from" else None
-            replying = self._config.targets.get(reply.target or "")
-            is_once = replying is not None and replying.responds == "once"
-            called = CompiledTarget(name=name, steps=(), order_by=None, placeholders=(), expires=timeout)
-            return replace(called, may_change=changes, reply_from=None if is_once else reply.target)
-        if name not in self._config.targets:
-            raise ConfigError([self._locate(step, OptionError("", f'no target named "{name}"', code="E206"))])
-        return replace(await self.compile_target(self._config.targets[name]), may_change=changes)
-
-    def _locate(self, spec: ComponentSpec, error: OptionError) -> Problem:
-        """The problem of an option, with its file, line and column."""
-        problem = error.problems[0]
-        option = error.option or spec.component.main
-        name = spec.component.name if option == spec.component.main else option
-        return self._config.locate((*spec.place, *name.split(".")), problem, error.offset)
-
-
-def _count_leading(steps: Sequence[CompiledStep]) -> int:
-    """The number of read and check steps at the beginning."""
-    return next((index for index, step in enumerate(steps) if not step.effect.is_leading), len(steps))
-
-
-def _find_stops(steps: Sequence[CompiledStep], split_index: int | None) -> tuple[int, ...]:
-    """The indexes of the staged steps."""
-    return tuple(index for index, step in enumerate(steps) if step.kind in ("fold", "remote") or index == split_index)
-
-
-def _decides_by_body(spec: RouteSpec) -> bool:
-    """Whether a key, a case or a choice of recipients reads the body."""
-    keys = [spec.once or "", spec.order_by or "", *spec.keys.values()]
-    conditions = [case.when or "" for case in spec.cases]
-    choices = [to.choice.selector for to in spec.recipients if to.choice is not None]
-    return mentions_body(keys) or mentions_body([*conditions, *choices])
-
-
-def _merge_placeholders(placeholders: Iterable[Placeholder]) -> tuple[Placeholder, ...]:
-    """One placeholder for each key, with the address parts of all that have this key."""
-    merged: dict[str, Placeholder] = {}
-    for placeholder in placeholders:
-        earlier = merged.get(placeholder.key)
-        earlier_parts = () if earlier is None else earlier.parts
-        merged[placeholder.key] = replace(placeholder, parts=earlier_parts + placeholder.parts)
-    return tuple(merged.values())
-
-
-def _step_kind(spec: StepSpec, step: Any) -> StepKind:
-    """The kind of an opened step, by its declared effect and its methods."""
-    effect = spec.effect
-    if effect.is_check:
-        return "check"
-    if effect.body == "read":
-        return "read"
-    if effect.body == "parts":
-        return "split"
-    if spec.component.stateful:
-        return "fold"
-    is_pure = isinstance(step, Block) if spec.inner else isinstance(step, Step) and not _is_async(step.apply)
-    return "pure" if is_pure else "remote"
-
-
-def _is_async(call: Any) -> bool:
-    function = getattr(call, "__func__", call)
-    code = getattr(function, "__code__", None)
-    return code is not None and bool(code.co_flags & inspect.CO_COROUTINE)
-
-
-def _all_recipients(cases: Sequence[CompiledCase], always: Sequence[RecipientItem]) -> list[CompiledRecipients]:
+def all_recipients(cases: Sequence[CompiledCase], always: Sequence[RecipientItem]) -> list[CompiledRecipients]:
     """Every recipient that a message of the route may have."""
     of_cases = [to for case in cases for to in case.to]
     recipients: list[CompiledRecipients] = []
@@ -810,16 +360,11 @@ def _all_recipients(cases: Sequence[CompiledCase], always: Sequence[RecipientIte
     return recipients
 
 
-def _title(spec: StepSpec) -> str:
-    main = getattr(spec.options, spec.component.main or "", None)
-    return f"step {spec.component.name}" + (f" {one_line(main, 80)}" if isinstance(main, str) else "")
-
-
 def all_steps(route: CompiledRoute, *, without: Collection[Link] = ()) -> Iterator[CompiledStep]:
     """Every step that the planning of a message can run: the compiled form of `esb.config.ways.steps_of`.
 
     `without` leaves out the steps of the targets behind these links."""
-    yield from _list_steps(route.steps, route.cases, route.always, route.taps, without=without)
+    yield from list_steps(route.steps, route.cases, route.always, route.taps, without=without)
 
 
 def hidden_fields(route: CompiledRoute) -> Iterator[str]:
@@ -831,7 +376,7 @@ def hidden_fields(route: CompiledRoute) -> Iterator[str]:
             yield from contract.secret
 
 
-def _list_steps(
+def list_steps(
     steps: Sequence[CompiledStep],
     cases: Sequence[CompiledCase],
     always: Sequence[RecipientItem],
@@ -844,7 +389,7 @@ def _list_steps(
     for case in cases:
         outer += case.steps
     entered: set[str] = set()
-    for to in _all_recipients(cases, always):
+    for to in all_recipients(cases, always):
         outer += to.steps
         if to.target is not None and "to" not in without:
             entered.add(to.target.name)
@@ -859,24 +404,6 @@ def _list_steps(
             entered.add(target.name)
             outer += target.steps
     return list(with_inner_steps(outer))
-
-
-def _needs_threads(own_steps: Sequence[CompiledStep], steps: Sequence[CompiledStep]) -> bool:
-    """Whether a blocking step makes the whole route plan in threads.
-
-    A step of an asked or tapped target, like one of a following route, takes no unmarked code off the event loop."""
-    deciding = own_steps if any(step.needs_loop for step in steps) else steps
-    return any(step.blocking for step in deciding)
-
-
-def _uses_body(cases: Sequence[CompiledCase], always: Sequence[RecipientItem]) -> bool:
-    """Whether a case or a recipient needs the body while a message is planned."""
-    recipients = _all_recipients(cases, always)
-    targets = [to.target for to in recipients if to.target is not None]
-    texts = [placeholder.program.text for target in targets for placeholder in target.placeholders]
-    texts += [target.order_by.text for target in targets if target.order_by is not None]
-    is_read = any(target.has_key_in_body for target in targets) or mentions_body(texts)
-    return is_read or any(_list_steps((), cases, always, taps={})) or any(to.route or to.topic for to in recipients)
 
 
 def iter_templates(options: Any, path: str = "") -> Iterator[tuple[str, Template]]:

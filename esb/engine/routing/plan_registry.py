@@ -20,10 +20,11 @@ from esb.config.locations import encode_config, lacks_included_companions, resto
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import has_order
-from esb.engine.routing.compiled_route import CompiledRoute, RouteCompiler, all_steps
+from esb.engine.routing.compiled_route import CompiledRoute, all_steps
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.doubts import DoubtWarnings
 from esb.engine.routing.planner import Planner
+from esb.engine.routing.route_compiler import RouteCompiler
 from esb.engine.routing.short_read import with_short_read
 from esb.engine.routing.work_keeper import WorkKeeper
 from esb.engine.running_config import RunningConfig
