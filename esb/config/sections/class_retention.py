@@ -79,7 +79,7 @@ def find_classes(config: Config, contracts: Path) -> Mapping[str, set[str]]:
 def contracts_of(config: Config, route: RouteSpec) -> list[str]:
     """The contracts that the messages of a route must meet.
 
-    Those of copies and requests are left out: their classes would shorten the retention of stored messages."""
+    Contracts of copies and requests are left out: their classes would shorten the retention of stored messages."""
     return _checked_by(steps_of(route, config.targets, without=BY_STEPS))
 
 

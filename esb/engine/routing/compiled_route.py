@@ -76,7 +76,7 @@ class CompiledStep(Struct, frozen=True, kw_only=True):
     effect: StepEffect
     codec_traits: frozenset[Trait]
     members: StepMembers
-    """The optional members of `step`. Those of an aggregating step are in `fold_members`."""
+    """The optional members of `step`. An aggregating step has more in `fold_members`."""
     fold_members: FoldMembers
     reads: tuple[Read, ...] = ()
     """The fields of the body that it reads."""
