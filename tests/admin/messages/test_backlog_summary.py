@@ -31,12 +31,18 @@ QUEUED = "not sent yet: other deliveries are before it"
 async def test_the_backlog_of_a_slow_target_is_not_called_sent(reasons: list[str], summary: str) -> None:
     async with open_harness(CONFIG) as harness:
         released = asyncio.Event()
+
+        async def answer_late(_: object) -> str:
+            await released.wait()
+            return "ok"
+
         for _ in reasons:
-            harness.targets["erp"].answer(lambda _: released.wait())
+            harness.targets["erp"].answer(answer_late)
             await harness.send("orders", b"{}")
         await until(lambda: harness.bus.outbound.lanes["erp"].load.under_way == reasons.count(SENT))
         waiting = await create_control_bus(harness.bus).backlog.list_waiting({})
         released.set()
         await harness.settled()
+        assert len(harness.targets["erp"].bodies) == len(reasons)
     assert [delivery["waits"]["why"] for delivery in waiting["deliveries"]] == reasons
     assert [group["why"] for group in waiting["groups"]] == [summary]
