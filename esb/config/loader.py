@@ -70,6 +70,7 @@ from esb.config.toml import keys, syntax
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, suggest_name
 from esb.config.toml.keys import explain_usual_word
+from esb.config.ways import with_dead_copy_routes
 from esb.errors import ConfigError, Problem
 from esb.message.config_format import LATEST_FORMAT, ConfigFormat
 from esb.plugin.registry import Registry
@@ -252,6 +253,7 @@ class ConfigBuilder:
         self._diagnostics.check_defined(defaults.retry, retry, ("defaults", "retry"), "retry policy", "E208", offset=0)
         targets = {name: read_target(context, name, value) for name, value in self._subsections("target")}
         routes = {name: read_route(context, name, value) for name, value in self._subsections("route")}
+        routes = {name: with_dead_copy_routes(route, targets) for name, route in routes.items()}
         channels = read_channels(self._subsections("notify"), secrets, self._diagnostics)
         files, stored = self._files, self._diagnostics.source_map.stored_tables
         full_hash, stable_hash, contracts_hash, shared_hash = compute_hashes(

@@ -320,6 +320,8 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
     strict: bool = False
     off: str | None = None
     paused: str | None = None
+    dead_copy_routes: tuple[str, ...] = ()
+    """The routes that get the dead letters of its copies. The loader takes them from the targets."""
 
     @property
     def has_no_body(self) -> bool:

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
-from typing import Literal, get_args
+from typing import Final, Literal, get_args
 
 from msgspec import Struct
 
 from esb.config.model import RouteSpec
 from esb.message.topic_names import topic_matches
 
-Edge = Literal["handover", "response", "dead", "call", "topic"]
-"""A message enters a route by `to`, as the response or a dead letter of a target, as a request, or as an event."""
+Edge = Literal["handover", "response", "dead", "dead copy", "call", "topic"]
+"""A message enters a route by `to`, as the response or a dead letter of a target, as the dead letter of a copy, as a
+request, or as an event."""
+DETACHED_EDGES: Final[tuple[Edge, ...]] = ("topic", "dead copy")
+"""An event and a copy go on by themselves: nothing behind them may hold, stop or change the route that made them."""
 
 
 class RouteGraph(Struct, frozen=True, dict=True):
@@ -50,8 +53,7 @@ class RouteGraph(Struct, frozen=True, dict=True):
 
     def feeding(self, ends: Iterable[str]) -> set[str]:
         """These routes, and all whose messages may reach them."""
-        preceding = self.preceding()
-        return set(shortest_paths(set(ends) & self.routes.keys(), lambda name: preceding[name]))
+        return set(shortest_paths(set(ends) & self.routes.keys(), lambda name: self._preceding[name]))
 
     def _edges_of(self, route: RouteSpec) -> Iterator[str]:
         edges = set(self.edges).difference(self.without)
@@ -64,6 +66,8 @@ class RouteGraph(Struct, frozen=True, dict=True):
                 yield to.dead_letters
             if "topic" in edges and to.topic is not None:
                 yield from self.subscribers(to.topic)
+        if "dead copy" in edges:
+            yield from route.dead_copy_routes
         if "call" in edges:
             yield from route.called_routes
 
@@ -81,6 +85,10 @@ class RouteGraph(Struct, frozen=True, dict=True):
             for source in route.sources
             if "subscription" in source.traits and source.options.bus is None
         ]
+
+    @cached_property
+    def _preceding(self) -> dict[str, list[str]]:
+        return self.preceding()
 
     @cached_property
     def _following(self) -> dict[str, list[str]]:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from msgspec import Struct
 
 from esb.config.model import Config, RouteSpec, SourceSpec, TargetSpec, TopicSpec
-from esb.config.route_graph import RouteGraph
+from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.sections.callable_routes import has_answers_step
 from esb.config.sections.overwrites import find_overwritten
 from esb.config.sections.part_keys import has_order, part_once
@@ -129,7 +129,7 @@ def _main_resources(config: Config, *, by_overwrites: bool, with_state: bool) ->
     """The orders and lines that a route's messages may reach, and the routes with idempotency keys that they may enter.
 
     `with_state` adds the routes with state, which in a group without homes has an owner for each key."""
-    graph = RouteGraph(config.routes, without=("topic",))  # these lead to side resources
+    graph = RouteGraph(config.routes, without=DETACHED_EDGES)  # these lead to side resources
 
     def of_route(route: RouteSpec) -> Iterator[str]:
         targets = targets_of(config, [route], without=OUTSIDE_TO)
@@ -174,7 +174,7 @@ def _main_memory(config: Config) -> Resources:
     def of_route(route: RouteSpec) -> set[str]:
         return shared[route.name].union(_memory(config, route, targets_of(config, [route], without=OUTSIDE_TO)))
 
-    return _collect(RouteGraph(config.routes), of_route)
+    return _collect(RouteGraph(config.routes, without=("dead copy",)), of_route)
 
 
 def _side_memory(config: Config) -> Resources:

@@ -10,12 +10,14 @@ from fnmatch import fnmatchcase
 from msgspec import Struct
 
 from esb.config.model import Config, RouteSpec, SourceSpec, TargetSpec
-from esb.config.route_graph import RouteGraph
+from esb.config.route_graph import Edge, RouteGraph
 from esb.config.sections.option_values import leaves
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.tools.affected_routes import places_of_route
 from esb.config.ways import OUTSIDE_TO, targets_of
 
+_EDGES_WITH_SOURCE: tuple[Edge, ...] = ("handover", "call")
+"""Only these keep the `source` of a message."""
 _READERS = ("route", "steps", "map")
 PASS_HINT = 'write pass_headers = ["*"] in the target, or pass_headers = [] to send only the body'
 
@@ -39,8 +41,12 @@ class SenderProperties(Struct, frozen=True):
 
 
 def find_sender_properties(config: Config, route: RouteSpec) -> SenderProperties | None:
-    """None for a route whose sources have no such properties. Only a handover and a call keep `source`."""
-    feeding = RouteGraph(config.routes, ("handover", "call")).feeding([route.name]) if route.from_route else ()
+    """None for a route whose sources have no such properties."""
+    return _find_properties(config, route, RouteGraph(config.routes, _EDGES_WITH_SOURCE))
+
+
+def _find_properties(config: Config, route: RouteSpec, graph: RouteGraph) -> SenderProperties | None:
+    feeding = graph.feeding([route.name]) if route.from_route else ()
     sources = [it for name in sorted({route.name, *feeding}) for it in config.routes[name].sources if it.properties]
     if not sources:
         return None
@@ -87,7 +93,8 @@ def _reads(section: object, field: str) -> bool:
 def check_sender_properties(config: Config, diagnostics: Diagnostics) -> None:
     """Warns of a target that relays within one kind of broker, and says nothing of any property or header. Where a
     target has no option `reply_to`, requests are rare, and only a message causes a notice."""
-    found = filter(None, (find_sender_properties(config, route) for route in config.routes.values()))
+    graph = RouteGraph(config.routes, _EDGES_WITH_SOURCE)
+    found = filter(None, (_find_properties(config, route, graph) for route in config.routes.values()))
     left_out = [item for properties in found for item in properties.left_out if item.is_same_adapter]
     for name, target in config.targets.items():
         fields = sorted({item.field for item in left_out if item.target == name})

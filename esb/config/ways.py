@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, Literal, NamedTuple, Protocol, Self, TypeVar
 
+from msgspec.structs import replace
+
 from esb.config.model import Config, RecipientSpec, RouteSpec, StepSpec, TargetSpec
 from esb.plugin.effects import StepEffect
 
@@ -161,6 +163,20 @@ def with_linked_targets(names: Iterable[str], targets: Targets, *, without: Coll
             if link not in without and name not in found:
                 found.append(name)
     return found
+
+
+def with_dead_copy_routes(route: RouteSpec, targets: Targets) -> RouteSpec:
+    """The route with the `dead_letters` of the targets that get its copies: from a step, or as the shadow of a group.
+
+    Any other member delivers for its group, and the failure of a request or a question is not copied."""
+    links = links_of(route, targets)
+    copied = [name for link, name in links if link == "copy"]
+    for _, name in links:
+        group = targets.get(name)
+        if group is not None and group.component.shadow_targets is not None and group.option("compare", True):
+            copied += group.members
+    names = [target.dead_letters for target in map(targets.get, copied) if target and target.dead_letters]
+    return replace(route, dead_copy_routes=tuple(dict.fromkeys(names)))
 
 
 def _links_of_target(target: TargetSpec | None) -> Iterator[tuple[Link, str]]:

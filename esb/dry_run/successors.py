@@ -20,6 +20,7 @@ def routes_with_successors(planners: Mapping[str, Planner]) -> set[str]:
     """The routes that get responses or dead letters, or aggregate other messages than the parts of one."""
     recipients = [to for planner in planners.values() for to in planner.spec.recipients]
     found = {name for to in recipients for name in (to.response, to.dead_letters) if name is not None}
+    found.update(name for planner in planners.values() for name in planner.spec.dead_copy_routes)
     return found | {
         name
         for name, planner in planners.items()

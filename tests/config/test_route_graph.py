@@ -15,12 +15,18 @@ owner = "shop"
 [target.erp]
 http = "POST http://127.0.0.1:1/"
 dead_letters = "route:dead"
+[target.audit]
+memory = "audit"
+dead_letters = "route:dead-copy"
+[route.dead-copy]
+from = { route = true }
+to = ["out"]
 [route.dead]
 from = { route = true }
 to = ["out"]
 [route.first]
 from = { memory = "in" }
-do = [{ enrich = "route:call", into = "answer", with = "{body}" }]
+do = [{ tap = "audit" }, { enrich = "route:call", into = "answer", with = "{body}" }]
 to = ["route:handover", "topic:order.new", { target = "erp", response = "route:response" }]
 [target.out]
 memory = "out"
@@ -54,9 +60,10 @@ def routes(tmp_path_factory):
 @pytest.mark.parametrize("edge", get_args(Edge))
 def test_a_graph_has_only_its_kinds_of_edge(routes, edge):
     graph = RouteGraph(routes, (edge,))
-    assert [route.name for route in graph.reached(["first"])] == ["first", edge]
-    assert {"first", edge} == graph.feeding([edge])
-    assert graph.preceding()[edge] == ["first"]
+    entered = edge.replace(" ", "-")
+    assert [route.name for route in graph.reached(["first"])] == ["first", entered]
+    assert {"first", entered} == graph.feeding([entered])
+    assert graph.preceding()[entered] == ["first"]
 
 
 def test_a_walk_ends_in_a_circle_and_leaves_out_unknown_names(routes):

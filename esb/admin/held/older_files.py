@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from esb.admin.held.overwritten_places import MAX_WRITES, OverwrittenPlaces
 from esb.config.model import RouteSpec
-from esb.config.route_graph import RouteGraph
+from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.engine.bus import Bus
 from esb.engine.routing.doubts import Doubt
 from esb.engine.routing.guess_places import add_origin
@@ -173,7 +173,7 @@ class OlderFileDoubts:
         if self._places is None or self._places.config is not config:
             self._places = OverwrittenPlaces(self._bus)
             readers = [name for name, route in config.routes.items() if list_orders(route)]
-            graph = RouteGraph(config.routes, without=("topic",))  # the message of a subscriber belongs to no file
+            graph = RouteGraph(config.routes, without=DETACHED_EDGES)  # a message behind these belongs to no file
             self._file_routes = set(graph.paths(readers))
             self._newer.clear()
         return self._places

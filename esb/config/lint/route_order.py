@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.model import Config, Place, RouteSpec, SourceSpec, StepSpec, TargetSpec
-from esb.config.route_graph import RouteGraph
+from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.sections.overwrites import MESSAGE_ID, find_overwritten, key_values
 from esb.config.sections.part_keys import find_split, has_order
 from esb.config.sections.stateful import joins_parts
@@ -48,7 +48,7 @@ class Way(Struct, frozen=True):
 
 def check_route_order(config: Config, diagnostics: Diagnostics) -> None:
     """Reports each `order_by` of a route that cannot hold, and each route that needs one."""
-    graph = RouteGraph(config.routes, without=("topic",))  # a turn ends when the event is published
+    graph = RouteGraph(config.routes, without=DETACHED_EDGES)  # a turn ends when the event is published
     for route in config.routes.values():
         if has_order(route):
             _check_turns(graph, route, diagnostics)

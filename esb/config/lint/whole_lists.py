@@ -22,7 +22,7 @@ _DROPPED_ROWS: Final[Obstacle] = (
 
 
 def check_whole_lists(config: Config, diagnostics: Diagnostics) -> None:
-    graph = RouteGraph(config.routes)
+    graph = RouteGraph(config.routes, without=("dead copy",))  # a copy is no part of the list
     for target in (target for target in config.targets.values() if "whole lists" in target.traits):
         for place, (thing, remedy) in dict.fromkeys(_obstacles(config, target)):
             diagnostics.add(place, "E993", _describe_obstacle(target, thing), remedy or "remove it")
@@ -91,7 +91,7 @@ def _obstacles(config: Config, target: TargetSpec) -> Iterator[tuple[Place, Obst
     for other in config.targets.values():
         if target.name in other.linked_targets:
             yield other.place, (f'target "{other.name}"', "send the list to it directly")
-    graph = RouteGraph(config.routes)
+    graph = RouteGraph(config.routes, without=("dead copy",))  # a copy is no part of the list
     for route in config.routes.values():
         if not _sends_lists(config, route, target):
             continue

@@ -90,7 +90,7 @@ def _checked_by(steps: Iterable[StepSpec]) -> list[str]:
 def _find_heirs(config: Config) -> defaultdict[str, list[str]]:
     """For each route and topic, the routes and topics that get its classes."""
     # A topic has classes of its own, also for a subscriber to another bus. Only some dead letters pass a class on.
-    graph = RouteGraph(config.routes, without=("topic", "dead"))
+    graph = RouteGraph(config.routes, without=("topic", "dead", "dead copy"))
     heirs: defaultdict[str, list[str]] = defaultdict(list)
     published = set()
     for route, to, topic in publications(config):

@@ -31,4 +31,5 @@ def routes_without_body(routes: Mapping[str, RouteSpec]) -> frozenset[str]:
     """The routes that only messages without a body enter. In any other route an empty body is a broken document."""
     entered = [name for name, route in routes.items() if any("no body" not in item.traits for item in route.sources)]
     entered += [to.response or "" for route in routes.values() for to in route.recipients]
-    return frozenset(routes.keys() - RouteGraph(routes).paths(entered).keys())
+    graph = RouteGraph(routes, without=("dead copy",))  # an empty copy is no broken document
+    return frozenset(routes.keys() - graph.paths(entered).keys())

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from esb.config.map_fields import Computed, Each, MapSpec
 from esb.config.model import Place, RouteSpec, StepSpec, TargetSpec
-from esb.config.route_graph import RouteGraph
+from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.ways import AnyStep, links_of, steps_of, with_inner_steps
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.remote_steps import ROUTE_PREFIX
@@ -37,7 +37,7 @@ def find_stopped_routes(
 
 def _routes_into_stopped(routes: Mapping[str, RouteSpec], stopped: Mapping[str, str]) -> dict[str, str]:
     """The running routes whose messages may enter a stopped one, each with the reason."""
-    graph = RouteGraph(routes, without=("topic",))  # an event waits for a stopped subscriber
+    graph = RouteGraph(routes, without=DETACHED_EDGES)  # an event waits for a stopped subscriber
     return {
         name: f"it sends to route {following}, which is stopped: {stopped[following]}"
         for name in routes

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.config.model import Config, Place, RouteSpec, StepSpec
-from esb.config.route_graph import RouteGraph
+from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import required_places, used_maps
 from esb.config.sections.waivers import GUESS_WARNING
@@ -136,7 +136,7 @@ def _reachable_places(config: Config, name: str) -> Iterator[Place]:
 
     They end at a topic: a subscriber plans its own messages, and has its own rights."""
     yield ("route", name)
-    for route in RouteGraph(config.routes, without=("topic",)).reached([name]):
+    for route in RouteGraph(config.routes, without=DETACHED_EDGES).reached([name]):
         yield ("route", route.name)
         yield from used_places(config, route)
 

@@ -127,11 +127,7 @@ def build_systems(config: Config, context_of: ContextOf) -> SystemMap:
     routes = []
     for name, route in config.routes.items():
         onward = [Onward(other, edge) for edge, graph in graphs.items() for other in graph.following(name)]
-        uses = list(_list_uses(route, config, systems))
-        copied = config.find_targets(use.target for use in uses if use.role == "copy")
-        onward += [Onward(target.dead_letters, "dead") for target in copied if target.dead_letters is not None]
-        running = [entry for entry in dict.fromkeys(onward) if entry.route in config.routes]
-        routes.append(RouteSystems(name, uses, running))
+        routes.append(RouteSystems(name, list(_list_uses(route, config, systems)), onward))
     return _complete(systems.values(), routes, _find_joins(config, systems, routes))
 
 

@@ -10,7 +10,7 @@ from hashlib import sha256
 from typing import Any, Final
 
 from esb.config.model import Config, Place
-from esb.config.route_graph import RouteGraph
+from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.sections.option_values import leaves
 from esb.config.tools.affected_routes import routes_reaching, used_places
 from esb.engine.routing.guess_places import MadeGuess
@@ -50,7 +50,7 @@ def _list_sections(notice: MadeGuess, config: Config) -> Iterator[Place]:
         return
     if notice.route:
         # The hash is stored, so it would end open problems if publishers were added to it.
-        names = RouteGraph(config.routes, without=("topic",)).feeding([notice.route])
+        names = RouteGraph(config.routes, without=DETACHED_EDGES).feeding([notice.route])
     elif notice.target:
         names = routes_reaching(config, notice.target)
     else:

@@ -30,7 +30,7 @@ from esb.config.model import (
 from esb.config.passed_logins import passed_logins
 from esb.config.reading_routes import find_reading
 from esb.config.request_inputs import InputFinder
-from esb.config.route_graph import RouteGraph
+from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.sections.overwrites import takes_repeats
 from esb.config.sections.part_keys import has_order, is_streamed, mentions_body, part_keys, part_once, part_order
 from esb.config.sections.topics import local_subscriptions
@@ -119,7 +119,7 @@ class RouteCompiler:
         taps = await self._compile_taps(spec)
         steps_of_route = partial(list_steps, steps, cases, always, taps)
         # A subscriber reads its topic at its own pace and in its own order.
-        routes = RouteGraph(self._config.routes, without=("topic",)).reached([spec.name])
+        routes = RouteGraph(self._config.routes, without=DETACHED_EDGES).reached([spec.name])
         row_keys = compile_held_row_keys(spec, self._config, self.environment)
         return CompiledRoute(
             spec=spec,
@@ -187,7 +187,7 @@ class RouteCompiler:
 
     def _has_trigger(self, spec: RouteSpec) -> bool:
         """Whether each source that leads to the route waits for a trigger file. A subscription counts as a source."""
-        names = RouteGraph(self._config.routes, without=("topic",)).feeding([spec.name])
+        names = RouteGraph(self._config.routes, without=DETACHED_EDGES).feeding([spec.name])
         sources = [source for name in names for source in self._config.routes[name].sources]
         return bool(sources) and all(getattr(source.options, "trigger", None) for source in sources)
 

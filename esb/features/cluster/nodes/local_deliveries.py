@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Sequence
 
 from esb.clock import Clock
 from esb.config.model import Config
-from esb.config.route_graph import RouteGraph
+from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.route_groups import find_home_groups
 from esb.config.sections.overwrites import find_overwritten
 from esb.config.sections.part_keys import has_order
@@ -32,7 +32,7 @@ class LocalDeliveries:
         self._free_targets = {name for name, target in config.targets.items() if not target.partitions}
         ordered = (name for name, route in config.routes.items() if has_order(route))
         # The turn of a message does not wait for the subscribers of its events.
-        self._ordered_routes = set(RouteGraph(config.routes, without=("topic",)).paths(ordered))
+        self._ordered_routes = set(RouteGraph(config.routes, without=DETACHED_EDGES).paths(ordered))
         self._overwriting = {name for name, target in config.targets.items() if find_overwritten(config, target)}
         self._home_resources = {resource for group in find_home_groups(config).values() for resource in group.resources}
 
