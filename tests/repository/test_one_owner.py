@@ -1,11 +1,34 @@
-"""Jobs that have one owner in the source: the states of the outbox, the numbers of requests, and the layout."""
+"""Jobs that have one owner in the source: the states of the outbox, the numbers of requests, the ways of a
+route, and the layout."""
 
+import ast
 import re
+from collections.abc import Iterator
 
+import pytest
 from support.source_rules import Source, apply_rule, list_sources
 
 STORE = "esb/engine/store/"
 MAX_FORMAT_SKIPS = 40
+OWNERS_OF_WAYS = {"esb/config/model.py", "esb/config/ways.py", "esb/config/route_graph.py"}
+WALK_IN_ORDER = {
+    "esb/admin/changes/config_view.py",
+    "esb/admin/changes/lost_protection.py",
+    "esb/config/columns/routes.py",
+    "esb/config/lint/body_state.py",
+    "esb/config/lint/loops.py",
+    "esb/config/lint/partial_results.py",
+    "esb/config/lint/route_order.py",
+    "esb/config/lint/unencrypted_fields.py",
+    "esb/config/lint/variables.py",
+    "esb/config/maps/attributes.py",
+    "esb/config/tools/describe.py",
+    "esb/dry_run/key_routes.py",
+    "esb/testing/config_tests/coverage.py",
+}
+"""These carry a state from step to step, or compile, rewrite or print the sections as they are written."""
+LINKS = {"recipients", "callees", "target_names", "linked_targets"}
+MAX_WALKS_BY_HAND = {"collects steps": 1, "joins links": 8, "lists only to": 10}
 
 
 def find_matches(source: Source, pattern: str) -> list[str]:
@@ -42,3 +65,52 @@ def test_only_the_watchdog_searches_the_stack() -> None:
 
 def test_the_formatter_lays_out_all_but_a_few_tables() -> None:
     assert sum(map(len, apply_rule(find_matches, list_sources(), "# fmt: skip").values())) <= MAX_FORMAT_SKIPS
+
+
+def find_walks_by_hand(source: Source) -> Iterator[tuple[str, str]]:
+    """The kind and the name of each function that does the work of `esb/config/ways.py`."""
+    if not re.search(rf"\.(do|{'|'.join(LINKS)})\b", source.text):
+        return
+    for function in source.nodes:
+        if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
+            if collects_steps(function):
+                yield "collects steps", function.name
+            if len(LINKS & {read.rpartition(".")[2] for read in list_reads(function)}) > 1:
+                yield "joins links", function.name
+            if lists_only_to(function):
+                yield "lists only to", function.name
+
+
+def list_reads(node: ast.AST) -> set[str]:
+    return {ast.unparse(inner) for inner in ast.walk(node) if isinstance(inner, ast.Attribute)}
+
+
+def collects_steps(function: ast.AST) -> bool:
+    """Whether it reads the `do` of a case or a recipient, in a loop of its own."""
+    loops = [node for node in ast.walk(function) if isinstance(node, ast.For | ast.comprehension)]
+    variables = [loop.target for loop in loops if re.search(r"cases|recipients|to\b", ast.unparse(loop.iter))]
+    names = [node.id for variable in variables for node in ast.walk(variable) if isinstance(node, ast.Name)]
+    return any(f"{name}.do" in list_reads(function) for name in names)
+
+
+def lists_only_to(function: ast.AST) -> bool:
+    """Whether it takes the names in `to` for the targets of a route."""
+    for node in ast.walk(function):
+        for loop in getattr(node, "generators", ()):
+            name = ast.unparse(loop.target)
+            if getattr(loop.iter, "attr", "") == "recipients" and {f"{name}.target", f"{name}.name"} & list_reads(node):
+                return True
+    return False
+
+
+@pytest.mark.parametrize("kind", MAX_WALKS_BY_HAND)
+def test_few_functions_walk_the_ways_of_a_route_by_hand(kind: str) -> None:
+    sources = [source for source in list_sources("esb") if source.name not in OWNERS_OF_WAYS | WALK_IN_ORDER]
+    walks = apply_rule(find_walks_by_hand, sources)
+    functions = [f"{file}: {name}" for file in walks for its_kind, name in walks[file] if its_kind == kind]
+    assert len(functions) <= MAX_WALKS_BY_HAND[kind], "use esb/config/ways.py"
+
+
+def test_no_other_file_has_a_helper_for_the_ways_of_a_route() -> None:
+    helpers = "steps_before_delivery|list_recipients|paths_to_recipients|ways_to_target|callees_of|_with_members"
+    assert files_with(rf"def (?:{helpers}|_list_delivering|_reachable_targets|_steps_outside_do)\(|DIRECT_EDGES") == []
