@@ -25,6 +25,8 @@ def is_topic_pattern(text: str) -> bool:
 
 def topic_matches(pattern: str, name: str) -> bool:
     """Whether a subscription to the pattern receives the events of this topic."""
+    if "*" not in pattern and "#" not in pattern:
+        return pattern == name
     return _words_match(pattern.split("."), name.split("."))
 
 
