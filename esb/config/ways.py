@@ -5,7 +5,7 @@ Each answer is complete. A caller that must leave a kind of link out names it in
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, Literal, NamedTuple, Protocol, Self, TypeVar
 
 from msgspec.structs import replace
@@ -86,7 +86,7 @@ def _ways_from(
         earlier += (step,)
 
 
-def steps_of(route: RouteSpec, targets: Targets, *, without: Collection[Link] = ()) -> list[StepSpec]:
+def steps_of(route: RouteSpec, targets: Targets, *, without: tuple[Link, ...] = ()) -> list[StepSpec]:
     """Every step that the planning of a message can run, also for its copies and requests.
 
     `without` leaves out the steps of the targets behind these links."""
@@ -122,18 +122,18 @@ def steps_of_config(config: Config) -> list[StepSpec]:
     return steps
 
 
-def receivers_of(config: Config, routes: Iterable[RouteSpec], *, without: Collection[Link] = ()) -> list[str]:
+def receivers_of(config: Config, routes: Iterable[RouteSpec], *, without: tuple[Link, ...] = ()) -> list[str]:
     """The targets, routes (`route:NAME`) and topics (`topic:NAME`) to which these routes send anything, each once."""
     names = (name for route in routes for _, name in links_of(route, config.targets, without=without))
     return with_linked_targets(names, config.targets, without=without)
 
 
-def targets_of(config: Config, routes: Iterable[RouteSpec], *, without: Collection[Link] = ()) -> list[TargetSpec]:
+def targets_of(config: Config, routes: Iterable[RouteSpec], *, without: tuple[Link, ...] = ()) -> list[TargetSpec]:
     """The targets among the receivers of these routes."""
     return config.find_targets(receivers_of(config, routes, without=without))
 
 
-def links_of(route: RouteSpec, targets: Targets, *, without: Collection[Link] = ()) -> list[tuple[Link, str]]:
+def links_of(route: RouteSpec, targets: Targets, *, without: tuple[Link, ...] = ()) -> list[tuple[Link, str]]:
     """The receivers that a route and its steps name, each with its kind of link."""
     links: list[tuple[Link, str]] = [("to", to.name) for to in route.recipients]
     if "copy" not in without or "request" not in without:
@@ -155,7 +155,7 @@ def links_of_step(step: StepSpec) -> Iterator[tuple[Link, str]]:
         yield "request", name
 
 
-def with_linked_targets(names: Iterable[str], targets: Targets, *, without: Collection[Link] = ()) -> list[str]:
+def with_linked_targets(names: Iterable[str], targets: Targets, *, without: tuple[Link, ...] = ()) -> list[str]:
     """These receivers, then the members of their groups and the targets that answer their questions, each once."""
     found = list(dict.fromkeys(names))
     for receiver in found:  # the list grows

@@ -246,7 +246,7 @@ def test_a_class_reaches_the_route_that_sends_to_the_target(way: str, holds: boo
     assert ("pii" in find_classes(config, config.contracts_folder)[sender]) == holds
 
 
-@rule()
+@rule(request="the body of a request is the value of `with`, which needs no read")
 def test_the_target_needs_a_read_before_it_uses_a_field_e178(way: str, holds: bool, tmp_path: Path) -> None:
     text = config_text(way, 'http = "PUT https://erp.example.org/{body.id}"', steps="").replace('"{body}"', '"x"')
     codes = find_codes(tmp_path, text)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Literal
 
@@ -360,7 +360,7 @@ def all_recipients(cases: Sequence[CompiledCase], always: Sequence[RecipientItem
     return recipients
 
 
-def all_steps(route: CompiledRoute, *, without: Collection[Link] = ()) -> Iterator[CompiledStep]:
+def all_steps(route: CompiledRoute, *, without: tuple[Link, ...] = ()) -> Iterator[CompiledStep]:
     """Every step that the planning of a message can run: the compiled form of `esb.config.ways.steps_of`.
 
     `without` leaves out the steps of the targets behind these links."""
@@ -382,7 +382,7 @@ def list_steps(
     always: Sequence[RecipientItem],
     taps: Mapping[str, CompiledTarget],
     *,
-    without: Collection[Link] = (),
+    without: tuple[Link, ...] = (),
 ) -> list[CompiledStep]:
     """`all_steps` for the parts of a route that is not built yet."""
     outer = list(steps)
