@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from esb.config.model import RouteSpec
-from esb.config.route_graph import RouteGraph
+from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.sections.overwrites import find_overwritten, takes_repeats
 from esb.config.ways import BY_STEPS, steps_of
 from esb.dry_run.key_routes import reduce_to_keys
@@ -79,7 +79,7 @@ class OverwrittenPlaces:
         config = self.config = bus.config
         self._bus = bus
         self._planners = bus.planners.all()
-        self._graph = RouteGraph(config.routes, without=("topic",))  # `_only_delivers` excludes publishers
+        self._graph = RouteGraph(config.routes, without=DETACHED_EDGES)  # `_only_delivers` excludes publishers
         keys = {name: find_overwritten(config, it) for name, it in config.targets.items() if takes_repeats(config, it)}
         self.keys = {name: key for name, key in keys.items() if key and _is_reliable(key)}
         self._value_names = {

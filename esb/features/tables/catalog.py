@@ -11,7 +11,7 @@ from weakref import WeakKeyDictionary
 from esb.admin.control_bus import ControlBus
 from esb.config.locations import decode_companion_files
 from esb.config.model import Config, Place, RouteSpec
-from esb.config.route_graph import RouteGraph
+from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.sections.table_uses import find_table_uses
 from esb.config.tools.affected_routes import used_places
@@ -62,4 +62,4 @@ def with_feeding_routes(config: Config, routes: Collection[str]) -> set[str]:
     """These routes, and the routes whose messages may enter them.
 
     The messages of a subscriber are compared without those of its publishers."""
-    return RouteGraph(config.routes, without=("topic",)).feeding(routes)
+    return RouteGraph(config.routes, without=DETACHED_EDGES).feeding(routes)
