@@ -1,7 +1,7 @@
 """Lays out boxes and the arrows between them, for the picture of systems. Pure geometry.
 
-The boxes stand on the four sides of an empty field. Each arrow is a Bézier curve whose four points are in that field,
-so it cannot cross a box. A hub stands in the middle, if all other arrows find a way around it.
+The boxes are on the four sides of an empty field. Each arrow is a Bézier curve whose four points are in that field,
+so it cannot cross a box. A hub is in the middle, if all other arrows find a way around it.
 
 A point is a complex number: `real` runs to the right, and `imag` down."""
 
