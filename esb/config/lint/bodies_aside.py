@@ -51,11 +51,12 @@ def _body_of_copy(step: StepSpec, body: BodyState) -> BodyState:
 def _body_of_request(step: StepSpec, body: BodyState) -> BodyState:
     """The body of a step's requests, as far as it is certain."""
     contents = {value for _, value in leaves(step.options) if isinstance(value, RequestTemplate)}
-    is_written_anew = bool(contents) and body.kind not in ("tree", "mapped")
-    if not step.component.trusted or contents - {"{body}"} or is_written_anew:
+    if not step.component.trusted or contents - {"{body}"}:
         return BodyState("unknown")
-    if contents:
+    if contents and body.kind in ("tree", "mapped"):
         body = BodyState("tree", "json", fields=body.fields)
+    elif contents and body.kind != "bytes":
+        return BodyState("unknown")
     has_own_fields = bool(step.effect.sets) and not step.effect.responses  # a later request has the earlier responses
     if has_own_fields or step.option("items") is not None:  # the request for a page has its number or cursor
         body = replace(body, fields=None, text_format="", output=Output())

@@ -53,9 +53,10 @@ def _escaped_places(config: Config, components: Sequence[ComponentSpec]) -> Iter
 def _ways(config: Config) -> Iterator[Sequence[StepSpec]]:
     """The steps from the start of each route to each of its recipients, also those of copies and requests."""
     for route in config.routes.values():
-        yield route.do
+        if not route.recipients:
+            yield route.do
         yield from (way.steps for way in ways_of(route, config.targets))
-        yield from (way.steps for way in ways_aside(route, config.targets))
+        yield from (way.steps for way in ways_aside(route, config.targets) if way.steps != way.before)
 
 
 def _sent_as_json(step: StepSpec, config: Config) -> Iterator[Place]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from esb.config.lint.route_order import written_keys
-from esb.config.model import Config, RouteSpec, SourceSpec
+from esb.config.model import Config, RouteSpec, SourceSpec, StepSpec
 from esb.config.passed_logins import named_logins, passed_logins, used_targets
 from esb.config.reading_routes import find_reading
 from esb.config.route_groups import chosen_node
@@ -65,10 +65,7 @@ def _needs_of_store(config: Config, route: RouteSpec) -> Iterator[str]:
     if len(route.to) + (sum if route.match == "all" else max)([0, *(len(case.to) for case in route.cases)]) > 1:
         yield "a request may have several deliveries"
     for step in steps_of(route, config.targets):
-        effect = step.effect
-        is_later = effect.body in ("parts", "reference") or effect.after_commit or effect.timing == "delays"
-        sends_copies = any(name not in step.callees for _, name in links_of_step(step))
-        if is_later or effect.replies_to == "other" or sends_copies:
+        if _outlasts_request(step):
             yield f"it has the step {step.component.name}"
     for target in used_targets(config, route):
         for key in ("batch", "order_by", "ask_first", "acknowledged_within"):
@@ -76,6 +73,14 @@ def _needs_of_store(config: Config, route: RouteSpec) -> Iterator[str]:
                 yield f'target "{target.name}" has {key}'
         if target.component.shadow_targets is not None and getattr(target.options, "compare", True):
             yield f'target "{target.name}" compares responses'
+
+
+def _outlasts_request(step: StepSpec) -> bool:
+    """Whether the step leaves work for later, or needs other messages."""
+    effect = step.effect
+    is_later = effect.body in ("parts", "reference") or effect.after_commit or effect.timing == "delays"
+    sends_copies = any(name not in step.callees for _, name in links_of_step(step))
+    return is_later or sends_copies or effect.replies_to == "other"
 
 
 def _shared_limits(config: Config, route: RouteSpec) -> Iterator[str]:

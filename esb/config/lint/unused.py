@@ -26,7 +26,8 @@ def check_unused(config: Config, diagnostics: Diagnostics) -> None:
     unused."""
     if any(problem.severity == "error" for problem in diagnostics.problems):
         return
-    _check_lenders(config, diagnostics)
+    if config.lending_targets:
+        _check_lenders(config, diagnostics)
     for place in _find_unused(config):
         if diagnostics.source_map.has(place):
             what = {"retry": "retry policy", "notify": "channel"}.get(str(place[0]), str(place[0]))

@@ -118,3 +118,8 @@ def test_house_rules_do_not_take_the_steps_of_such_a_target_for_those_of_the_rou
     assert route["steps"] == ["read", "tap" if step == TAP else "ask"]
     assert route["contracts"] == route["classes"] == []
     assert [target["name"] for target in route["targets"]] == ["erp", "side"]
+
+
+def test_an_unread_body_is_still_unread_as_the_content_of_a_request() -> None:
+    assert "E178" in dict(findings(config(BY_ID, ENRICH)))["W369"]
+    assert findings(config(BY_ID + f"do = [{READ}]", ENRICH)) == []
