@@ -58,6 +58,6 @@ def _body_of_request(step: StepSpec, body: BodyState) -> BodyState:
     elif contents and body.kind != "bytes":
         return BodyState("unknown")
     has_own_fields = bool(step.effect.sets) and not step.effect.responses  # a later request has the earlier responses
-    if has_own_fields or step.option("items") is not None:  # the request for a page has its number or cursor
+    if has_own_fields or getattr(step.options, "page", None):  # the request for a page has its number or cursor
         body = replace(body, fields=None, text_format="", output=Output())
     return replace(body, header_once=False)
