@@ -60,7 +60,7 @@ def check_feedback(config: Config, diagnostics: Diagnostics, called: Callable[[T
 
 def _targets_of(route: RouteSpec, config: Config) -> list[str]:
     """The targets that get its messages or copies of them. The request of a step is another message."""
-    return [target.name for target in targets_of(config, [route], without=["request", "question"])]
+    return [target.name for target in targets_of(config, [route], without=("request", "question"))]
 
 
 class Readers:

@@ -35,7 +35,7 @@ def check_untyped_columns(config: Config, diagnostics: Diagnostics, expressions:
         # A request or a question may have none of the columns.
         has_table = any(
             "typed columns" in target.traits
-            for target in targets_of(config, [config.routes[name]], without=["request", "question"])
+            for target in targets_of(config, [config.routes[name]], without=("request", "question"))
         )
         for at, (step, *_) in enumerate(found):
             if isinstance(step, StepSpec) and step.effect.body == "read":

@@ -72,7 +72,7 @@ def _two_writes(config: Config, graph: RouteGraph, route: RouteSpec) -> Iterator
         earlier = map(config.routes.__getitem__, graph.feeding([route.name]))
         if any(it.is_unordered or (first.name in asked and has_order(it)) for it in earlier):
             continue
-        for second in targets_of(config, [route], without=["question"]):  # a question only reads
+        for second in targets_of(config, [route], without=("question",)):  # a question only reads
             has_same_key = first.overwrites is not None and first.overwrites == second.overwrites
             if second is not first and not has_same_key and _tables(first) & _tables(second):
                 yield first.name, second.name

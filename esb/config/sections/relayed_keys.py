@@ -54,7 +54,7 @@ def _routes_before(config: Config, name: str) -> list[RouteSpec]:
     ends = [
         route.name
         for route in config.routes.values()
-        if name in receivers_of(config, [route], without=["request", "question"])
+        if name in receivers_of(config, [route], without=("request", "question"))
     ]
     feeding = RouteGraph(config.routes, ("handover", "call", "topic")).feeding(ends)
     return [route for route in config.routes.values() if route.name in feeding]

@@ -52,13 +52,13 @@ def required_places(
 ) -> Iterator[Place]:
     """Every section that planning a message of the route depends on. It goes on without its copies."""
     yield route.place
-    for step in steps_of(route, targets, without=["copy"]):
+    for step in steps_of(route, targets, without=("copy",)):
         yield step.place[:2]
         if step.effect.lookup is not None:
             yield ("lookup", step.effect.lookup)
         for name in step.maps:
             yield from used_maps(name, maps, set())
-    for _, name in links_of(route, targets, without=["copy"]):
+    for _, name in links_of(route, targets, without=("copy",)):
         if not name.startswith((ROUTE_PREFIX, TOPIC_PREFIX)):
             yield ("target", name)
 
