@@ -13,6 +13,7 @@ from itertools import count
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.errors import MessageError
 from esb.message.guesses import WORK, Guess, Work, call_with, ignore_guess, noting_guesses
@@ -32,8 +33,6 @@ _MAX_ORDERS: Final = 1000
 _MAX_KEPT_CHILDREN: Final = 100
 _MAX_RUN_BYTES: Final = 2000
 _MAX_DEPTH: Final = 40
-_MAX_NEXT_TAGS: Final = 40
-"""Tags with the values of their attributes are kept up to this number: enough for codes, while ids never repeat."""
 _BLANK: Final = b'"\t"'
 """Stands for the value of an attribute in the form of a tag."""
 _FORM: Final = re.compile(rb"""([^\s/"']++)(?>\s++[^\s="']++="[^"]*+")*+\s*+/?""")
@@ -42,7 +41,7 @@ _DECIDING_ATTRIBUTE: Final = re.compile(rb"(?:\sxmlns(?::[^\s=]*+)?|[\s:]type)=\
 
 class _Place(Struct, eq=False):
     """An element below certain start tags, or the document itself. `path` has the forms of these tags and its own.
-    `start` and `end` are its new tags; `start` has `%b` for each value. `uris` need new prefixes."""
+    `start` and `end` are its new tags; `start` has blank values. `uris` need new prefixes."""
 
     parent: _Place | None = None
     path: tuple[bytes, ...] = ()
@@ -70,8 +69,17 @@ class _Step(Struct, eq=False):
     uris: Sequence[str] = ()
 
 
+class _Walk(Struct):
+    """The way through one document. `filled` has its steps with values of attributes, by the places of the step
+    before and the tag. They end with the walk, because the message may be erased."""
+
+    naming: Naming
+    most_places: int
+    filled: dict[tuple[_Place, _Place, bytes], _Step] = {}
+
+
 class KnownTags:
-    """The tags that documents of one schema have had. It may be used by several threads."""
+    """The forms of the tags that documents of one schema have had. It may be used by several threads."""
 
     def __init__(self, contents: SchemaContents, shape: Shape) -> None:
         self._contents = contents
@@ -111,45 +119,69 @@ class KnownTags:
 
     def _walk(self, tags: Iterable[bytes], naming: Naming) -> list[_Step]:
         document = self._documents.setdefault(naming, _Place())
-        most_places = self._place_count + _MAX_NEW_PLACES
+        walk = _Walk(naming, most_places=self._place_count + _MAX_NEW_PLACES)
         step = _Step(b"", document, document, document.after_start)
-        steps = self._follow(step, tags, naming, most_places)
+        steps = self._follow(step, tags, walk)
         if steps[-1].inside is not document:
             raise UnusualDocument
         return steps
 
-    def _follow(self, step: _Step, tags: Iterable[bytes], naming: Naming, most_places: int) -> list[_Step]:
+    def _follow(self, step: _Step, tags: Iterable[bytes], walk: _Walk) -> list[_Step]:
         steps = []
+        filled = walk.filled
         for tag in tags:
-            step = step.following.get(tag) or self._new_step(step, tag, naming, most_places)
+            step = step.following.get(tag) or filled.get((step.place, step.inside, tag)) or self._fill(step, tag, walk)
             steps.append(step)
         return steps
 
-    def _new_step(self, last: _Step, tag: bytes, naming: Naming, most_places: int) -> _Step:
-        if self._place_count >= most_places or self.is_full:
-            raise UnusualDocument
-        if JOINT in tag:
-            step = _run_of(self._follow(last, tag.split(JOINT), naming, most_places))
-        elif tag.startswith(b"/"):
-            step = _end_step(last.inside, tag)
-        else:
-            step = self._start_step(last, tag, naming)
-        if len(tag) <= _MAX_RUN_BYTES and (len(last.following) < _MAX_NEXT_TAGS or b'"' not in tag):
-            last.following[tag] = step
-            self._kept_bytes += _ENTRY_BYTES + len(tag) + len(step.written)
+    def _fill(self, last: _Step, tag: bytes, walk: _Walk) -> _Step:
+        """The step for the form of a tag, with the values of the tag in it."""
+        form, values = _split_values(tag)
+        step = self._step_of(last, form, walk)
+        if values:
+            template = step.written.replace(b"%", b"%%").replace(_BLANK, b'"%b"')
+            step = replace(step, written=template % values)
+            walk.filled[last.place, last.inside, tag] = step
         return step
 
-    def _start_step(self, last: _Step, tag: bytes, naming: Naming) -> _Step:
+    def _step_of(self, last: _Step, form: bytes, walk: _Walk) -> _Step:
+        if form in last.following:
+            return last.following[form]
+        if self._place_count >= walk.most_places or self.is_full:
+            raise UnusualDocument
+        if JOINT in form:
+            step = self._run_step(last, form, walk)
+        elif form.startswith(b"/"):
+            step = _end_step(last.inside, form)
+        else:
+            step = self._start_step(last, form, walk.naming)
+        if len(form) <= _MAX_RUN_BYTES:
+            last.following[form] = step
+            self._kept_bytes += _ENTRY_BYTES + len(form) + len(step.written)
+        return step
+
+    def _run_step(self, last: _Step, run: bytes, walk: _Walk) -> _Step:
+        steps = []
+        for form in run.split(JOINT):
+            last = self._step_of(last, form, walk)
+            steps.append(last)
+        return replace(
+            last,
+            written=b"".join([step.written for step in steps]),
+            is_in_turn=all(step.is_in_turn for step in steps),
+            uris=_uris_of(steps),
+        )
+
+    def _start_step(self, last: _Step, form: bytes, naming: Naming) -> _Step:
         parent = last.inside
         is_first = last.place is parent
         if parent.parent is None and not is_first:
             raise UnusualDocument
-        form, values = _split_values(tag)
         place = parent.children.get(form) or self._add_place(parent, form, naming)
         is_in_turn = is_first or parent.content is None or _are_in_turn(last.place, place)
         if place.end:
-            return _Step(place.start % values, place, place, place.after_start, is_in_turn, place.uris)
-        return _Step(place.start % values, place, parent, place.after_end, is_in_turn, place.uris)
+            return _Step(place.start, place, place, place.after_start, is_in_turn, place.uris)
+        return _Step(place.start, place, parent, place.after_end, is_in_turn, place.uris)
 
     def _add_place(self, parent: _Place, form: bytes, naming: Naming) -> _Place:
         from xml.parsers import expat
@@ -186,7 +218,7 @@ class KnownTags:
         return _Place(
             parent=parent,
             path=path,
-            start=b"<" + tags[0].replace(b"%", b"%%").replace(_BLANK, b'"%b"'),
+            start=b"<" + tags[0],
             end=b"" if form.endswith(b"/") else b"<" + tags[1],
             uris=tuple(dict.fromkeys(uris)),
             tag=element.tag,
@@ -228,18 +260,6 @@ class KnownTags:
         return order
 
 
-def _run_of(steps: Sequence[_Step]) -> _Step:
-    last = steps[-1]
-    return _Step(
-        written=b"".join([step.written for step in steps]),
-        place=last.place,
-        inside=last.inside,
-        following=last.following,
-        is_in_turn=all(step.is_in_turn for step in steps),
-        uris=_uris_of(steps),
-    )
-
-
 def _uris_of(steps: Iterable[_Step]) -> Sequence[str]:
     """The namespaces that need a new prefix, in the order of their first use."""
     return tuple(dict.fromkeys([uri for step in steps for uri in step.uris]))
@@ -277,16 +297,23 @@ def _end_step(place: _Place, tag: bytes) -> _Step:
 
 
 def _split_values(tag: bytes) -> tuple[bytes, tuple[bytes, ...]]:
-    """The form of a start tag, and the values that are blank in it. Values that decide on names or types stay."""
+    """The form of a tag or run, and the values that are blank in it. Values that decide on names or types stay."""
     parts = tag.split(b'"')
     if len(parts) % 2 == 0 or _BLANK in tag:
         raise UnusualDocument
     values = []
     for at in range(1, len(parts), 2):
-        if not _DECIDING_ATTRIBUTE.search(parts[at - 1]):
+        if JOINT in parts[at]:
+            raise UnusualDocument
+        if not _is_deciding(parts[at - 1]):
             values.append(parts[at])
             parts[at] = _BLANK[1:-1]
     return b'"'.join(parts), tuple(values)
+
+
+def _is_deciding(before: bytes) -> bool:
+    """Whether the value behind this part of a tag decides on names or types."""
+    return (before.endswith(b"type=") or b"xmlns" in before) and _DECIDING_ATTRIBUTE.search(before) is not None
 
 
 def _name_of(form: bytes) -> bytes:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import cProfile
+import gc
 import random
 from typing import Any
 
@@ -18,6 +19,7 @@ OCCURRENCES = ["", "", 'minOccurs="0"', 'minOccurs="0" maxOccurs="unbounded"']
 ATTRIBUTES = [' id="1"', ' id="50% {}"', ' g="x&amp;"', ' type="D"', f' {XSI} i:type="D"', ' schemaLocation="a b"']
 RARE_ATTRIBUTES = [
     *(' xmlns=""', ' xmlns="urn:1"', ' xmlns="urn:other"', ' xmlns:t="urn:2"', ' xmlns:t="urn:x"', ' t:g="1"'),
+    *(' id="><"', ' type="\t"', ' id="%b"'),
     *(" id='\"'", ' id=">"', ' id="<"', ' id="\t"', ' id = "1"', ' id="&"', " ", ' id="', f' {XSI} i:type="t:D"'),
 ]
 RARE_TEXTS = ["x", "<!-- <a> -->", "<![CDATA[<b>]]>", "<?p >?>", ">", "]]>", "&#228;", "&e;", "\1", "\uffff", "</a>"]
@@ -127,3 +129,17 @@ def test_a_document_with_more_tags_than_are_kept_is_ordered(monkeypatch: pytest.
     order = order_with_lines()
     for _ in range(2):
         assert order.apply(b"<a><b><d/><c/></b></a>") == b"<a><b><c/><d/></b></a>"
+
+
+@pytest.mark.parametrize("line", [b'<b><c u="Miller">Miller</c><d/></b>', b'<b u="Miller"><d/><c>Miller</c></b>'])
+def test_texts_and_values_of_a_document_are_not_kept(line: bytes) -> None:
+    order = order_with_lines()
+    assert order.apply(b"<a>%b</a>" % line, namespaces="all").count(b"Miller") == 2
+    waiting: list[object] = [order]
+    seen = set()
+    while waiting:
+        held = waiting.pop()
+        assert not isinstance(held, bytes) or b"Miller" not in held
+        if id(held) not in seen and not callable(held):
+            seen.add(id(held))
+            waiting += gc.get_referents(held)
