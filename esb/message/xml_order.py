@@ -46,11 +46,15 @@ class ElementOrder:
 
         try:
             encoding = _encoding_of(document)
-            given = document.decode(encoding).encode()
+            text = document.decode(encoding)
+            is_utf_8 = encoding.lower() == "utf-8"
+            given = document if is_utf_8 else text.encode()
             ordered = self._in_order(given, Naming(declared_as, namespaces, is_new))
         except (expat.ExpatError, UnicodeError, LookupError) as error:
             raise DecodeError(f"not XML: {error}", code="M210") from None
-        return ordered.decode().encode(encoding) if ordered != given else document
+        if ordered == given:
+            return document
+        return bytes(ordered) if is_utf_8 else ordered.decode().encode(encoding)
 
     def _in_order(self, document: bytes, naming: Naming) -> bytes | bytearray:
         if self._known.is_full:

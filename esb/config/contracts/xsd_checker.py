@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Sequence
 from contextlib import suppress
@@ -27,6 +28,8 @@ prepare_lxml()
 _CHUNK_BYTES: Final = 512
 _MISPLACED: Final = ("SCHEMAV_CVC_ELT_1", "SCHEMAV_ELEMENT_CONTENT")
 """The validator's names for an unknown root, and for an unexpected or missing element."""
+_BARE_ROOT: Final = re.compile(rb'(?:<\?xml [^>]*+>\s*+)?<[\w.-]++(?: (?!xmlns)[\w.-]++="[^"]*+")*+>')
+"""The start of a document whose root has no namespace."""
 
 
 def xsd_contract(name: str, file: Path) -> Contract:
@@ -47,7 +50,7 @@ def xsd_contract(name: str, file: Path) -> Contract:
             Problem("W425", message, f"write ./{location}, or the way to the other one", severity="warning")
         )
     order = ElementOrder(files.schemas, files.roots)
-    return Contract(name, "xsd", files.files, XsdChecker(schema, order.shape, files.roots), order, warnings)
+    return Contract(name, "xsd", files.files, XsdChecker(schema, order.shape, files), order, warnings)
 
 
 def wsdl_contract(name: str, folder: Path, file: str, element: str) -> Contract:
@@ -55,7 +58,7 @@ def wsdl_contract(name: str, folder: Path, file: str, element: str) -> Contract:
     files = WsdlFiles(folder, file, element)
     schema = files.compile()
     order = ElementOrder(files.schemas, files.roots)
-    return Contract(name, "xsd", files.files, XsdChecker(schema, order.shape, files.roots), order)
+    return Contract(name, "xsd", files.files, XsdChecker(schema, order.shape, files), order)
 
 
 def _later_feature(files: XsdFiles) -> str:
@@ -69,9 +72,9 @@ class XsdChecker:
 
     secret: frozenset[str] = frozenset()
 
-    def __init__(self, schema: etree.XMLSchema, shape: Shape, roots: Sequence[str] = ()) -> None:
-        """`roots` are the tags that a document may begin with; none means each global element."""
-        self._roots = roots
+    def __init__(self, schema: etree.XMLSchema, shape: Shape, files: XsdFiles | WsdlFiles) -> None:
+        self._roots = files.roots
+        self._needs_namespace = all(root.get("targetNamespace") for root in files.schemas)
         self._schema = schema
         self._shape = shape
         self._lock = Lock()  # bodies are checked in several threads, and the error log belongs to the schema
@@ -90,6 +93,8 @@ class XsdChecker:
 
     def has_misplaced_element(self, document: bytes) -> bool:
         """Whether the first fault is the name or the place of an element. Reads only up to that fault."""
+        if self._needs_namespace and _BARE_ROOT.match(document):
+            return True
         if b"<!DOCTYPE" in document or b"\0" in document:  # only `parse_xml` refuses entities, also in UTF-16
             return False
         parser: Any = etree.XMLParser(schema=self._schema, resolve_entities=False, no_network=True)

@@ -410,3 +410,22 @@ def test_a_location_that_names_two_different_files_is_a_warning(
         "b.xsd": schema(f'<element name="{outer}"/>'),
     }
     assert [problem.code for problem in load(tmp_path, files).warnings] == codes
+
+
+@pytest.mark.parametrize(
+    ("namespace", "attributes", "is_misplaced"),
+    [
+        ("a", "", True),
+        ("a", ' id="1"', True),
+        ("a", ' id="1" xmlns="urn:a"', False),
+        ("a", f' {XS} xmlns:i="http://www.w3.org/2001/XMLSchema-instance" i:type="xs:int"', True),
+        ("", "", False),
+    ],
+)
+def test_a_root_is_misplaced_only_if_the_check_refuses_it(
+    tmp_path: Path, namespace: str, attributes: str, is_misplaced: bool
+) -> None:
+    contract = load(tmp_path, {"doc@1.xsd": xsd(namespace, '<xs:element name="Doc"/>')})
+    document = f"<Doc{attributes}>1</Doc>".encode()
+    assert contract.has_misplaced_element(document) is is_misplaced
+    assert bool(contract.check(message(document))) is is_misplaced
