@@ -62,7 +62,7 @@ def ways_of(route: RouteSpec, targets: Targets) -> Iterator[Way]:
 
 
 def ways_aside(route: RouteSpec, targets: Targets) -> Iterator[Way]:
-    """The way of each copy and request, as if its step were an item of a `to`. That of a request begins at its step."""
+    """The way of each copy and request, as if its step were an item of a `to`. A request begins at its step."""
     yield from _ways_from(route.do, (), targets)
     for case in route.cases:
         yield from _ways_from(case.do, route.do, targets)

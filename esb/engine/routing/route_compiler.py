@@ -158,7 +158,7 @@ class RouteCompiler:
             taps=taps,
             hide=tuple(self._config.hidden_fields),
             numberings=self._numberings,
-            indexed_reads=self._find_indexed_reads(spec, steps, steps_of_route(without=["copy"])),
+            indexed_reads=self._find_indexed_reads(spec, steps, steps_of_route(without=("copy",))),
             held_row_keys=row_keys,
             key_reads={name: await self._compile_step(key.read, place) for name, key in row_keys.items() if key.read},
         )
