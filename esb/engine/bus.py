@@ -169,7 +169,8 @@ class Bus:
         self._turn_sweep = turns.Sweep()
         self.maintenance = self._make_maintenance()
 
-        store.listeners.on_stored, store.listeners.on_delayed = relay.on_stored, relay.schedule
+        store.listeners.on_stored = relay.on_stored
+        store.listeners.on_delayed = relay.schedule
         store.listeners.on_answer = self.staged.request_reply.wake
         store.listeners.on_responses = self.staged.context.planning_wakeup.set
         store.writer.save_plans = self.staged.request_reply.kept_plans.save

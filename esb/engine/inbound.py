@@ -128,6 +128,7 @@ class Inbound:
     def _make_acceptor(
         self, route: str, reply: ReplySpec, context: IngressContext, name: str = "", is_unstored: bool = False
     ) -> ClosableAccept:
+        """Builds the `accept` of the source `name`: an `Acceptor` within the wrappers of features."""
         if name and source_number(name, route) and self._slots.source_counters is not None:
             context = replace(context, counters=self._slots.source_counters(name))
         name = name or source_name(route, 0)
@@ -136,7 +137,7 @@ class Inbound:
         context = replace(context, can_reject=can_reject, wrapper=self._slots.accept_wrapper(route))
         if is_unstored:  # the way to another worker or node, and a trial, would store the request
             context = replace(context, choose_planner=lambda planner, message, size: planner)
-        acceptor = Acceptor(route, self._planners.current, reply, context, name)
+        acceptor = Acceptor(route, find_planner=self._planners.current, reply=reply, context=context, name=name)
         accept = UnstoredAcceptor(acceptor, self._responder) if is_unstored else self._slots.spread(acceptor)
         for wrap in self._slots.wrap_accept:
             accept = wrap(accept, route, name)

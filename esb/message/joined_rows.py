@@ -102,11 +102,12 @@ class DeliveryRows(Struct, frozen=True, array_like=True):
     others: tuple[str, ...] = ()
     """Of a row that has left: the row of its part in the store, and the other targets of that part."""
     left: tuple[int, ...] = ()
-    """The places of the rows that have left this delivery. No later round sends them."""
+    """The positions of the rows that have left this delivery. No later round sends them."""
     unchanged: tuple[int, ...] = ()
-    """The places of the rows that this round leaves out, because it replays only changes."""
+    """The positions of the rows that this round leaves out, because it replays only changes."""
 
-    def sent_places(self) -> list[int]:
+    def sent_positions(self) -> list[int]:
+        """The positions of the rows that this round sends."""
         return sorted(set(range(len(self.index_steps))).difference(self.left, self.unchanged))
 
     @classmethod

@@ -245,4 +245,4 @@ def _list_rows(body: bytes, joined: DeliveryRows | None, age: Age) -> list[tuple
     if joined is None or joined.layout is None:
         return [(row, age) for row in rows]
     numbers = list(accumulate(joined.index_steps))
-    return [(rows[at], (*age[:-1], numbers[at])) for at in joined.sent_places() if len(rows) == len(numbers)]
+    return [(rows[at], (*age[:-1], numbers[at])) for at in joined.sent_positions() if len(rows) == len(numbers)]

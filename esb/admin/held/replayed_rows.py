@@ -45,7 +45,7 @@ def pair_rows(
         pairs = list(zip(old.layout.divide(before), new.layout.divide(after), strict=True))
     except BodyDamaged:  # the replay replaces it
         return {}
-    return {at: pairs[at] for at in new.sent_places()}
+    return {at: pairs[at] for at in new.sent_positions()}
 
 
 def without_rows(outputs: Sequence[EncodedOutput], unchanged: tuple[int, ...]) -> tuple[EncodedOutput, ...]:

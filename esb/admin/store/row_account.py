@@ -116,6 +116,6 @@ def _list_fates(
         rows = DeliveryRows.of(read_params(member.params).values)
         if rows is not None and rows.layout is not None and rows.whole == whole:
             numbers = list(accumulate(rows.index_steps))
-            yield [numbers[at] for at in rows.sent_places()], fate
+            yield [numbers[at] for at in rows.sent_positions()], fate
         else:
             yield [member.part], max(fate, _OF_MESSAGE[member.state], groups.get(group, fate))

@@ -177,7 +177,7 @@ class FlowControl:
 
     @property
     def is_paused(self) -> bool:
-        """Whether the target is paused without probes. A pause whose time is over is ended first."""
+        """Whether the target or its connection is paused without probes. An expired pause is ended first."""
         self._end_expired_pause()
         has_own_pause = self.pause is not None and self.pause.probe is None
         return has_own_pause or self.switch.is_off

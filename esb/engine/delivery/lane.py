@@ -284,7 +284,7 @@ class Lane:
         if part_rows is None or part_rows.layout is None:
             self.outcomes.failed(row, error, now)
             return
-        row.left_rows = dict.fromkeys(part_rows.sent_places(), row.maybe_sent)
+        row.left_rows = dict.fromkeys(part_rows.sent_positions(), row.maybe_sent)
         self.outcomes.answered([row], [Receipt(note="nothing was sent; its rows went on alone")], now)
 
     async def _wait_until_open(self) -> None:

@@ -241,7 +241,7 @@ class Preparer:
     def _current_planner(self) -> Planner:
         """Returns the planner of the running configuration.
 
-        When that has just lost the route, the last one is used until the source is closed.
+        When a reload has just removed the route, its last planner is used until the source is closed.
         """
         planner = self._find_planner(self._route) or self._last_planner
         self._last_planner = planner
@@ -252,7 +252,7 @@ class Preparer:
     async def _plan_from_file(self, planner: Planner, incoming: Incoming, body: NewBody, now: float) -> Acceptance:
         """Plans a message whose body was written to a file.
 
-        That is read only if a step needs the bytes.
+        The file is read only if a step needs the bytes.
         """
         route = planner.route
         is_huge = body.size > ALONE_BYTES and not route.blocking and not route.ignores_body
@@ -358,8 +358,8 @@ class Preparer:
     async def _run_steps(self, planning: Planning) -> Plan:
         """Runs the steps of the route: in a thread when they block or the body is large.
 
-        A small body moves there too when it is slow, or is handed to steps that block, unless it needs unmarked code of
-        others.
+        A small body moves there too when it is slow, or is handed to steps that block, unless it needs a plugin
+        that must stay on the event loop (`LoopAffinity`).
         """
         planner = planning.planner
         size = planning.body.size

@@ -1,6 +1,6 @@
 """Parts of many rows, for a split with `size`. Rows with the same plan are stored as one part, so that `size` changes
-no result. `alike_rows.py` plans them quickly, `row_sender.py` sends them, and `store/left_rows.py` takes out those that
-a target refuses."""
+no result. `alike_rows.py` plans them quickly, `row_sender.py` sends them, and `store/staged/left_rows.py` takes out
+those that a target refuses."""
 
 from __future__ import annotations
 

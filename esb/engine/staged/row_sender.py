@@ -26,37 +26,38 @@ MAX_REFUSALS: Final = 10_000
 
 
 class RowDeliveries(Mapping[int, Delivery]):
-    """The delivery of each row of a part, by its place. They are made on demand, because a table needs only the `part`
+    """The delivery of each row of a part, by its position. They are made on demand, since a table needs only the `part`
     with its `trees`, or else with its `bodies`."""
 
     def __init__(self, part: Delivery, rows: DeliveryRows, prefix: str, trees: FlatRows | None) -> None:
         assert rows.layout is not None
-        self.part, self._places = part, rows.sent_places()
+        self.part = part
+        self._positions = rows.sent_positions()
         self._rows, self._layout, self._prefix = rows, rows.layout, prefix
-        self.trees = trees if len(trees or ()) == len(self._places) else None
+        self.trees = trees if len(trees or ()) == len(self._positions) else None
         if self.trees is None:
             _ = self.bodies  # raises BodyDamaged before the target is called
 
     @cached_property
     def bodies(self) -> list[bytes]:
-        return list(map(self._layout.divide(self.part.content or b"").__getitem__, self._places))
+        return list(map(self._layout.divide(self.part.content or b"").__getitem__, self._positions))
 
     @cached_property
     def _deliveries(self) -> dict[int, Delivery]:
         numbers = list(accumulate(self._rows.index_steps))
         return {
             at: replace(self.part, id=f"{self._prefix}/{numbers[at]}", content=body, size=len(body))
-            for at, body in zip(self._places, self.bodies, strict=True)
+            for at, body in zip(self._positions, self.bodies, strict=True)
         }
 
     def __getitem__(self, at: int) -> Delivery:
         return self._deliveries[at]
 
     def __iter__(self) -> Iterator[int]:
-        return iter(self._places)
+        return iter(self._positions)
 
     def __len__(self) -> int:
-        return len(self._places)
+        return len(self._positions)
 
     def clear(self) -> None:
         """Frees the rows."""
@@ -120,7 +121,7 @@ class RowSender:
     async def _try_all(
         self, row: StoredDelivery, deliveries: Mapping[int, Delivery], task: asyncio.Task[Any]
     ) -> dict[int, Exception]:
-        """The errors by the place of their row. If a stop comes when some rows are written, the others leave the part,
+        """The errors by the position of a row. If a stop comes when some rows are written, the others leave the part,
         because a repeat of the whole part could write rows twice."""
         target: Any = self._connection.target
         if target is None:

@@ -198,10 +198,10 @@ class Store:
         for call in transaction.after_commit:
             call()
 
-    def _notify_stored(self, item: Draft) -> None:
-        if item.acceptance is not None and isinstance(item.outcome, Stored):
-            self.unsaved.adopt(item.outcome.deliveries)
-            self.listeners.on_stored(item.acceptance.message, item.outcome)
+    def _notify_stored(self, draft: Draft) -> None:
+        if draft.acceptance is not None and isinstance(draft.outcome, Stored):
+            self.unsaved.adopt(draft.outcome.deliveries)
+            self.listeners.on_stored(draft.acceptance.message, draft.outcome)
 
     def set_slots(
         self, on_settled: Sequence[OnSettled], on_dead: Sequence[OnSettled], prune: Sequence[DeleteExpired]
@@ -302,12 +302,12 @@ class Store:
         if self.writer.is_closing:
             raise StoreError("the store is closed")
         try:
-            rows = draft_acceptance(acceptance, self.numbers, self.clock.now(), future)
+            draft = draft_acceptance(acceptance, self.numbers, self.clock.now(), future)
         except (ValueError, TypeError, OverflowError) as error:
             raise unstorable_error(error) from error
-        rows.after = after
-        self.writer.enqueue_draft(rows)
-        return rows.body_files
+        draft.after = after
+        self.writer.enqueue_draft(draft)
+        return draft.body_files
 
     async def _await_with_files(self, files: Sequence[str], future: asyncio.Future[Stored]) -> Stored:
         """Waits for the commit, and removes the files of large bodies that no row names after all."""

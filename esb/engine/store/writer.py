@@ -2,6 +2,8 @@
 
 Everything that arrives while one transaction is being fsynced goes into the next one. A whole transaction is one call
 into the connection's thread, so that no cancelled caller can leave it half done.
+
+Begin with `Writer._commit`. `_write_batch` writes its rows, and `_resolve_batch` passes on its results.
 """
 
 from __future__ import annotations
@@ -65,7 +67,7 @@ class Writer:
         self.clock_unconfirmed = False
         self.uid_filter = UidFilter()
         self.on_commit: Callable[[Transaction], None] = lambda transaction: None
-        self.on_stored: Callable[[Draft], None] = lambda item: None
+        self.on_stored: Callable[[Draft], None] = lambda draft: None
         self.on_reopen: Callable[[Mapping[str, tuple[int, int]]], None] = lambda waiting: None
         self.on_unknown_commit: Callable[[], None] = lambda: None
         self.on_settled: Sequence[lifecycle.OnSettled] = ()
@@ -86,24 +88,24 @@ class Writer:
         self._reopen_at = 0.0
         self._loop = asyncio.get_running_loop()
 
-    def enqueue_draft(self, item: Draft) -> None:
+    def enqueue_draft(self, draft: Draft) -> None:
         """Queues an acceptance; its future is resolved when it is on disk."""
-        self._queue.add_draft(item)
+        self._queue.add_draft(draft)
 
-    def enqueue_settlement(self, item: Settlement) -> asyncio.Future[SettlementResult]:
+    def enqueue_settlement(self, settlement: Settlement) -> asyncio.Future[SettlementResult]:
         """Queues the outcome of a delivery."""
-        return self._enqueue_outcomes((item,), is_single=True)
+        return self._enqueue_outcomes((settlement,), is_single=True)
 
-    def enqueue_settlements(self, items: Sequence[Settlement]) -> asyncio.Future[Sequence[SettlementResult]]:
+    def enqueue_settlements(self, settlements: Sequence[Settlement]) -> asyncio.Future[Sequence[SettlementResult]]:
         """Queues outcomes for one transaction."""
-        return self._enqueue_outcomes(items, is_single=False)
+        return self._enqueue_outcomes(settlements, is_single=False)
 
-    def _enqueue_outcomes(self, items: Sequence[Settlement], *, is_single: bool) -> asyncio.Future[Any]:
+    def _enqueue_outcomes(self, settlements: Sequence[Settlement], *, is_single: bool) -> asyncio.Future[Any]:
         future = self._loop.create_future()
         if self._queue.is_closed:
             future.set_exception(StoreError("the store is closed"))
         else:
-            self._queue.add_outcomes(Outcomes(items, future, is_single))
+            self._queue.add_outcomes(Outcomes(settlements, future, is_single))
         return future
 
     def enqueue_transaction(self, call: Callable[[Transaction], T]) -> asyncio.Future[T]:
@@ -154,11 +156,13 @@ class Writer:
     async def _commit(self, batch: Batch) -> None:
         """Commits one transaction. A batch that fails as a whole is repeated item by item, so that only the faulty item
         is refused."""
-        if self._connection_error and not await self._reopen(self._connection_error):
-            self._fail_batch(batch, self.refusal or StoreError("the store cannot be opened"))
-            return
+        if self._connection_error:
+            is_open = await self._reopen(self._connection_error)
+            if not is_open:
+                self._fail_batch(batch, self.refusal or StoreError("the store cannot be opened"))
+                return
         batch = self._refuse_drafts(batch)
-        batch.drafts = [item for item in batch.drafts if item.after is None or _keeps_order(item, item.after)]
+        batch.drafts = _refuse_followers(batch.drafts)
         if not len(batch):
             return
         try:
@@ -167,7 +171,7 @@ class Writer:
             await self._resolve_unknown_commit(batch, unknown)
             self.on_unknown_commit()
         except ConcurrentChange:  # raised before any draft was touched
-            await self._commit(Batch(batch.drafts, [], [*batch.delivered, *batch.settlements]))
+            await self._commit(Batch(batch.drafts, delivered=[], settlements=[*batch.delivered, *batch.settlements]))
         except sqlite3.Error as error:
             await self._handle_error(batch, error)
         except Exception as error:
@@ -180,46 +184,49 @@ class Writer:
         refusal = (self.refusal or self._space.admission_error()) if batch.drafts else None
         if refusal is None:
             return batch
-        for item in batch.drafts:
-            _resolve(item.future, refusal)
+        for draft in batch.drafts:
+            _resolve(draft.future, refusal)
         return Batch([], batch.delivered, batch.settlements, is_isolated=batch.is_isolated)
 
     def _write_batch(self, transaction: Transaction, batch: Batch) -> list[SettlementResult]:
         """Writes the rows of a batch: in the connection's thread, between BEGIN and COMMIT."""
-        delivered = [item for outcomes in batch.delivered for item in outcomes.items]
+        delivered = [settlement for outcomes in batch.delivered for settlement in outcomes.items]
         settled = lifecycle.settle_delivered(transaction, delivered) if delivered else []
         if batch.settlements:
             settled += [
-                lifecycle.settle(transaction, item, self.on_settled, self.on_dead)
+                lifecycle.settle(transaction, settlement, self.on_settled, self.on_dead)
                 for outcomes in batch.settlements
-                for item in outcomes.items
+                for settlement in outcomes.items
             ]
         if not batch.is_isolated:  # the plan of another message may be the reason why the batch has failed
             transaction.save_plans = self.save_plans
         if self.has_turns is not False:
             ended = (*batch.delivered, *batch.settlements)
-            transaction.advanced += [item.delivery.message for outcomes in ended for item in outcomes.items]
+            transaction.advanced += [settlement.delivery.message for outcomes in ended for settlement in outcomes.items]
         if batch.drafts:
-            if batch.is_isolated and idempotency.resolve_known_uid(transaction, batch.drafts[0]):
-                positions.save_positions(transaction, batch.drafts)
-                return settled
+            if batch.is_isolated:
+                is_repeat = idempotency.resolve_known_uid(transaction, batch.drafts[0])
+                if is_repeat:
+                    positions.save_positions(transaction, batch.drafts)
+                    return settled
             lifecycle.accept(transaction, batch.drafts)
         return settled
 
     def _resolve_batch(self, batch: Batch, transaction: Transaction, settled: Sequence[SettlementResult]) -> None:
+        """Passes on the results of a committed batch: to the relay, to senders, and to lanes."""
         self._note_commit(transaction)
         # The task that is woken first runs first. A delivery goes before the acknowledgement only where its outcome
         # could share the commit of the sender's next message.
         if self._queue.holds_outcomes:
-            for item in batch.drafts:
-                _resolve(item.future, item.outcome)
-        for item in batch.drafts:
-            self._resolve_draft(item)
-        at = 0
-        for items, future, is_single in (*batch.delivered, *batch.settlements):
+            for draft in batch.drafts:
+                _resolve(draft.future, draft.outcome)
+        for draft in batch.drafts:
+            self._resolve_draft(draft)
+        position = 0
+        for settlements, future, is_single in (*batch.delivered, *batch.settlements):
             if not future.done():
-                future.set_result(settled[at] if is_single else settled[at : at + len(items)])
-            at += len(items)
+                future.set_result(settled[position] if is_single else settled[position : position + len(settlements)])
+            position += len(settlements)
 
     def _note_commit(self, transaction: Transaction) -> None:
         if transaction.has_followers:
@@ -228,9 +235,9 @@ class Writer:
             self._queue.note_turns()
         self.on_commit(transaction)
 
-    def _resolve_draft(self, item: Draft) -> None:
-        self.on_stored(item)
-        _resolve(item.future, item.outcome)
+    def _resolve_draft(self, draft: Draft) -> None:
+        self.on_stored(draft)
+        _resolve(draft.future, draft.outcome)
 
     async def _run_unlocked(self, call: Callable[..., T], *arguments: Any) -> tuple[Transaction, T]:
         """Runs a transaction, and repeats it with random pauses while another program has the file locked. The event
@@ -262,7 +269,7 @@ class Writer:
                 clock_unconfirmed=self.clock_unconfirmed,
                 uid_filter=self.uid_filter,
             )
-            made = call(transaction, *arguments)
+            result = call(transaction, *arguments)
             if transaction.originals:
                 reentry.reenter(transaction, [reentry.Correct(*pair) for pair in transaction.originals], _CORRECTION)
             if transaction.reply_notices:
@@ -287,19 +294,19 @@ class Writer:
         if transaction.kept:
             self.kept.update(transaction.kept)
             transaction.kept.clear()
-        return transaction, made
+        return transaction, result
 
     async def _commit_one_by_one(self, batch: Batch) -> None:
         for single in batch.split():
-            single.drafts = [self._rebuild_draft(item) for item in single.drafts]
+            single.drafts = [self._rebuild_draft(draft) for draft in single.drafts]
             await self._commit(single)
 
-    def _rebuild_draft(self, item: Draft) -> Draft:
+    def _rebuild_draft(self, draft: Draft) -> Draft:
         """Builds the rows of an acceptance again: the transaction that failed may have changed them."""
-        if item.acceptance is None or item.future is None:
-            return item
-        rebuilt = draft_acceptance(item.acceptance, self._connection.numbers, self._clock.now(), item.future)
-        rebuilt.after = item.after
+        if draft.acceptance is None or draft.future is None:
+            return draft
+        rebuilt = draft_acceptance(draft.acceptance, self._connection.numbers, self._clock.now(), draft.future)
+        rebuilt.after = draft.after
         return rebuilt
 
     async def _handle_error(self, batch: Batch, error: sqlite3.Error) -> None:
@@ -335,8 +342,8 @@ class Writer:
         if self._queue.is_closed:
             self._fail_batch(batch, busy)
             return
-        for item in batch.drafts:
-            _resolve(item.future, busy)
+        for draft in batch.drafts:
+            _resolve(draft.future, busy)
         self._queue.put_back(batch)
 
     async def _handle_unstorable(self, batch: Batch, error: Exception) -> None:
@@ -347,8 +354,8 @@ class Writer:
         self._fail_batch(batch, unstorable_error(error))
 
     def _fail_batch(self, batch: Batch, error: EsbError) -> None:
-        for item in batch.drafts:
-            _resolve(item.future, error)
+        for draft in batch.drafts:
+            _resolve(draft.future, error)
         for outcomes in (*batch.delivered, *batch.settlements):
             _resolve(outcomes.future, error)
 
@@ -359,6 +366,7 @@ class Writer:
             self.refusal = error
 
     async def _reopen(self, error: sqlite3.Error) -> bool:
+        """Replaces the connection after this error. Returns whether it is open now."""
         if self._connection_error is not None and self._loop.time() < self._reopen_at:
             return False
         self.kept.clear()
@@ -369,7 +377,8 @@ class Writer:
         except StoreCorrupt as damaged:
             self.stop_accepting(damaged)
         except (sqlite3.Error, StoreError, OSError) as again:
-            self._connection_error, self._reopen_at = error, self._loop.time() + REOPEN_DELAY_S
+            self._connection_error = error
+            self._reopen_at = self._loop.time() + REOPEN_DELAY_S
             self.refusal = StoreError(f"the store cannot be opened again after {error}: {again}")
         else:
             self.refusal = None if self._connection_error is not None else self.refusal
@@ -384,22 +393,23 @@ class Writer:
         confirmation. Outcomes are settled again, because settling twice changes nothing.
         """
         full = primary_code(unknown.cause) == sqlite3.SQLITE_FULL and self._space.release()
-        if not await self._reopen(unknown.cause):
+        is_open = await self._reopen(unknown.cause)
+        if not is_open:
             self._fail_batch(batch, OutcomeUnknown(f"the commit failed: {unknown}"))
             return
         try:
-            found = await self._connection.run(_are_stored, batch.drafts)
+            are_stored = await self._connection.run(_are_stored, batch.drafts)
         except sqlite3.Error as error:
             self._fail_batch(
                 batch, OutcomeUnknown(f"the commit failed: {unknown}; the store cannot be read either: {error}")
             )
             return
         lost = StoreFull("the disk is full") if full else OutcomeUnknown(f"the commit failed: {unknown}")
-        for item, stored in zip(batch.drafts, found, strict=True):
+        for draft, stored in zip(batch.drafts, are_stored, strict=True):
             if stored:
-                self._resolve_draft(item)
+                self._resolve_draft(draft)
             else:
-                _resolve(item.future, lost)
+                _resolve(draft.future, lost)
         if batch.is_isolated:
             self._fail_batch(Batch([], batch.delivered, batch.settlements), lost)
         else:
@@ -411,7 +421,7 @@ class Writer:
             if job.outside_transaction:
                 _resolve(job.future, await self._connection.run(job.call))
                 return
-            transaction, made = await self._run_unlocked(job.call)
+            transaction, result = await self._run_unlocked(job.call)
         except CommitUnknown as unknown:
             await self._reopen(unknown.cause)
             _resolve(job.future, OutcomeUnknown(f"the commit failed: {unknown}"))
@@ -427,7 +437,7 @@ class Writer:
         else:
             self._note_commit(transaction)
             if not job.future.done():
-                job.future.set_result(made)
+                job.future.set_result(result)
 
 
 def unstorable_error(error: Exception) -> EsbError:
@@ -439,19 +449,25 @@ def unstorable_error(error: Exception) -> EsbError:
     return MessageError(f"the message cannot be stored: {error}", code="M286")
 
 
-def _keeps_order(item: Draft, earlier: asyncio.Future[Stored]) -> bool:
-    """Whether the draft before this one is stored, or is in the same transaction. Otherwise refuses this one."""
-    if earlier.done() and (earlier.cancelled() or earlier.exception() is not None):
-        _resolve(item.future, idempotency.behind_refused())
-        return False
-    return True
+def _refuse_followers(drafts: Sequence[Draft]) -> list[Draft]:
+    """Refuses the drafts that must follow a draft that was not stored, and returns the others."""
+    admitted = []
+    for draft in drafts:
+        earlier = draft.after
+        if earlier is not None and earlier.done() and (earlier.cancelled() or earlier.exception() is not None):
+            _resolve(draft.future, idempotency.behind_refused())
+        else:
+            admitted.append(draft)
+    return admitted
 
 
 def _are_stored(db: sqlite3.Connection, drafts: Sequence[Draft]) -> list[bool]:
     """Which of these messages are on disk."""
     return [
-        item.acceptance is not None and isinstance(item.outcome, Stored) and find_row(db, item.outcome.uid) is not None
-        for item in drafts
+        draft.acceptance is not None
+        and isinstance(draft.outcome, Stored)
+        and find_row(db, draft.outcome.uid) is not None
+        for draft in drafts
     ]
 
 

@@ -53,7 +53,7 @@ class UnstoredDelivery(Struct, eq=False):
     def is_under_way(self) -> bool:
         return self.lane is not None and self.row.row in self.lane.outcomes.under_way
 
-    def needs_turn(self, now: float) -> bool:
+    def needs_action(self, now: float) -> bool:
         """Whether the time has come to send it, or to go on without it."""
         return self._is_due(now) or (self.state in WAITING_STATES and self.is_overdue(now))
 

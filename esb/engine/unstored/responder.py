@@ -139,7 +139,7 @@ class Responder:
             await self._clock.sleep(CHECK_INTERVAL_S)
             for request in self._waiting:
                 request.failure = request.failure or self._find_failure(request)
-                if request.failure or any(item.needs_turn(self._clock.now()) for item in request.deliveries):
+                if request.failure or any(item.needs_action(self._clock.now()) for item in request.deliveries):
                     request.changed.set()
         self._is_watching = False
 

@@ -126,7 +126,7 @@ class RouteHandler:
         self._pattern = parse_pattern(options.http)
         self._own_headers = OwnHeaders(context) or None
         self._event_ids = None if options.verify is None else EventIds(options.verify, context)
-        self._form_turn = asyncio.Lock()
+        self._large_form_lock = asyncio.Lock()
         self._listener = listener
         self.login = Login(context, options.scopes)
         self._is_guarded = self.login.is_demanded or bool(options.scopes)
@@ -149,27 +149,31 @@ class RouteHandler:
     # --- one request --------------------------------------------------------------------------------------------
 
     async def handle(self, request: web.BaseRequest, parameters: dict[str, str]) -> web.StreamResponse:
-        """Returns the response to a request."""
+        """Gives a request to the bus, and returns the response when the message is accepted or refused.
+
+        `parameters` are the values of the placeholders in the path."""
         accept = self._accept
-        more: dict[str, str] = {}
+        bus_headers: dict[str, str] = {}  # for the response; the bus adds them while it accepts
         try:
             if accept is None:
                 raise Closing("the route is stopped")
-            incoming = await self._incoming(request, parameters, more)
-            is_whole = isinstance(incoming.body, bytes)
+            incoming = await self._read_request(request, parameters, bus_headers)
             if self._own_headers is not None:
-                self._own_headers.fill(incoming)
-            accepted = await (accept(incoming) if is_whole else _accept_stream(incoming, accept))
+                self._own_headers.fill(incoming)  # only a check: a request that lacks a value must not be stored
+            if isinstance(incoming.body, bytes):
+                accepted = await accept(incoming)
+            else:
+                accepted = await _accept_stream(incoming, accept)
             if self._own_headers is not None:
-                self._own_headers.add(incoming, accepted, more)
-            return self._build_response(request, accepted, more)
+                self._own_headers.add(incoming, accepted, bus_headers)
+            return self._build_response(request, accepted, bus_headers)
         except RequestRefused as refused:
             response = refused.response()
         except Exception as error:
             response = error_response(error, has_key="Idempotency-Key" in request.headers)
             if response.status == 500:
                 self._context.logger("http").exception("accepting a request failed")
-        response.headers.update(more)
+        response.headers.update(bus_headers)
         if self._accept is None or not request.content.is_eof():
             response.force_close()
         return response
@@ -182,15 +186,15 @@ class RouteHandler:
         """Returns the status of a message of any route; None for an unknown one."""
         return await self._context.message_status(uid) if len(uid) == MESSAGE_ID_CHARS else None
 
-    def status_response(self, uid: str, found: Any) -> web.Response:
+    def status_response(self, uid: str, status: Any) -> web.Response:
         """Returns the status of a message for the caller that has sent it."""
-        fields = {"id": uid, "state": found.state}
-        if found.answer is not None and found.answer.status:
-            fields |= {"status": found.answer.status, "answer": _reply_as_json(found.answer)}
+        fields = {"id": uid, "state": status.state}
+        if status.answer is not None and status.answer.status:
+            fields |= {"status": status.answer.status, "answer": _reply_as_json(status.answer)}
         return build_response(200, _json(fields), "application/json")
 
     def _build_response(
-        self, request: web.BaseRequest, accepted: Accepted, more: Mapping[str, str]
+        self, request: web.BaseRequest, accepted: Accepted, bus_headers: Mapping[str, str]
     ) -> web.StreamResponse:
         """Returns the reply, or the message id if there is no reply. An invalid reply is not answered with a 5xx,
         because the message is on disk."""
@@ -200,17 +204,20 @@ class RouteHandler:
                 reply = replace(reply, headers={name: text for name, text in reply.headers.items() if ":" not in name})
             if is_writable(reply):
                 response = build_response(reply.status, reply.body, reply.media_type, reply.headers)
-                response.headers.update(more)
+                response.headers.update(bus_headers)
                 response.headers.extend([("Set-Cookie", cookie) for cookie in reply.cookies])
                 return response
             self._context.logger("http").error(
                 "the reply of %s cannot be written over HTTP", accepted.id, extra={"message_id": accepted.id}
             )
-        return acknowledge(request, self._success_status, accepted, more)
+        return acknowledge(request, self._success_status, accepted, bus_headers)
 
-    async def _incoming(self, request: web.BaseRequest, parameters: dict[str, str], more: dict[str, str]) -> Incoming:
+    async def _read_request(
+        self, request: web.BaseRequest, parameters: dict[str, str], bus_headers: dict[str, str]
+    ) -> Incoming:
         """Converts a request to a message. All checks of the headers are done before the body is requested.
-        `more` gets the headers that the bus has for the response."""
+
+        `bus_headers` gets the headers that the bus has for the response."""
         headers = lowercase_headers(request)
         caller = await self.login.caller(credentials_of(request, headers)) if self._is_guarded else _ANONYMOUS
         key = idempotency_key(request, headers)
@@ -218,15 +225,18 @@ class RouteHandler:
         is_untouched = bool(self._pattern.rest) and not self._reads_body()
         limits = replace(self._limits, unpacks=False) if is_untouched else self._limits
         forwarded = stored_headers(headers, self._context)
-        if self._options.keep != "all" and (logins := self._context.accepted_format().passed_logins):
+        if self._options.keep != "all":
+            logins = self._context.accepted_format().passed_logins
             forwarded |= {name: headers[name] for name in logins if name in headers}
         if is_untouched and "content-encoding" in headers:
             forwarded["content-encoding"] = headers["content-encoding"]
-        if (declared := ContentType.parse(media)).charset and not is_untouched:
+        declared = ContentType.parse(media)
+        if declared.charset and not is_untouched:
             is_converted = self._context.accepted_format().follows_charset and not declared.is_wide
             check_charset(declared, self._options.charset or (None if is_converted else self._context.encoding))
         check_transfer_coding(headers)
-        url, connection = request.rel_url, connection_of(request)
+        url = request.rel_url
+        connection = connection_of(request)
         about = {
             "path": parameters,
             "query": parse_query(url.raw_query_string, "backslashreplace" if self._pattern.rest else "strict"),
@@ -237,7 +247,8 @@ class RouteHandler:
             **caller.about(),
         }
         if self._pattern.rest:
-            about["passed_request"] = line = self._passed_request(request)
+            line = self._passed_request(request)
+            about["passed_request"] = line
             left_out = hop_by_hop(headers)
             forwarded = {name: value for name, value in forwarded.items() if name not in left_out}
             # The bus compares only the bodies of a key, and another path must not get the first response.
@@ -247,20 +258,23 @@ class RouteHandler:
             check_no_form(form, b"", self._context.accepted_format().media_type)
         send_continue(request, headers, self._limits.size)
         connection.current_request = request
-        if (rule := self._options.verify) is None or self._event_ids is None:
-            body, may_differ = await read_body(request, limits), False
+        rule = self._options.verify
+        if rule is None or self._event_ids is None:
+            body = await read_body(request, limits)
+            may_differ = False
         else:
             body = await read_whole_body(request, self._limits)
             signed = await self._verify(rule, headers, body, connection.peer)
             event = self._event_ids.find(headers, body)
-            key, may_differ = event or key or signed, event is not None and self._event_ids.may_differ
+            key = event or key or signed
+            may_differ = event is not None and self._event_ids.may_differ
         if form and self._options.form is None:
             accepted = self._context.accepted_format().media_type
             body = await check_beginning(body, lambda begin: check_no_form(form, begin, accepted))
         elif form:
-            body, media, beside = await self._convert_form(media, await collect(body))
+            body, media, form_fields = await self._convert_form(media, await collect(body))
             forwarded["content-type"] = media
-            about |= beside
+            about |= form_fields
         return Incoming(
             body=body,
             headers=forwarded,
@@ -270,12 +284,14 @@ class RouteHandler:
             caller=caller.id,
             media_type=media,
             notes=_note_dropped(headers, forwarded) if self._pattern.rest and self._options.keep == "all" else (),
-            on_headers=more.update,
+            on_headers=bus_headers.update,
             is_abandoned=lambda: connection.transport is None,
         )
 
     def _reads_body(self) -> bool:
-        options, accepted = self._options, self._context.accepted_format()
+        """Whether the route or an option reads the body. Otherwise a request below a prefix is passed on untouched."""
+        options = self._options
+        accepted = self._context.accepted_format()
         return bool(accepted.media_type or accepted.has_own_reader or options.form or options.verify or options.charset)
 
     def _passed_request(self, request: web.BaseRequest) -> str:
@@ -289,7 +305,7 @@ class RouteHandler:
         """Reads large forms in a thread, and one at a time, so that other requests go on and memory is bounded."""
         if len(body) <= MAX_INLINE_FORM_BYTES:
             return self._read_form(content_type, body)
-        async with self._form_turn:
+        async with self._large_form_lock:
             return cast(
                 "tuple[bytes, str, dict[str, Any]]", await self._context.thread(self._read_form, content_type, body)
             )

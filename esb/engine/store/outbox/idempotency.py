@@ -243,7 +243,10 @@ def _register_each(
 
 
 def _refuse_unless_repeated(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
-    """Refuses each draft that may only be a repeat, and has no key that is on disk. Returns the other drafts."""
+    """Refuses each draft that may only be a repeat, and has no key that is on disk. Returns the other drafts.
+
+    A known key is refused too where the route would store its duplicate.
+    """
     admitted = []
     for draft in drafts:
         acceptance = draft.acceptance

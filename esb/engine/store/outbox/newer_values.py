@@ -390,7 +390,7 @@ class NewerValues:
             return of_scopes + [Value(delivery.target, key, age) for key in keys]
         numbers = list(accumulate(rows.index_steps))
         of_rows = []
-        for position in rows.sent_places():
+        for position in rows.sent_positions():
             row_age = (*age[:-1], numbers[position])
             of_rows.append(Value(delivery.target, keys[position], row_age))
         return of_scopes + of_rows
