@@ -266,7 +266,7 @@ class CsvReader:
         lines = list(islice(self._decoded_lines, BLOCK_LINES))
         self._next_block_line = self.line + len(lines)
         try:
-            cells = list(open_parser(lines, self._dialect)) if self._are_ordinary(lines) else []
+            cells = _parse_block(lines, self._dialect) if self._are_ordinary(lines) else []
         except csv.Error:
             return None
         if len(cells) != len(lines):
@@ -396,6 +396,14 @@ def open_parser(lines: Iterable[str], dialect: CsvDialect) -> Iterator[list[str]
     )
 
 
+def _parse_block(lines: list[str], dialect: CsvDialect) -> list[list[str]]:
+    """Like `open_parser`. Lines without quotes are only split, which is faster."""
+    if dialect.escape or dialect.skip_spaces or (dialect.quote and dialect.quote in "".join(lines)):
+        return list(open_parser(lines, dialect))
+    texts = [line.rstrip("\r\n") for line in lines]
+    return [text.split(dialect.delimiter) if text else [] for text in texts]
+
+
 def _double_lone_escapes(text: str, dialect: CsvDialect) -> str:
     """Doubles each escape character that stands before an ordinary one, where the module `csv` would delete it."""
     escape = dialect.escape
@@ -430,7 +438,7 @@ def _decode_lines(chunks: Iterable[bytes], encoding: str, errors: str, max_lengt
     r"""Yields the physical lines of each chunk, with their ends (`\n`, `\r\n` or `\r`)."""
     decoder = codecs.getincrementaldecoder(encoding)(errors)
     unfinished, line, offset, is_ascii = "", 1, 0, True
-    for chunk in _with_end(chunks):
+    for chunk in chain(filter(None, chunks), [b""]):  # the empty chunk is the end
         try:
             text = decoder.decode(chunk, not chunk)
         except UnicodeError as error:
@@ -446,12 +454,6 @@ def _decode_lines(chunks: Iterable[bytes], encoding: str, errors: str, max_lengt
         yield lines
     if unfinished:
         yield [unfinished]
-
-
-def _with_end(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """The chunks that are not empty, then an empty one as the end."""
-    yield from filter(None, chunks)
-    yield b""
 
 
 def _encoding_error(error: UnicodeError, encoding: str, line: int, offset: int, *, is_ascii: bool) -> DecodeError:

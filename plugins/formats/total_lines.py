@@ -6,6 +6,7 @@ import re
 from collections import deque
 from collections.abc import Sequence
 from decimal import Decimal
+from itertools import accumulate
 from typing import Final
 
 from esb import GuessedRows, Mark, cell_number, note_guess
@@ -23,9 +24,11 @@ _LETTERS: Final = re.compile(r"[^\W\d]{4}")
 """More letters than a currency has."""
 _NUMBERED: Final = re.compile(r"[0-8]")
 """A label has no digit, is a record type of nines, or has a word for totals."""
-_ENDINGS: Final = [re.compile(rf"{ending}\b".encode()) for ending in _SUM_ENDINGS]
-"""Patterns that begin with a fixed text search a block of rows much faster than `_LABEL`."""
+_ENDINGS: Final = {re.split(r"\W", ending)[0].encode(): re.compile(rf"{ending}\b".encode()) for ending in _SUM_ENDINGS}
+"""Each pattern by its fixed beginning, which is found in a block of rows much faster than `_LABEL`."""
 _LABEL: Final = re.compile(rf"\b({_SUM_WORDS})\b", re.IGNORECASE)
+_MINUS: Final = re.compile(r"[-\u2212](?:(?<!\w.)|(?!\w))")
+"""Finds the sign before or behind a number, but no hyphen within a day or a code."""
 
 
 class LineWatch:
@@ -49,7 +52,7 @@ class LineWatch:
         if self._foot == 0:
             return True
         lower = text.encode(errors="replace").lower()  # `str.lower` is slow beyond ASCII
-        return not any(ending.search(lower) for ending in _ENDINGS)
+        return not any(stem in lower and ending.search(lower) for stem, ending in _ENDINGS.items())
 
     def _has_names(self, text: str) -> bool:
         return all(name in text for name in self._names)
@@ -136,7 +139,8 @@ def _is_totals(last: Sequence[str], above: Sequence[Sequence[str]], count: int) 
     is_sparse = len(filled) < sum(bool(cell.strip()) for cell in above[-1])
     if _is_code(filled.get(0, ""), above) or not (is_sparse or _NUMBERED.search("".join(above[-1][:1]))):
         return False
-    columns = [[_number(row[at]) for row in (*above, last) if at < len(row)] for at in filled if at]
+    rows = (*above, last)
+    columns = ([row[at] for row in rows if at < len(row)] for at in filled if at)
     return any(_sums_up(column, count, may_count=len(filled) <= 2) for column in columns)
 
 
@@ -147,13 +151,24 @@ def _is_code(label: str, above: Sequence[Sequence[str]]) -> bool:
     return label.endswith("9") and f"{label[:-1]}8" in above[-1][:1]
 
 
-def _sums_up(column: Sequence[Decimal], count: int, *, may_count: bool) -> bool:
+def _sums_up(column: Sequence[str], count: int, *, may_count: bool) -> bool:
     """Whether the last number is the sum of `count` rows, or their count with or without header and foot. Of a long
     table only the last rows are known, and a single row is seldom larger than their sum."""
-    *above, total = column
+    if not may_count and _is_no_sum(column[-1], column[:-1]):
+        return False
+    *above, total = map(_number, column)
     is_sum = sum(map(bool, above)) > 1 and (total == sum(above) or (count >= KEPT_ROWS and total > sum(above) > 0))
     is_count = may_count and count > 1 and total - count in (0, 1, 2)
     return (is_sum or is_count) and above[-1:] != [total - 1]  # else the column numbers the rows
+
+
+def _is_no_sum(cell: str, above: Sequence[str]) -> bool:
+    """Whether a cell is certainly too small for the sum. Without negative numbers, the first rows mostly show that."""
+    if _MINUS.search(" ".join(above)):
+        return False
+    total = _number(cell)
+    sums = accumulate(map(_number, above), initial=Decimal(0))
+    return total <= 0 or any(so_far > total for so_far in sums)
 
 
 def _number(cell: str) -> Decimal:

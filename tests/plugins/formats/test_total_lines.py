@@ -3,6 +3,7 @@
 import json
 from functools import partial
 from itertools import count
+from unittest.mock import Mock
 
 import pytest
 from esb_plugins.formats.csv.read_options import ReadOptions
@@ -10,7 +11,7 @@ from esb_plugins.formats.csv.row_reader import RowReader
 from esb_plugins.formats.xlsx.codec import XlsxCodec
 from esb_plugins.formats.xlsx.options import Options
 
-from esb import CsvDialect
+from esb import CsvDialect, cell_number
 from esb.message.guesses import noting_guesses
 from esb.testing.harness import open_harness
 
@@ -60,6 +61,7 @@ async def test_foot_ends_the_notice(foot):
         (ROWS + "99;3;", True),
         ("sku;n\nA1;5\nA2;7\nA3;1\nEND;3", True),
         (LONG + ";;44850", True),
+        *((f"sku;name;n\nA1;x;9\nA2;y;{minus}\nAll;z;4", True) for minus in ("-5", "5-", "\u22125")),
         (LONG, False),
         ("sku;n\nA97;5\nA98;7\nA99;12", False),
         ("kind;n\nR1;5\nR1;7\nR9;12", True),
@@ -72,6 +74,13 @@ async def test_foot_ends_the_notice(foot):
 )
 async def test_which_last_lines_look_like_totals(text, is_totals):
     assert len(await notices(text)) == is_totals
+
+
+def test_few_cells_show_that_an_ordinary_last_row_is_no_sum(monkeypatch):
+    read_number = Mock(wraps=cell_number)
+    monkeypatch.setattr("esb_plugins.formats.total_lines.cell_number", read_number)
+    assert doubted_rows("name;day;n\n" + "M8;2026-01-02;5\n" * 99 + "Nut;2026-01-03;7", "csv") == []
+    assert 0 < read_number.call_count < 10
 
 
 @pytest.mark.parametrize(("foot", "count"), [(None, 1), (0, 0), (1, 0)])
