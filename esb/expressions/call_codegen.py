@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from decimal import Decimal
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -38,6 +39,7 @@ _WHOLE_PART: Final = r"(?:-(?=[0.,]*+[1-9])|)[0-9]{1,40}+"
 """Without the minus of a zero, which loses its sign."""
 NAMESPACE: Final[Mapping[str, Any]] = {
     "SMALL_INTS": {str(number): number for number in range(1000)},
+    "SMALL_DECIMALS": {str(number): Decimal(number) for number in range(1000)},
     # Three decimal places can be thousands.
     "is_plain_decimal": re.compile(rf"{_WHOLE_PART}(?:\.[0-9][0-9]?+|\.[0-9]{{4,40}}+|)").fullmatch,
     "is_comma_decimal": re.compile(rf"{_WHOLE_PART},[0-9]{{1,40}}+").fullmatch,
@@ -50,6 +52,7 @@ _USUAL_VALUES: Final[Mapping[Any, Mapping[str, str]]] = {
         f"type({{x}}) is int and {INT_MIN} <= {{x}} <= {INT_MAX}": "{x}",
     },
     decimal_of_file: {
+        "type({x}) is str and {x} in SMALL_DECIMALS": "SMALL_DECIMALS[{x}]",
         "type({x}) is str and is_plain_decimal({x})": "Decimal({x})",
         "type({x}) is Decimal and {x}": "{x}",
         "isinstance({x}, NumberText) and {x}.mark == ',' and is_comma_decimal({x})": "Decimal({x}.replace(',', '.'))",

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import MAXYEAR, MINYEAR, UTC, date, datetime, timedelta, tzinfo
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any, Final, TypeVar
 
 from esb.errors import ExpressionError
@@ -259,7 +260,10 @@ class DateFunctions:
                 _check_unambiguous(moment, text)
             return in_zone(_in_utc(moment, read.nanosecond), self.zone, is_written=self._shows_zone)
 
-        return timestamp
+        if not reader.has_only_day or form.zone is not None:
+            return timestamp
+        day = self._day_by_format(form, zone, language, "date()")
+        return lambda value: _start_of_day(day(value), zone or self.zone, self.zone, is_written=self._shows_zone)
 
     def _read(self, text: str, reader: DateReader, zone: tzinfo | None) -> ReadDate:
         """The moment has an offset if the text has one, or its format while no zone is named."""
@@ -353,6 +357,12 @@ def _sound_formats(form: Any, *, is_read: bool) -> list[ParsedFormat]:
 
 def _misfit(text: str, form: ParsedFormat) -> UnreadableValue:
     return UnreadableValue(text, f'is not a date of the form "{form.text:.40}"')
+
+
+@lru_cache(2048)
+def _start_of_day(day: date, zone: tzinfo, bus_zone: tzinfo, *, is_written: bool) -> datetime:
+    """The timestamp at which a day begins in `zone`."""
+    return in_zone(_in_utc(moment_in(day, zone), 0), bus_zone, is_written=is_written)
 
 
 def _in_utc(moment: datetime, nanosecond: int = 0) -> datetime:

@@ -268,6 +268,7 @@ class CompiledMap:
             else:
                 kind = "" if field.program is None or field.inner else field.program.type
                 target.set_field(field.path, value, field.place, kind)
+        target.create()
 
 
 class MappedList:

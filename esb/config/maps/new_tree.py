@@ -13,10 +13,14 @@ from esb.message.value_rules import has_no_value
 
 _CEL_TYPES: Final = frozenset({Optional, Uint})
 """Types of the expression engine that a plain tree cannot contain."""
+_MAX_LITERAL_KEYS: Final = 15
+"""Python builds a longer literal in pieces, which is slower than assignments."""
 
 
 class TreeWriter:
-    """Writes the lines that fill a new tree in the variable `tree`. A `value` is the name of a variable."""
+    """Writes the lines that fill a new tree in the variable `tree`. A `value` is the name of a variable.
+
+    The first fields become one literal, up to one that is optional, is a copy or overlaps an earlier one."""
 
     def __init__(self, compiler: ExpressionCompiler, tree: str) -> None:
         self._compiler = compiler
@@ -24,11 +28,27 @@ class TreeWriter:
         self._assigned: set[tuple[str, ...]] = set()
         """The paths of the earlier fields. Their values may be objects of the message, which must not change."""
         self._parents: set[tuple[str, ...]] = set()
+        self._is_created = False
+        self._literal: dict[str, Any] = {}
+        """The tree of the first fields, with the names of their values."""
+        self._general_lines: list[str] = []
+        """The lines that set the same fields one by one, if one of `_untyped` has a type of CEL."""
+        self._untyped: list[str] = []
         compiler.namespace |= {"CEL_TYPES": _CEL_TYPES, "set_field": set_field, "copy_fields": copy_fields}
-        compiler.add_line(f"{tree} = {{}}")
+
+    def create(self) -> None:
+        """Writes the lines that create the tree, unless they are written. Must be called after the last field."""
+        if self._is_created:
+            return
+        self._is_created = True
+        self._compiler.add_line(f"{self._tree} = {_literal_code(self._literal)}")
+        if self._untyped:
+            has_cel_type = " or ".join(f"type({value}) in CEL_TYPES" for value in self._untyped)
+            self._compiler.add_under(f"if {has_cel_type}:", "; ".join([f"{self._tree} = {{}}", *self._general_lines]))
 
     def copy_fields(self, path: tuple[str, ...], value: str, place: str) -> None:
         """Writes the line that copies all fields of a value."""
+        self.create()
         self._compiler.add_line(f"copy_fields({self._tree}, {path!r}, {value}, {place!r})")
         self._record(path)
 
@@ -36,7 +56,16 @@ class TreeWriter:
         """Writes the lines that set one field. `kind` is the static type of the value."""
         add_line = self._compiler.add_line
         general = f"set_field({self._tree}, {path!r}, {value}, {place!r})"
-        if len(path) > 1 and not self._assigned.isdisjoint(_parents_of(path)):
+        is_within_value = not self._assigned.isdisjoint(_parents_of(path))
+        overlaps = is_within_value or path in self._assigned or path in self._parents
+        if overlaps or kind in ("optional_type", "uint") or len(self._literal) == _MAX_LITERAL_KEYS:
+            self.create()
+        if not self._is_created:
+            set_field(self._literal, path, value, place)
+            self._general_lines.append(general)
+            if kind == "dyn":
+                self._untyped.append(value)
+        elif len(path) > 1 and is_within_value:
             add_line(general)
         elif kind == "optional_type":
             assignment = self._assignment(path, f"{value}.value")
@@ -60,6 +89,13 @@ class TreeWriter:
     def _record(self, path: tuple[str, ...]) -> None:
         self._assigned.add(path)
         self._parents.update(_parents_of(path))
+
+
+def _literal_code(tree: dict[str, Any] | str) -> str:
+    if isinstance(tree, str):
+        return tree
+    entries = ", ".join(f"{key!r}: {_literal_code(value)}" for key, value in tree.items())
+    return f"{{{entries}}}"
 
 
 def _parents_of(path: tuple[str, ...]) -> list[tuple[str, ...]]:

@@ -28,6 +28,7 @@ READABLE: Final = frozenset((*_SAME_AS, *_WIDTHS, *_PATTERNS, "a", "b"))
 """The letters of the directives that can be read."""
 _UTC_NAMES: Final = ("UTC", "GMT", "UT", "Z")
 _NEVER: Final = "(?!)"
+_MAX_CACHED_CHARACTERS: Final = 40
 
 
 class UnknownZone(ValueError):
@@ -62,6 +63,10 @@ class DateReader:
 
     def read_day(self, text: str) -> date:
         """The day of a text, for a format that `has_only_day`. Raises ValueError."""
+        return _cached_day(self, text) if len(text) <= _MAX_CACHED_CHARACTERS else self.parse_day(text)
+
+    def parse_day(self, text: str) -> date:
+        """Like `read_day`, without the cache."""
         found = self._match(text) or self._match_stripped(text)
         return self._day(found)
 
@@ -111,6 +116,10 @@ class DateReader:
         minute = int(found["M"]) if "M" in self._fields else 0
         second = int(found["S"]) if "S" in self._fields else 0
         return datetime.combine(self._day(found), time(hour, minute, second, microsecond))
+
+
+_cached_day: Final = lru_cache(2048)(DateReader.parse_day)
+"""The rows and messages of a business name the same few hundred days again and again."""
 
 
 @lru_cache(1000)

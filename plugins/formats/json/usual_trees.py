@@ -74,7 +74,7 @@ class UsualTrees:
             lists = [value for value in values if type(value) is list] if list in others else []
             if sum(map(len, objects)) + sum(map(len, lists)) > _MAX_LEVEL_VALUES:
                 return False
-            "".join(chain.from_iterable(objects))
+            "".join(set().union(*objects))
             values = [*chain.from_iterable(map(dict.values, objects)), *chain.from_iterable(lists)]
         return False
 
