@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from esb.admin.changes.changed_since import find_changed_since
 from esb.admin.changes.config_versions import withdraw_rows
 from esb.admin.changes.unplanned_messages import current_hashes, list_unplanned
 from esb.admin.changes.waiting_report import PARKED, REPLACED, UpdateReport, add_report, first_examples
@@ -186,8 +187,16 @@ async def _compare(
     findings: Findings = {}
     for item in batch:
         name = _judge(item, verdicts.get(item.id, "same"), item.id in edits, is_restored)
-        findings[item] = Finding(name, trials[item.id].stale_routes if item.id in trials else ())
+        findings[item] = Finding(name, await _find_stale_routes(control, item, trials.get(item.id)))
     return findings, trials
+
+
+async def _find_stale_routes(control: ControlBus, item: Candidate, trial: DeliveryTrial | None) -> tuple[str, ...]:
+    """The stale routes of a trial, unless none of them has changed since the delivery was planned."""
+    if trial is None or not trial.stale_routes or item.config_hash == control.config.hash:
+        return ()
+    changed = await find_changed_since(control, item.config_hash)
+    return trial.stale_routes if includes_changed(trial.stale_routes, changed) else ()
 
 
 def _judge(item: Candidate, verdict: str, is_edited: bool, is_restored: bool) -> str:

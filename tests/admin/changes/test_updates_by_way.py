@@ -113,6 +113,19 @@ async def test_an_input_that_the_table_does_not_change_gives_no_warning(tmp_path
     assert (applied["notes"], applied["warnings"]) == (["1 waiting delivery for erp was updated"], [])
 
 
+async def test_an_apply_that_changes_only_the_subscriber_does_not_doubt_its_events(tmp_path: Path) -> None:
+    routes = route("orders", WRITE, "topic:sold") + route("next", f"{PLANT}, {WRITE}", "erp", 'topic = "sold"')
+    async with open_with_order(tmp_path, routes) as tables:
+        assert await apply_and_compare(tables, routes) == {"erp": {"changes": 1}}
+
+
+async def test_an_apply_names_the_delivery_behind_a_second_topic(tmp_path: Path) -> None:
+    routes = PUBLISHER + route("relay", WRITE, "topic:relayed", 'topic = "sold"')
+    routes += route("next", WRITE, "erp", 'topic = "relayed"')
+    async with open_with_order(tmp_path, routes) as tables:
+        assert await apply_and_compare(tables, routes) == {"erp": {"stale": 1}}
+
+
 async def test_a_message_that_waits_for_its_turn_is_named(tmp_path: Path) -> None:
     routes = WAYS["unfinished request"] + 'order_by = "{body.partner}"\n'
     async with open_with_order(tmp_path, routes) as tables:
