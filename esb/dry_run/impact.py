@@ -137,7 +137,7 @@ class ImpactComparison:
         self.plans = PlanComparison(before, after)
         self.touched = TouchedParts(before.config, after.config, files)
         self.reached: set[str] = set()
-        self.successor_routes = routes_with_successors(before.planners) | routes_with_successors(after.planners)
+        self.successor_routes = routes_with_successors(before) | routes_with_successors(after)
         self.impact = Impact()
 
     def resume(self, impact: Impact) -> None:

@@ -89,4 +89,5 @@ def _list_messages(config: Config, published: ReplanResult) -> Iterator[OpenMess
         topic = event.route.removeprefix(TOPIC_PREFIX)
         source = {**event.source, **event_fields(topic, event.uid, event.accepted_at)}
         for route in graph.subscribers(topic):
-            yield replace(event, made="source", route=route, source=source, trace=b"")
+            if config.routes[route].off is None:  # a disabled route reads no event, and must hold no change back
+                yield replace(event, made="source", route=route, source=source, trace=b"")

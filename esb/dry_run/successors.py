@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from typing import Final
 
-from esb.engine.routing.planner import Planner
+from esb.dry_run.replan import Replanner
 from esb.engine.store.outbox.accounting import IS_PROBE
 from esb.engine.store.staged.stages import OpenMessage
 
@@ -16,11 +16,13 @@ _NEWEST: Final = f"""SELECT id FROM message WHERE id > ? AND made IN ('route', '
 AND route IN (SELECT value FROM json_each(?)) ORDER BY id DESC LIMIT ?"""
 
 
-def routes_with_successors(planners: Mapping[str, Planner]) -> set[str]:
+def routes_with_successors(replanner: Replanner) -> set[str]:
     """The routes that get responses or dead letters, or aggregate other messages than the parts of one."""
+    planners = replanner.planners
     recipients = [to for planner in planners.values() for to in planner.spec.recipients]
     found = {name for to in recipients for name in (to.response, to.dead_letters) if name is not None}
-    found.update(name for planner in planners.values() for name in planner.spec.dead_copy_routes)
+    # A route that only makes the copies is unchanged, and so has no planner here.
+    found.update(name for route in replanner.config.routes.values() for name in route.dead_copy_routes)
     return found | {
         name
         for name, planner in planners.items()

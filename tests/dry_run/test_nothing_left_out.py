@@ -65,6 +65,9 @@ BY_EDGE: dict[Edge, str] = {
     "dead": '[target.closed]\nhttp = "POST http://127.0.0.1:1/closed"\ndead_letters = "route:next"\n'
     + route("r", WRITE, 'to = ["closed"]')
     + PRICING,
+    "dead copy": '[target.closed]\nhttp = "POST http://127.0.0.1:1/closed"\ndead_letters = "route:next"\n'
+    + route("r", WRITE + ', { tap = "closed" }', 'to = ["erp"]')
+    + PRICING,
     "call": route("r", f"{enrich('route:next')}, {WRITE}") + REPLYING,
     "topic": route("r", WRITE, 'to = ["topic:sold"]') + route("next", f"{PRICE}, {WRITE}", source='topic = "sold"'),
 }
@@ -390,6 +393,16 @@ async def test_the_review_of_a_table_finds_a_subscriber_that_would_fail(tmp_path
         await send(tables.harness, 1)
         review = await tables.get("/review", draft=(await tables.draft("sites.csv", code="A", plant="3000"))["id"])
     assert {"the last message would fail", f"not compared: {BILLING_LEFT_OUT}"} <= set(review["summary"])
+
+
+@pytest.mark.parametrize(
+    "subscriber",
+    [FAILING_SUBSCRIBERS["subscriber"] + 'off = "retired"\n', route("billing", enrich("erp"), source='topic = "sold"')],
+    ids=["off", "asks"],
+)
+async def test_a_subscriber_that_is_off_or_needs_a_response_is_named_and_holds_no_change_back(subscriber: str) -> None:
+    impact, _ = await plan(PUBLISHER + subscriber)
+    assert (impact["left_out"], impact["counts"]["fails"]) == ([BILLING_LEFT_OUT], 0)
 
 
 async def test_a_canary_names_the_subscriber_of_a_changed_event_and_can_be_proven() -> None:
