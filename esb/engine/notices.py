@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from esb.config.model import Config
 from esb.config.sections.waivers import first_not_waived
-from esb.config.tools.affected_routes import affected_routes, changed_targets, routes_reaching
+from esb.config.tools.affected_routes import affected_routes, changed_targets, routes_planning_for
 from esb.engine.routing.guess_places import GuessLines, MadeGuess, add_origin, format_line, list_lines, locate_guess
 from esb.engine.running_config import RunningConfig
 from esb.engine.store.store import Store
@@ -100,7 +100,7 @@ class Notices:
         earlier, self._notices = self._notices, {}
         if earlier and before.format == after.format:
             lines, affected, targets = list_lines(after), affected_routes(before, after), changed_targets(before, after)
-            affected_users = affected.union(*(routes_reaching(before, name) for name in targets))
+            affected_users = affected.union(*(routes_planning_for(before, name) for name in targets))
             for made, old in earlier.items():
                 new = locate_guess(made, after, lines)
                 if not made.guess.difference:
@@ -137,7 +137,7 @@ def _is_same_notice(made: MadeGuess, found: GuessLines, other: MadeGuess, known:
 
 
 def _routes_of(made: MadeGuess, config: Config) -> set[str]:
-    return routes_reaching(config, made.target) if made.target else {made.route}
+    return routes_planning_for(config, made.target) if made.target else {made.route}
 
 
 def _has_section(made: MadeGuess, before: Config, after: Config) -> bool:

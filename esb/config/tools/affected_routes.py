@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.config.model import Config, Place, RouteSpec, StepSpec
-from esb.config.route_graph import DETACHED_EDGES, RouteGraph
+from esb.config.route_graph import DETACHED_EDGES, Edge, RouteGraph
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import required_places, used_maps
 from esb.config.sections.waivers import GUESS_WARNING
@@ -48,10 +48,15 @@ def targets_behind(config: Config, routes: Iterable[str]) -> set[str]:
     return {target.name for target in targets_of(config, RouteGraph(config.routes).reached(routes))}
 
 
-def routes_reaching(config: Config, target: str) -> set[str]:
+def routes_reaching(config: Config, target: str, *, without: tuple[Edge, ...] = ()) -> set[str]:
     """The routes whose messages can reach a target, by any link and through other routes."""
     senders = [name for name, route in config.routes.items() if target in receivers_of(config, [route])]
-    return RouteGraph(config.routes).feeding(senders)
+    return RouteGraph(config.routes, without=without).feeding(senders)
+
+
+def routes_planning_for(config: Config, target: str) -> set[str]:
+    """`routes_reaching` without the routes before an event or a dead copy, whose changes must end no notice."""
+    return routes_reaching(config, target, without=DETACHED_EDGES)
 
 
 def places_of_route(config: Config, name: str) -> set[Place]:

@@ -12,7 +12,7 @@ from typing import Any, Final
 from esb.config.model import Config, Place
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.sections.option_values import leaves
-from esb.config.tools.affected_routes import routes_reaching, used_places
+from esb.config.tools.affected_routes import routes_planning_for, used_places
 from esb.engine.routing.guess_places import MadeGuess
 
 OPERATING_KEYS: Final = frozenset((
@@ -52,7 +52,7 @@ def _list_sections(notice: MadeGuess, config: Config) -> Iterator[Place]:
         # The hash is stored, so it would end open problems if publishers were added to it.
         names = RouteGraph(config.routes, without=DETACHED_EDGES).feeding([notice.route])
     elif notice.target:
-        names = routes_reaching(config, notice.target)
+        names = routes_planning_for(config, notice.target)
     else:
         names = set(config.routes)
     for name in config.routes.keys() & {*names, notice.route}:
