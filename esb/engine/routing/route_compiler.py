@@ -35,8 +35,8 @@ from esb.config.sections.overwrites import takes_repeats
 from esb.config.sections.part_keys import has_order, is_streamed, mentions_body, part_keys, part_once, part_order
 from esb.config.sections.topics import local_subscriptions
 from esb.config.sender_properties import find_sender_properties
-from esb.config.ways import BY_STEPS, BY_TARGETS, links_of, requests_of, targets_of
-from esb.config.writes import may_change
+from esb.config.ways import BY_STEPS, BY_TARGETS, OUTSIDE_TO, links_of, requests_of, targets_of
+from esb.config.writes import ONWARD_EDGES, may_change
 from esb.engine.routing.compiled_route import (
     CompiledCase,
     CompiledChoice,
@@ -144,7 +144,7 @@ class RouteCompiler:
             config_hash=self._config.hash,
             namespaces=self._config.namespaces,
             format=self.environment.format,
-            targets=self._find_backlogs(routes, steps),
+            targets=self._find_backlogs(spec, routes, steps),
             is_ordered=self._is_ordered(routes),
             has_trigger=split_index is not None and self._has_trigger(spec),
             reading=find_reading(self._config, spec),
@@ -191,13 +191,17 @@ class RouteCompiler:
         sources = [source for name in names for source in self._config.routes[name].sources]
         return bool(sources) and all(getattr(source.options, "trigger", None) for source in sources)
 
-    def _find_backlogs(self, routes: Sequence[RouteSpec], steps: Sequence[CompiledStep]) -> frozenset[str]:
-        """The targets of these routes, and the routes that these steps call.
+    def _find_backlogs(
+        self, spec: RouteSpec, routes: Sequence[RouteSpec], steps: Sequence[CompiledStep]
+    ) -> frozenset[str]:
+        """The targets in `to` of the reached routes, all that the route asks, and all that later routes must ask.
 
         The full backlog of a tap drops copies, and must refuse no message. A delivery for a member or with a question
         waits in the backlog of the target that names them."""
-        targets = [target.name for target in targets_of(self._config, routes, without=("copy", *BY_TARGETS))]
+        targets = [target.name for target in targets_of(self._config, routes, without=OUTSIDE_TO)]
         asked = [name for step in steps for name in step.request_targets]
+        for route in RouteGraph(self._config.routes, ONWARD_EDGES).reached([spec.name]):
+            asked += [name for step, name in requests_of(route) if name in self._config.targets and _must_ask(step)]
         return frozenset(targets + asked)
 
     def _is_ordered(self, routes: Sequence[RouteSpec]) -> bool:
@@ -502,6 +506,12 @@ def _is_async(call: Any) -> bool:
 def _title(spec: StepSpec) -> str:
     main = getattr(spec.options, spec.component.main or "", None)
     return f"step {spec.component.name}" + (f" {one_line(main, 80)}" if isinstance(main, str) else "")
+
+
+def _must_ask(step: StepSpec) -> bool:
+    """Whether no message passes the step while its target is down: it has no condition, cache or fallback."""
+    has_cache = getattr(step.options, "cache", None) is not None
+    return step.condition is None and not has_cache and step.effect.responses != "used"
 
 
 def _needs_threads(own_steps: Sequence[CompiledStep], steps: Sequence[CompiledStep]) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from contextlib import nullcontext
+from functools import partial
 
 import pytest
 from msgspec import Struct
@@ -11,6 +12,9 @@ from msgspec import Struct
 from esb import Component, hook
 from esb.config.ways import steps_of
 from esb.engine.routing.compiled_route import all_steps
+from esb.engine.routing.guess_settings import hash_settings
+from esb.errors import Busy
+from esb.message.guesses import WORK, Work, call_with, note_guess
 from esb.testing.harness import open_harness
 
 WAYS = {
@@ -102,3 +106,61 @@ async def test_a_copy_that_is_dropped_on_purpose_is_no_problem(step, notices):
         await harness.send("r", '{"id": 7}')
         await harness.settled()
         assert [notice.guess.is_information for notice, _ in harness.bus.notices.list_open()] == [True] * notices
+
+
+def asking_behind(to: str, options: str) -> str:
+    """The route `next` asks a target whose backlog the route `fill` can fill with one message."""
+    return f"""esb = 2
+defaults.owner = "tests@example.org"
+target.shop = {{ memory = "shop", dead_letters = "route:next" }}
+target.out = {{ memory = "out" }}
+target.crm = {{ http = "GET http://127.0.0.1:9/", backlog = {{ rows = 1 }}, paused = "moves" }}
+route.fill = {{ from = {{ memory = "fill" }}, to = ["crm"] }}
+route.r = {{ from = {{ memory = "in" }}, to = ["{to}"] }}
+[route.next]
+from = {{ route = true }}
+do = [{{ read = "json" }}, {{ enrich = "crm", with = "7", into = "local.x"{options} }}]
+to = ["out"]
+"""
+
+
+@pytest.mark.parametrize(
+    ("to", "options", "is_refused"),
+    [
+        ("route:next", "", True),
+        ("route:next", ', cache = "1h"', False),
+        ("route:next", ', if = "body.id > 9"', False),
+        ("route:next", ', miss = "null"', False),
+        ("shop", "", False),
+    ],
+)
+async def test_the_full_backlog_behind_another_route_refuses_only_if_each_message_asks(to, options, is_refused):
+    async with open_harness(asking_behind(to, options)) as harness:
+        await harness.send("fill", "{}")
+        with pytest.raises(Busy) if is_refused else nullcontext():
+            await harness.send("r", '{"id": 7}')
+
+
+async def test_a_changed_publisher_does_not_end_the_notice_of_a_target_behind_its_topic():
+    text = config_text("to", "").replace('memory = "in"', 'topic = "sold"')
+    text += '[route.publisher]\nfrom = { memory = "in" }\ndo = [{ log = "old" }]\nto = ["topic:sold"]\n'
+    async with open_harness(text) as harness:
+        bus = harness.bus
+        work = Work(bus.planners.current("r").route.report_guess, place=("target", "erp"))
+        call_with(WORK, work, partial(note_guess, "a guess", "a remedy", "body.id", is_notice=True))
+        await harness.settled()
+        [(notice, _)] = bus.notices.list_open()
+        settings = hash_settings(notice, bus.config)
+        await harness.apply_config(text.replace('"old"', '"new"'))
+        assert len(bus.notices.list_open()) == 1
+        assert hash_settings(notice, bus.config) == settings
+
+
+@pytest.mark.parametrize("way", WAYS)
+async def test_a_field_that_the_contract_of_a_target_hides_is_masked_and_is_delivered_unchanged(way):
+    files = {"contracts/order@1.json": '{"properties": {"pin": {"type": "string", "x-class": "secret"}}}'}
+    async with open_harness(config_text(way, '{ check = "order@1" }'), files=files) as harness:
+        await harness.send("r", '{"id": 7, "pin": "x4711"}')
+        await harness.settled()
+        assert b"x4711" in harness.targets["erp"].bodies[0]
+        assert "x4711" not in str(harness.bus.planners.current("r").route.mask.tree({"pin": "x4711"}))
