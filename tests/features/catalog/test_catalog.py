@@ -80,6 +80,7 @@ def words(page: Path) -> str:
 @pytest.mark.slow
 def test_a_route_is_described_with_the_policy_of_each_target_and_without_secrets(tmp_path: Path):
     assert write_catalog(tmp_path).output == f"{tmp_path}/site/index.html\n"
+    assert "callers erp.example.org messages orders" in words(tmp_path / "site/index.html")
     route, bank = words(tmp_path / "site/route-orders.html").split("At bank")
     assert "Orders of the <b>web shop</b>" in route
     assert "No case is true It is parked" in route
