@@ -16,7 +16,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import NamedTime, format_time
-from esb.admin.store import route_figures
+from esb.admin.store import route_figures, target_figures
 from esb.clock import SystemClock
 from esb.config.head import bus_time_zone
 from esb.config.hidden_rows import hide_rows
@@ -86,13 +86,17 @@ async def read_traffic(control: ControlBus, request: NoParameters) -> Traffic:
         hour=0, minute=0, second=0, microsecond=0
     )
     routes, targets, links = _no_figures(), _no_figures(), _no_figures()
-    today = await control.query(control.accepted.count, math.ceil(midnight.timestamp() / HOUR_S))
+    first_hour = math.ceil(midnight.timestamp() / HOUR_S)
+    today = await control.query(control.accepted.count, first_hour)
     for name, count in today.items():
         routes[name]["today"] = count
+    deliveries = await control.query(target_figures.count_deliveries, list(control.config.targets), first_hour)
+    for name, count in deliveries.items():
+        targets[name]["today"] = count
     for name, item in (await control.query(route_figures.read_oldest_open)).items():
         routes[name]["oldest" if item.is_exact else "oldest_hour"] = format_time(item.at)
     joined = _no_figures(), _no_figures(), _no_figures()
-    for name, count in await control.query(route_figures.count_joined, math.ceil(midnight.timestamp() / HOUR_S)):
+    for name, count in await control.query(route_figures.count_joined, first_hour):
         joined[0][name]["today"] = count
     if bus is not None:
         _add_rates(bus.parts[TrafficMeter], bus.config, routes, targets, links)

@@ -118,6 +118,8 @@ class SystemMap(Struct, frozen=True):
     arrows: Sequence[Arrow]
     outages: Mapping[str, Outage]
     """By the name of the system."""
+    shared_targets: Sequence[str] = ()
+    """The targets that also get messages of a second system, or of routes that this map leaves out."""
 
 
 def build_systems(config: Config, context_of: ContextOf) -> SystemMap:
@@ -144,7 +146,11 @@ def limit_systems(whole: SystemMap, visible: Collection[str]) -> SystemMap:
         readers = {name: positions for name, positions in join.readers.items() if name in visible}
         if writers and readers:
             joins.append(replace(join, writers=writers, readers=readers))
-    return _complete(whole.systems, routes, joins)
+    limited = _complete(whole.systems, routes, joins)
+    with_hidden = [arrow for arrow in whole.arrows if any(name not in visible for name in arrow.routes)]
+    shared = {target for arrow in with_hidden for target in arrow.targets}.union(whole.shared_targets)
+    shown = {target for arrow in limited.arrows for target in arrow.targets}
+    return replace(limited, shared_targets=sorted(shared & shown))
 
 
 def _list_uses(route: RouteSpec, config: Config, systems: Mapping[Place, System]) -> Iterator[Use]:
@@ -322,10 +328,13 @@ def _complete(systems: Iterable[System], routes: Sequence[RouteSystems], joins: 
     network = _Network(routes, joins)
     by_name = {system.name: system for system in systems}
     used = sorted({use.system for route in routes for use in route.uses})
+    arrows = network.list_arrows()
+    starts = group_pairs((target, arrow.start) for arrow in arrows for target in arrow.targets)
     return SystemMap(
         systems=[by_name[name] for name in used],
         routes=[network.with_far_systems(route) for route in routes],
         joins=joins,
-        arrows=network.list_arrows(),
+        arrows=arrows,
         outages={name: network.find_outage(name) for name in used},
+        shared_targets=sorted(target for target, names in starts.items() if len(set(names)) > 1),
     )

@@ -46,7 +46,7 @@ _SOURCE_CHARS, _LINE_HEIGHT = 30, 15
 """A longer source gets further lines."""
 _CASE_CHARS: Final = 26
 _MAX_CASE_LINES: Final = 4
-_SERVER: Final = re.compile(r"[\w+]+://[^/\s]*(/$)?")
+_SERVER: Final = re.compile(r"sqlite:///|[\w+]+://[^/\s]*(/$)?")
 _WITHOUT_CASE: Final = "all messages"
 _ENDINGS: Final = {
     "drop": "dropped",

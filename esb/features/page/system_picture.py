@@ -11,6 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.admin.monitoring.traffic import GraphJson
+from esb.config.route_graph import shortest_paths
 from esb.config.tools.graph import RouteLinks
 from esb.config.tools.graph import System as End
 from esb.config.tools.systems import ASKING, Arrow, System, SystemMap
@@ -24,6 +25,7 @@ from esb.redaction import printable
 BUS: Final = System("this bus", "bus", "esb", about="Messages begin or end within the bus.")
 """The box for arrows that have no system at one end."""
 _NAME_CHARS: Final = 18
+_UNSENT_STATES: Final = ("split", "gathered", "dropped", "quarantined")
 _SYMBOLS: Final = {"connection": "connection", "callers": "source", "local": "audit", "bus": "map", "timer": "waiting"}
 
 
@@ -63,6 +65,13 @@ class Picture(Struct, frozen=True):
     """The system that most routes send to."""
 
 
+class _Count(Struct, frozen=True):
+    """What took an arrow today, or an upper limit of it."""
+
+    today: int
+    is_exact: bool
+
+
 def bundle_arrows(systems: SystemMap) -> dict[Pair, list[Arrow]]:
     """The arrows of all roles, by their two boxes."""
     return group_by(systems.arrows, lambda arrow: (arrow.start or BUS.name, arrow.end or BUS.name))
@@ -83,11 +92,13 @@ def draw_picture(graph: GraphJson, systems: SystemMap, overview: Overview) -> Pi
     layout = lay_out(tuple(system.name for system in shown), tuple(arrows))
     main_ways = _find_main_ways(systems, msgspec.convert(graph["routes"], list[RouteLinks]))
     groups = [end for end in msgspec.convert(graph["systems"], list[End]) if end.members]
+    uncounted = {member for group in groups for member in group.members}.union(systems.shared_targets)
     bundles = []
     for pair, bundled in arrows.items():
         components = _list_components(bundled, systems, groups)
         trouble = next((problem.severity for problem in overview.problems if _concerns(problem, pair, components)), "")
-        bundles.append(_draw_bundle(pair, bundled, overview, layout, main_ways=main_ways, trouble=trouble))
+        count = _count_deliveries(bundled, overview, uncounted) or _count_messages(bundled, overview, main_ways)
+        bundles.append(_draw_bundle(pair, bundled, overview, layout, count=count, trouble=trouble))
     senders = Counter(arrow.end for arrow in systems.arrows for _ in arrow.last_routes)
     return Picture(
         boxes=[_draw_box(system, systems, overview, layout) for system in shown],
@@ -100,10 +111,37 @@ def draw_picture(graph: GraphJson, systems: SystemMap, overview: Overview) -> Pi
 def _find_main_ways(systems: SystemMap, links: Sequence[RouteLinks]) -> set[tuple[str, str]]:
     """Each route that takes from one system, with each target that it reaches without a case, a step or a group.
 
-    Messages are counted by route, so on any other way the count is only an upper limit."""
+    Messages are counted by route, so on any other way the count is only an upper limit. So it is in a route
+    with a tap, whose copies count as its messages."""
     mixed = {route.name for route in systems.routes if len(route.takes_from) > 1}
+    mixed |= {route.name for route in links if any("tap" in labels for labels in route.to.values())}
     unmixed = [route for route in links if route.name not in mixed]
     return {(route.name, target) for route in unmixed for target, cases in route.to.items() if not cases}
+
+
+def _count_deliveries(arrows: Sequence[Arrow], overview: Overview, uncounted: Collection[str]) -> _Count | None:
+    """Today's deliveries to the targets of these arrows.
+
+    None if they do not tell: for an `uncounted` target, a lookup, a question, or deliveries that hold many rows."""
+    targets = {target for arrow in arrows for target in arrow.targets}
+    routes = {route for arrow in arrows for route in arrow.routes}
+    if not targets or targets.intersection(uncounted):
+        return None
+    if any(arrow.role in ("lookup", "question") for arrow in arrows):
+        return None
+    if any("joined" in row.traffic for row in overview.routes if row.name in routes):
+        return None
+    return _Count(sum(row.traffic.get("today", 0) for row in overview.targets if row.name in targets), is_exact=True)
+
+
+def _count_messages(arrows: Sequence[Arrow], overview: Overview, main_ways: Collection[tuple[str, str]]) -> _Count:
+    """Today's messages of the last routes of these arrows."""
+    targets = {target for arrow in arrows for target in arrow.targets}
+    last_routes = {route for arrow in arrows for route in arrow.last_routes}
+    counted = [row for row in overview.routes if row.name in last_routes and row.traffic.get("today")]
+    on_main_ways = all(any((row.name, target) in main_ways for target in targets) for row in counted)
+    has_unsent = any(row.route["states"].get(state) for row in counted for state in _UNSENT_STATES)
+    return _Count(sum(row.traffic["today"] for row in counted), is_exact=on_main_ways and not has_unsent)
 
 
 def _draw_box(system: System, systems: SystemMap, overview: Overview, layout: Layout) -> SystemBox:
@@ -152,26 +190,22 @@ def _draw_bundle(
     arrows: Sequence[Arrow],
     overview: Overview,
     layout: Layout,
-    main_ways: Collection[tuple[str, str]],
+    count: _Count,
     trouble: str,
 ) -> Bundle:
     start, end = pair
     routes = sorted({route for arrow in arrows for route in arrow.routes})
-    targets = {target for arrow in arrows for target in arrow.targets}
-    last_routes = {route for arrow in arrows for route in arrow.last_routes}
-    counted = [row for row in overview.routes if row.name in last_routes and row.traffic.get("today")]
-    today = sum(row.traffic["today"] for row in counted)
-    is_whole = all(any((row.name, target) in main_ways for target in targets) for row in counted)
+    today = count.today
     word = trouble or ("ok" if overview.status["running"] else "stopped")
     only_asks = all(arrow.role in ASKING for arrow in arrows)
     names = ", ".join(routes if len(routes) <= 6 else [*routes[:5], "…"])
     figures = f"{format_count(today, 'message')} today in {format_count(len(routes), 'route')}"
-    if not is_whole:
+    if not count.is_exact:
         figures = f"up to {figures}"
     return Bundle(
         start=start,
         end=end,
-        count=("" if is_whole else "≤") + format_short_number(today),
+        count=("" if count.is_exact else "≤") + format_short_number(today),
         description=f"{start} {'asks' if only_asks else 'to'} {end}: {word}, {figures} ({names})",
         tone=trouble or ("flowing" if today else "idle"),
         width=round(1.1 + math.log10(max(1, today)) / 4, 1),
@@ -185,7 +219,9 @@ def _list_components(arrows: Sequence[Arrow], systems: SystemMap, groups: Sequen
     """The routes and targets that these arrows need, with groups and the targets whose answers the routes wait for."""
     routes = {route for arrow in arrows for route in arrow.routes}
     targets = {target for arrow in arrows for target in arrow.targets}
-    uses = [use for route in systems.routes if route.name in routes for use in route.uses]
+    calls = {route.name: [way.route for way in route.onward if way.edge == "call"] for route in systems.routes}
+    asking = shortest_paths(routes, calls.__getitem__)
+    uses = [use for route in systems.routes if route.name in asking for use in route.uses]
     targets |= {use.target for use in uses if use.role == "request" and not use.has_standby}
     targets |= {group.name for group in groups if targets.intersection(group.members)}
     return {f"route.{route}" for route in routes} | {f"target.{target}" for target in targets}

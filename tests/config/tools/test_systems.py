@@ -218,6 +218,8 @@ wren-2 = {{ from = {{ file = "mine" }}, to = "wren" }}
 rights = {{ own = ["see"] }}
 """
     async with open_page_bus(tmp_path, text) as bus:
+        graph = await (await bus.client.get("/graph", headers=bearer("lena"))).json()
+        assert graph["system_map"]["shared_targets"] == ["mine"]
         for path in ("/graph", "/ui/map", "/ui/map?save=1"):
             limited = await (await bus.client.get(path, headers=bearer("lena"))).text()
             assert "mine" in limited, path

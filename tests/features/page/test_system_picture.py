@@ -105,12 +105,48 @@ async def test_each_arrow_has_its_own_state_and_count_also_in_the_saved_file(tmp
     for picture in (page, saved):
         assert picture.xpath("//*[starts-with(@class, 'tally')]/*[1]/text()") == [
             "memory to erp: ok, 1 message today in 1 route (orders)",
-            "memory to folder archive: ok, up to 1 message today in 2 routes (large, orders)",
+            "memory to folder archive: ok, 0 messages today in 2 routes (large, orders)",
             "memory to folder stock: paused, 1 message today in 1 route (orders)",
         ]
         assert picture.xpath("//*[@class='tally paused']/*[@class='symbol']"), "not by colour alone"
         assert not picture.xpath("//*[local-name()='b']")
     assert "var(" not in saved.findtext("{*}style") and not saved.xpath("//@href")
+    assert saved.findtext("{*}text") == saved.findtext("{*}title"), "the file shows which day today was"
+
+
+@pytest.mark.slow
+@in_module_loop
+async def test_a_tap_doubles_no_count_and_a_called_route_passes_its_trouble_on(tmp_path: Path) -> None:
+    config = """
+esb = 2
+defaults.owner = "Sales IT"
+[target]
+own = { file = "own" }
+copy = { file = "copy" }
+shared = { file = "shared" }
+erp = { http = "GET http://127.0.0.1:1/stock" }
+[route]
+orders = { from = { memory = "orders" }, do = [{ tap = "copy" }], to = ["own", "shared"] }
+[route.quote]
+from = { file = "in" }
+do = [{ read = "json" }, { enrich = "route:stock", with = "{body.id}", into = "body.n" }, { write = "json" }]
+to = ["shared"]
+[route.stock]
+from = { route = true }
+do = [{ read = "json" }, { enrich = "erp", with = {}, into = "body.n" }, { reply = "{body.n}" }]
+"""
+    (tmp_path / "in").mkdir()
+    async with open_page_bus(tmp_path, config, sources=True) as bus:
+        await bus.client.post("/pause", json={"scope": "target", "name": "erp", "reason": "upkeep"})
+        await bus.harness.send("orders", "{}")
+        await bus.harness.settled()
+        page = await read(bus)
+    assert set(page.xpath("//*[starts-with(@class, 'tally')]/*[1]/text()")) >= {
+        "memory to folder own: ok, 1 message today in 1 route (orders)",
+        "memory to folder copy: ok, 1 message today in 1 route (orders)",
+        "memory to folder shared: ok, up to 2 messages today in 1 route (orders)",
+        "folder in to folder shared: paused, 0 messages today in 1 route (quote)",
+    }
 
 
 @pytest.mark.slow
