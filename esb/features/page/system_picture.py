@@ -66,7 +66,7 @@ class Picture(Struct, frozen=True):
 
 
 class _Count(Struct, frozen=True):
-    """What took an arrow today, or an upper limit of it."""
+    """Today's count of an arrow, or an upper limit of it."""
 
     today: int
     is_exact: bool
