@@ -26,6 +26,9 @@ HEAD_START_S = 0.2
 HEAD_START_S_PER_BYTE = 3e-7
 """A body lets the one before it compute alone for so long: a few times as long as it will need itself."""
 
+GROUP_S = 0.05
+"""While further bodies of its route wait, a finished plan waits so long for them: they then share one commit."""
+
 R = TypeVar("R")
 _RERUN_LINES: Final[ContextVar[Counter[int] | None]] = ContextVar("rerun_lines", default=None)
 _recent_lines: Final[deque[int]] = deque(maxlen=1024)
@@ -58,25 +61,39 @@ class StaggeredThreads:
     they need half as much time again as one after the other."""
 
     def __init__(self, limit: int) -> None:
+        self._limit = limit
         self._free = asyncio.Semaphore(limit)
         self._next_start = asyncio.Lock()
         self._latest_started_at = 0.0
         self._latest_ended = asyncio.Event()
         self._latest_ended.set()
+        self._unfinished = 0
+        self._group_end = asyncio.Event()
 
     @asynccontextmanager
     async def take(self, head_start_s: float) -> AsyncIterator[None]:
         """Waits for a free thread, and until the latest work has ended or has run for `head_start_s`."""
         ended = asyncio.Event()
-        async with self._free:
-            async with self._next_start:
-                await self._wait_for_latest(head_start_s)
-                self._latest_started_at = time.monotonic()
-                self._latest_ended = ended
-            try:
+        self._unfinished += 1
+        try:
+            async with self._free:
+                async with self._next_start:
+                    await self._wait_for_latest(head_start_s)
+                    self._latest_started_at = time.monotonic()
+                    self._latest_ended = ended
                 yield
-            finally:
-                ended.set()
+        finally:
+            self._unfinished -= 1
+            ended.set()
+        await self._wait_for_group()
+
+    async def _wait_for_group(self) -> None:
+        """Waits for the next plans while the threads have a backlog. The members of a group go on in their order."""
+        if self._group_end.is_set():
+            self._group_end = asyncio.Event()
+        has_backlog = self._unfinished > self._limit
+        asyncio.get_running_loop().call_later(GROUP_S if has_backlog else 0, self._group_end.set)
+        await self._group_end.wait()
 
     async def _wait_for_latest(self, head_start_s: float) -> None:
         left_s = self._latest_started_at + head_start_s - time.monotonic()

@@ -266,3 +266,20 @@ async def test_a_route_computes_in_one_thread_unless_a_step_may_work_without_the
 
         await asyncio.gather(plan(1), plan(2))
     assert max(counts) == together
+
+
+async def test_a_backlog_of_plans_ends_in_groups_and_in_its_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slow_bodies, "GROUP_S", 60.0)
+    threads = slow_bodies.StaggeredThreads(limit=2)
+    planned = []
+    planned_before_end = {}
+
+    async def plan(number):
+        async with threads.take(head_start_s=60.0):
+            await asyncio.sleep(0)
+            planned.append(number)
+        planned_before_end[number] = len(planned)
+
+    await asyncio.gather(*map(plan, range(8)))
+    assert list(planned_before_end) == list(range(8))
+    assert planned_before_end[0] >= 6
