@@ -26,6 +26,9 @@ UNION SELECT scope, key FROM ledger WHERE message_row = :row"""
 _HAS_ONCE_KEY = f"SELECT 1 FROM ledger WHERE message = ? AND {IS_KEY} AND +scope GLOB 'once:*'"
 _CLAIM_LINK = "claim:"
 """Leads to the key that a released message has claimed at another worker."""
+_HAS_REPLY = f"SELECT 1 FROM ledger WHERE message = ? AND {IS_KEY} AND answer_body IS NOT NULL"
+_REPLY_LINK = "stored-reply:"
+"""Leads to a reply that another worker has copied together with its key."""
 _SENT_ELSEWHERE = "SELECT 1 FROM delivery WHERE message = ? AND (holder IS NOT NULL OR attempts > 0) LIMIT 1"
 
 
@@ -33,6 +36,7 @@ def find_links(db: sqlite3.Connection, family: Family, erased: Mapping[int, Memb
     """The links to what other stores have of these messages: their receipts, and their copies of idempotency keys."""
     own = [item for item in erased.values() if item.row in family.own]
     links = {_CLAIM_LINK + item.uid for item in own if db.execute(_HAS_ONCE_KEY, (item.uid,)).fetchone()}
+    links |= {_REPLY_LINK + item.uid for item in erased.values() if db.execute(_HAS_REPLY, (item.uid,)).fetchone()}
     if db.execute("SELECT 1 FROM keyring UNION ALL SELECT 1 FROM delivery WHERE holder IS NOT NULL").fetchone() is None:
         return links
     links |= {f"receipt:{item.uid}" for item in erased.values() if db.execute(_SENT_ELSEWHERE, (item.row,)).fetchone()}
@@ -62,10 +66,12 @@ def erase_keys(db: sqlite3.Connection, member: Member, *, is_own: bool) -> None:
 
 
 def erase_copied_keys(db: sqlite3.Connection, links: Collection[str]) -> None:
-    """Deletes this store's copies of the keys that other nodes or workers erase."""
+    """Deletes this store's copies of the keys and replies that other nodes or workers erase."""
     claimed = [link.removeprefix(_CLAIM_LINK) for link in links if link.startswith(_CLAIM_LINK)]
     foreign = [(uid,) for uid in claimed if find_row(db, uid) is None]
     db.executemany(f"DELETE FROM ledger WHERE message = ? AND {IS_KEY}", foreign)
+    replied = [(link.removeprefix(_REPLY_LINK),) for link in links if link.startswith(_REPLY_LINK)]
+    db.executemany(f"UPDATE ledger SET answer_body = NULL WHERE message = ? AND {IS_KEY}", replied)
     if any(link.startswith("key:") for link in links):
         found = [key for key in read_names(db, "SELECT scope, key FROM keyring") if _key_link(*key) in links]
         db.executemany("DELETE FROM keyring WHERE scope = ? AND key = ?", stored_names(db, found, "keyring"))
