@@ -122,7 +122,7 @@ class Inbound:
         while await store.query(ordering.has_unplanned_up_to, route, last_message):
             await self._context.clock.sleep(ORDER_POLL_S)
         last = await store.query(ordering.last_row)
-        while await store.query(ordering.has_open_up_to, sorted(planner.route.targets), last):
+        while await store.query(ordering.has_open_up_to, sorted(planner.route.reached_targets), last):
             await self._context.clock.sleep(ORDER_POLL_S)
 
     def _make_acceptor(

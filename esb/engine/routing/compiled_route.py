@@ -214,6 +214,8 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     config_hash: str
     targets: frozenset[str]
     """The receivers whose full backlog refuses a message, also behind other routes. Taps are not among them."""
+    reached_targets: frozenset[str] = frozenset()
+    """The targets that may have deliveries of its messages, also copies and requests."""
     is_ordered: bool = False
     """Whether the route, a route behind it or one of their targets keeps an order."""
     has_trigger: bool = False

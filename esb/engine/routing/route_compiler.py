@@ -120,6 +120,7 @@ class RouteCompiler:
         steps_of_route = partial(list_steps, steps, cases, always, taps)
         # A subscriber reads its topic at its own pace and in its own order.
         routes = RouteGraph(self._config.routes, without=DETACHED_EDGES).reached([spec.name])
+        reached = targets_of(self._config, routes, without=BY_TARGETS)  # members and questions have no line of theirs
         row_keys = compile_held_row_keys(spec, self._config, self.environment)
         return CompiledRoute(
             spec=spec,
@@ -145,7 +146,8 @@ class RouteCompiler:
             namespaces=self._config.namespaces,
             format=self.environment.format,
             targets=self._find_backlogs(spec, routes, steps),
-            is_ordered=self._is_ordered(routes),
+            reached_targets=frozenset(target.name for target in reached),
+            is_ordered=any(map(has_order, routes)) or any(target.keeps_order for target in reached),
             has_trigger=split_index is not None and self._has_trigger(spec),
             reading=find_reading(self._config, spec),
             expects_body=spec.name not in self._config.routes_without_body,
@@ -203,11 +205,6 @@ class RouteCompiler:
         for route in RouteGraph(self._config.routes, ONWARD_EDGES).reached([spec.name]):
             asked += [name for step, name in requests_of(route) if name in self._config.targets and _must_ask(step)]
         return frozenset(targets + asked)
-
-    def _is_ordered(self, routes: Sequence[RouteSpec]) -> bool:
-        """Whether one of these routes or their targets keeps an order. Members and questions have no line of theirs."""
-        targets = targets_of(self._config, routes, without=BY_TARGETS)
-        return any(map(has_order, routes)) or any(target.keeps_order for target in targets)
 
     def _reads_part_count(self, spec: RouteSpec, steps: Iterable[CompiledStep]) -> bool:
         """Whether the configuration, or a file of one of these steps, reads `part.count` for this route."""

@@ -68,6 +68,7 @@ async def test_a_compiled_route_has_the_steps_and_the_order_of_its_targets_but_n
         configured = steps_of(planner.spec, planner.doubts.warnings.config.targets)
         assert [step.spec.place for step in all_steps(planner.route)] == [step.place for step in configured]
         assert planner.route.is_ordered
+        assert planner.route.reached_targets == {"shop", "erp", "archive"}
         assert planner.route.targets == ({"shop"} if way == "copy" else {"shop", "erp"})
 
 
