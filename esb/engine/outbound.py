@@ -111,7 +111,10 @@ class Outbound:
         """Batches, groups and other nodes write to a delivery's row before it is sent. A target that must not get a
         second one needs the row after a crash, and so does a delivery that must keep its numbers."""
         lane = self.lanes.get(rows[0].target)
-        if lane is None or not lane.is_connected or lane.flow.is_paused or lane.outcomes.policy.parks_unknown(rows[0]):
+        if lane is None or not lane.is_connected:
+            return False
+        lane.flow.end_expired_pause()
+        if lane.flow.is_paused or lane.outcomes.policy.parks_unknown(rows[0]):
             return False
         if lane.question is not None or any(map(lane.wrapper.applies_to, {row.media for row in rows})):
             return False

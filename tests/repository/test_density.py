@@ -10,7 +10,7 @@ from support.source_rules import Source, apply_rule, list_sources
 JOINED = "joined assignments"
 BURIED = "`:=` within and, or, or an argument"
 HEAD = "conditions in the head of a for"
-LIMITS = {JOINED: 2359, BURIED: 673, HEAD: 247}
+LIMITS = {JOINED: 2176, BURIED: 628, HEAD: 235}
 """Lower a limit when its count has fallen, and never raise one."""
 
 
@@ -48,6 +48,11 @@ def test_a_dense_habit_does_not_spread(habit):
     findings = apply_rule(find_habits, list_sources())
     counts = Counter(found for of_file in findings.values() for found in of_file)
     assert counts[habit] <= LIMITS[habit]
+
+
+def test_the_way_of_a_message_has_no_dense_habit():
+    way = tuple(f"esb/engine/{folder}/" for folder in ("ingress", "routing", "delivery", "store/outbox"))
+    assert [name for name in apply_rule(find_habits, list_sources()) if name.startswith(way)] == []
 
 
 @pytest.mark.parametrize(

@@ -114,7 +114,7 @@ class FlowControl:
             elif pause.until is None or self._clock.now() < pause.until:
                 await sleep_or_event(self._clock, (pause.until or 0) - self._clock.now(), self._resumed)
             elif pause.probe is None:
-                self._end_expired_pause()
+                self.end_expired_pause()
             else:
                 opens_at = self._closed_until()
                 if opens_at is None:
@@ -127,7 +127,7 @@ class FlowControl:
         """Returns when no operator has the target paused."""
         await self.switch.wait_until_on()
         while True:
-            self._end_expired_pause()
+            self.end_expired_pause()
             if self.pause is None or self.pause.probe is not None:
                 return
             if self.pause.until is None:
@@ -135,10 +135,10 @@ class FlowControl:
             else:
                 await sleep_or_event(self._clock, self.pause.until - self._clock.now(), self._resumed)
 
-    def _end_expired_pause(self) -> None:
+    def end_expired_pause(self) -> None:
         """Ends a pause whose time is over.
 
-        Every check calls this, because a lane without deliveries does not wait for that time.
+        Call it before an attempt, because a lane without deliveries does not wait for that time.
         """
         pause = self.pause
         if pause is None or pause.probe is not None or pause.until is None or self._clock.now() < pause.until:
@@ -165,7 +165,7 @@ class FlowControl:
 
         Unlike `admit`, it also starts the time until the next probe, because no worker waits here for it.
         """
-        self._end_expired_pause()
+        self.end_expired_pause()
         pause = self.pause
         now = self._clock.now()
         if pause is None or pause.probe is None or pause.until is None or now < pause.until:
@@ -177,10 +177,13 @@ class FlowControl:
 
     @property
     def is_paused(self) -> bool:
-        """Whether the target or its connection is paused without probes. An expired pause is ended first."""
-        self._end_expired_pause()
-        has_own_pause = self.pause is not None and self.pause.probe is None
-        return has_own_pause or self.switch.is_off
+        """Whether the target or its connection is paused without probes."""
+        if self.switch.is_off:
+            return True
+        pause = self.pause
+        if pause is None or pause.probe is not None:
+            return False
+        return pause.until is None or self._clock.now() < pause.until
 
     @property
     def current_pause(self) -> Pause | None:

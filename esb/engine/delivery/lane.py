@@ -354,6 +354,7 @@ class Lane:
             except asyncio.CancelledError:
                 self._release(batch)
                 raise
+            self.flow.end_expired_pause()
             if self._draining or self.flow.is_paused or not has_permit:
                 self._requeue(batch)
                 return
