@@ -28,7 +28,7 @@ prepare_lxml()
 _CHUNK_BYTES: Final = 512
 _MISPLACED: Final = ("SCHEMAV_CVC_ELT_1", "SCHEMAV_ELEMENT_CONTENT")
 """The validator's names for an unknown root, and for an unexpected or missing element."""
-_BARE_ROOT: Final = re.compile(rb'(?:<\?xml [^>]*+>\s*+)?<[\w.-]++(?: (?!xmlns)[\w.-]++="[^"]*+")*+>')
+_BARE_ROOT: Final = re.compile(rb'(?:<\?xml [^>]*+>\s*+)?<[\w.-]++(?> (?!xmlns)[\w.-]++="[^"]*+")*+>')
 """The start of a document whose root has no namespace."""
 
 
