@@ -72,12 +72,13 @@ async def test_rewritten_rows_are_recognised_by_their_values(before: str, after:
 
 
 @pytest.mark.slow
-async def test_a_correction_with_another_separator_is_quarantined() -> None:
-    async with open_harness(CONFIG) as bus:
+@pytest.mark.parametrize(("option", "expected"), [("", ("abcd", 0)), (', delimiter = ","', ("acd", 1))])
+async def test_a_correction_with_another_separator_is_read_unless_one_is_declared(option, expected) -> None:
+    async with open_harness(CONFIG.replace('read = "csv"', f'read = "csv"{option}')) as bus:
         await drop(bus, rows("#", "many"))
         await drop(bus, rows("#").replace(",", ";"))
         reasons = [letter.reason for letter in await held_items.found(bus.bus.store, "quarantine")]
-        assert (sent(bus), sum('delimiter = ";"' in reason for reason in reasons)) == ("acd", 1)
+        assert (sent(bus), sum('delimiter = ";"' in reason for reason in reasons)) == expected
 
 
 @pytest.mark.slow
