@@ -306,10 +306,17 @@ class Message(Struct, frozen=True, kw_only=True):
         data: bytes = self.codec.encode(tree_for(self.codec, self.untyped_body()), self.memory)
         return data
 
-    def _note_other_form(self) -> None:
-        """Gives a notice for bytes whose delimiter, encoding or title the read has found by itself."""
+    def has_found_form(self) -> bool:
+        """Whether the read has found a delimiter, an encoding or a title that its options do not name."""
+        has_other_form = getattr(self.codec, "has_other_form", None)
+        if has_other_form is None:
+            return False
         has_found_mark = self.origin is not None and self.origin.found_mark
-        if has_found_mark or self.codec.has_other_form(self.raw):
+        return bool(has_found_mark or has_other_form(self.raw))
+
+    def _note_other_form(self) -> None:
+        """Gives a notice for bytes that are sent on in a found form."""
+        if self.has_found_form():
             remedy = 'add { write = "csv" } to send one form, or name that form in the read'
             note_guess("CSV is sent on with its sender's delimiter, encoding or title", remedy, is_information=True)
 

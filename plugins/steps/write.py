@@ -193,10 +193,7 @@ class Write:
         that it writes differ from the format that was read."""
         if self._keeps is None:
             return True
-        if not self._keeps(message.codec):
-            return False
-        has_other_form = getattr(message.codec, "has_other_form", None)
-        return has_other_form is None or not (message.mark_of_codec() or has_other_form(message.raw))
+        return bool(self._keeps(message.codec)) and not message.has_found_form()
 
 
 def _note_absent_list(arrays: Arrays | None, tree: Any) -> None:
