@@ -319,6 +319,58 @@ async def test_a_caller_gets_the_reply_that_its_called_route_has_given_late() ->
         assert await is_finished(bus, uid)
 
 
+IMPATIENT_CALLS = {
+    "ask": '{ ask = "route:a", with = "{body}", timeout = "10m" }',
+    "saga": '{ saga = [{ ask = "route:a", with = "{body}" }], timeout = "10m" }',
+}
+
+
+@pytest.mark.slow
+async def test_a_release_does_not_repeat_a_called_message_that_waits_for_an_earlier_number() -> None:
+    resequence = '{ resequence = "{body.number}", gap = "15m" }'
+    async with open_harness(config_text(call("a"), a=f"{resequence}, {CREATE}")) as bus:
+        uid = await refused(bus, ORDER | {"number": 5})
+        await release(bus, uid)
+        await bus.advance(1800)
+        await release(bus, uid)
+        assert counts(bus, "create", "out") == [1, 1]
+        assert await is_finished(bus, uid)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step", IMPATIENT_CALLS)
+async def test_a_released_caller_waits_for_its_called_message_that_is_behind_another_one(step: str) -> None:
+    text = config_text(IMPATIENT_CALLS[step], a=f"{FIND}, {CREATE}") + 'order_by = "{body.note}"'
+    async with open_harness(text) as bus:
+        bus.targets["find"].answer(*["down"] * 1000)
+        bus.targets["create"].answer(*[reply()] * 3)
+        uids = [(await bus.send("r", json.dumps(ORDER | {"ref": ref}))).id for ref in ("A-1", "A-2")]
+        await bus.advance(660)
+        assert [(await fate(bus, uid))[0] for uid in uids] == ["quarantined"] * 2
+        await release(bus, None)
+        bus.targets["find"].forget()
+        bus.targets["find"].answer(*[reply()] * 3)
+        await bus.advance(600)
+        assert counts(bus, "create", "out") == [2, 2]
+        assert await is_finished(bus, uids[1])
+
+
+@pytest.mark.slow
+async def test_a_caller_and_its_called_message_that_are_both_held_write_once() -> None:
+    lenient = '{ ask = ["route:a"], with = "{body}", missing = "null", into = "local.a" }'
+    to_number = '{ set = { "body.note" = "int(body.note)" } }'
+    async with open_harness(config_text(lenient, CONFIRM, a=f"{to_number}, {CREATE}")) as bus:
+        uid = await refused(bus)
+        held = await held_items.found(bus.bus.store, "quarantine")
+        assert len(held) == 2
+        for item in held:
+            await correct(bus, item.id, note="2")
+        await release(bus, uid)
+        await release(bus, None)
+        assert counts(bus, "create", "out") == [1, 1]
+        assert await is_finished(bus, uid)
+
+
 @pytest.mark.slow
 async def test_a_release_of_all_items_writes_once_in_a_called_route() -> None:
     async with open_harness(config_text(call("a"), a=call("b"), b=f"{CREATE}, {CONFIRM}")) as bus:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.facts import IS_REQUEST, step_of_request
-from esb.engine.store.outbox.rows import DECODE_ERRORS, HAS_RECIPIENTS, pack, read_params, unpack_response
+from esb.engine.store.outbox.rows import DECODE_ERRORS, HAS_RECIPIENTS, HELD_STATES, pack, read_params, unpack_response
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged.sequential_requests import REQUEST_COLUMNS, AnswerRow, RequestRow, may_have_acted
 from esb.message.delivery_marks import REQUEST_ID_KEY, RepeatChoice
@@ -32,10 +32,13 @@ ORDER BY step, nr, rowid"""
 _REQUESTS: Final = f"SELECT {REQUEST_COLUMNS} FROM delivery WHERE message = ? AND {IS_REQUEST} ORDER BY nr"
 _SENT: Final = """SELECT m.uid, d.params, d.crashes OR NOT EXISTS (SELECT 1 FROM attempt WHERE delivery = d.id)
 FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
+_HAS_BEGUN: Final = """EXISTS (SELECT 1 FROM delivery WHERE message = m.id)
+OR EXISTS (SELECT 1 FROM message WHERE parent = m.id)"""
+_MAY_BEGIN: Final = f"m.state = 'open' OR m.state IN {HELD_STATES}"
 _CALLED: Final = f"""SELECT m.id, m.state, a.data FROM message m
 LEFT JOIN answer a ON a.message = m.id AND a.step = {SENDER_STEP}
 WHERE m.parent = ? AND m.made = 'call' AND m.route = ? AND m.part = ? AND m.body IS NOT NULL
-AND (EXISTS (SELECT 1 FROM delivery WHERE message = m.id) OR EXISTS (SELECT 1 FROM message WHERE parent = m.id))"""
+AND ({_HAS_BEGUN} OR {_MAY_BEGIN})"""
 _KEEP: Final = "INSERT INTO answer (message, step, target, about, data, kept) VALUES (?, ?, ?, ?, ?, '')"
 
 
@@ -52,8 +55,8 @@ class Choice(Struct, frozen=True):
 class EarlierRequest(Answer, frozen=True, kw_only=True):
     """A request from before a release, with its answer. `id` is the id that its target got, `nr` the number of its
     delivery. `label` names its step, and is empty in older stores. `called` is the row of the message in a called route
-    that has begun its work. `choice` is that of the last release. `sent_by` is the row of the message from which it was
-    inherited; without a `target` it stands for all requests that this message has by now."""
+    that has begun its work, or still can. `choice` is that of the last release. `sent_by` is the row of the message
+    from which it was inherited; without a `target` it stands for all requests that this message has by now."""
 
     target: str = ""
     label: str = ""
