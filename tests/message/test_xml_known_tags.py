@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from lxml import etree
+from support.profiles import count_python_calls
 
 from esb import ElementOrder, MessageError
 from esb.message import xml_known_tags, xml_pieces
@@ -119,9 +120,9 @@ def order_with_lines() -> ElementOrder:
 def test_a_longer_document_with_known_tags_takes_few_calls_for_a_line(line: bytes, calls: int) -> None:
     order = order_with_lines()
     order.apply(b"<a>%b</a>" % line, namespaces="all")
-    with cProfile.Profile(builtins=False) as profile:
+    with cProfile.Profile() as profile:
         order.apply(b"<a>%b</a>" % (line * 200), namespaces="all")
-    assert sum(entry.callcount for entry in profile.getstats()) < calls * 200
+    assert count_python_calls(profile) < calls * 200
 
 
 def test_a_document_with_more_tags_than_are_kept_is_ordered(monkeypatch: pytest.MonkeyPatch) -> None:

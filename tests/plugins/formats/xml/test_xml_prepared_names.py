@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from esb_plugins.formats.xml import writer
 from esb_plugins.formats.xml.writer import WriteOptions, Writer
+from support.profiles import count_python_calls
 
 from esb import EncodeError
 
@@ -80,6 +81,6 @@ def test_a_used_writer_agrees_with_a_new_one_that_knows_no_plain_values_or_colum
 
 def test_a_line_with_prefixes_attributes_and_typed_values_takes_few_calls() -> None:
     line = {"p:ID": 1, "p:Due": date(2026, 3, 1), "q:Price": {"@currency": "EUR", "#text": Decimal("1.50")}}
-    with cProfile.Profile(builtins=False) as profile:
+    with cProfile.Profile() as profile:
         Writer(WriteOptions(namespaces=NAMESPACES, indent=2)).write({"R": {"q:Line": [line] * 200}})
-    assert sum(entry.callcount for entry in profile.getstats()) < 2 * 200
+    assert count_python_calls(profile) < 2 * 200
