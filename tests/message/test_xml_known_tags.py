@@ -122,7 +122,7 @@ def test_a_longer_document_with_known_tags_takes_few_calls_for_a_line(line: byte
     order.apply(b"<a>%b</a>" % line, namespaces="all")
     with cProfile.Profile() as profile:
         order.apply(b"<a>%b</a>" % (line * 200), namespaces="all")
-    assert count_python_calls(profile) < calls * 200
+    assert count_python_calls(profile).total() < calls * 200
 
 
 def test_a_document_with_more_tags_than_are_kept_is_ordered(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -83,4 +83,4 @@ def test_a_line_with_prefixes_attributes_and_typed_values_takes_few_calls() -> N
     line = {"p:ID": 1, "p:Due": date(2026, 3, 1), "q:Price": {"@currency": "EUR", "#text": Decimal("1.50")}}
     with cProfile.Profile() as profile:
         Writer(WriteOptions(namespaces=NAMESPACES, indent=2)).write({"R": {"q:Line": [line] * 200}})
-    assert count_python_calls(profile) < 2 * 200
+    assert count_python_calls(profile).total() < 2 * 200

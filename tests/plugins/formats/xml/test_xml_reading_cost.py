@@ -9,6 +9,7 @@ from collections import Counter
 import pytest
 from esb_plugins.formats.xml.parser import check_attribute_count
 from support.open_codecs import xml_codec
+from support.profiles import count_python_calls
 
 from esb import DecodeError
 
@@ -22,11 +23,7 @@ def calls_of_read(text: str, *, before: str = "") -> Counter[str]:
     codec.decode(text.encode())
     with cProfile.Profile() as profile:
         codec.decode(text.encode())
-    calls: Counter[str] = Counter()
-    for entry in profile.getstats():
-        if not isinstance(entry.code, str):
-            calls[entry.code.co_name] += entry.callcount
-    return calls
+    return count_python_calls(profile)
 
 
 def order(lines: int) -> str:
