@@ -84,6 +84,8 @@ def mend(text: str) -> str:
 
 async def discard_item(world: World, item: Item) -> None:
     world.log.append(f"  {item}")
+    if item.is_list:
+        world.judge.deleting_lists.discard(world.judge.name_file(item.row))
     await world.post("/held/{kind}/discard", kind=item.kind, ids=[item.id])
 
 

@@ -7,6 +7,8 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, NamedTuple
 
+from support.week.deleting_lists import DeletingLists
+
 Lists = Literal["", "replace", "equal"]
 """How a target takes a file as its whole list: in one transaction, or row by row before it deletes the others."""
 
@@ -42,6 +44,7 @@ class Judge:
     def __init__(self, steps: Sequence[str], overwrites: bool, lists: Lists = "") -> None:
         self.rows: dict[str, Row] = {}
         self._lists, self._file_of = lists, dict[str, list[str]]()
+        self.deleting_lists = DeletingLists()
         self.given_up: set[str] = set()
         """Rows that the operator has discarded of their own will. A discard on the advice of esb excuses nothing."""
         self.insisted: set[str] = set()
@@ -52,6 +55,9 @@ class Judge:
     def add(self, rows: Sequence[Row]) -> None:
         self.rows |= {row.id: row for row in rows}
         self._file_of |= dict.fromkeys(ids := [row.id for row in rows], ids)
+
+    def name_file(self, id: str) -> str:
+        return self._file_of[id][0]
 
     def with_fellows(self, id: str) -> list[str]:
         """The rows that share the fate of this one."""
@@ -86,8 +92,15 @@ class Judge:
         values = [write for write in writes if write.step[0] == "shop"]
         for at, write in enumerate(values):
             before = [other.id for other in values[:at] if other.target == write.target]
+            before = [other for other in before if self._concerns(other, write, at)]
             is_outdated = write.id not in self.insisted and self.has_newer(write.id, before)
             assert not is_outdated, f"R14: {write} has overwritten a newer value"
+
+    def _concerns(self, other: str, write: Write, at: int) -> bool:
+        """In a table that is kept equal, a row says something about other keys only through the list of its file."""
+        if self._lists != "equal" or self.rows[other].sku == self.rows[write.id].sku:
+            return True
+        return self.deleting_lists.is_in_force(self.name_file(other), write.target, at)
 
     def check(self, writes: Sequence[Write]) -> None:
         """The rules that hold at any time."""

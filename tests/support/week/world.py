@@ -38,6 +38,10 @@ class Item(NamedTuple):
     id: str
 
     @property
+    def is_list(self) -> bool:
+        return self.body.startswith('{"esb list"')
+
+    @property
     def joined_rows(self) -> list[str]:
         """The ids in a delivery of several rows."""
         return find_ids(self.body) if self.body.startswith("[") else []
@@ -100,6 +104,7 @@ class World:
         self.log.append(f"  send {'; '.join(' '.join(row) for row in rows)}")
         self.sent.append(rows)
         self.judge.add(rows)
+        self.judge.deleting_lists.targets[rows[0].id] = self.settings.to
         await self._hand_over(len(self.sent) - 1, age_s)
 
     async def _hand_over(self, number: int, age_s: float = 0) -> None:
@@ -146,6 +151,9 @@ class World:
                 body = (found["edited"] or (None if is_message else found["failing"]) or found["original"])["text"]
                 ids = find_ids(body) or find_ids(found["original"]["text"])  # a list has only the keys of held rows
                 items.append(Item(ids[0], kind, is_message, body, found["reason"], found["id"]))
+        if self.target.lists == "equal":
+            files = {self.judge.name_file(item.row) for item in items if item.is_list}
+            self.judge.deleting_lists.note_held(files, len(self.system.writes()))
         return sorted(items)
 
     def excuse(self, writes: Sequence[Write], rule: str) -> None:
