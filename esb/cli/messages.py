@@ -312,7 +312,7 @@ def _print_delivery(row: DeliveryDetails, *, has_rows: bool) -> None:
     elif row["waits"] is not None:
         print_line(f"   {row['waits']['why']}; to do: {row['waits']['do']}")
     else:
-        print_line(f"   {row['ended']}  {row['state']}: {row['reason']}")
+        print_line(f"   {row['ended']}  {row['state']}: {row['reason']}".removesuffix(": "))
 
 
 add_verbs(messages)
