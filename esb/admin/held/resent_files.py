@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.file_contents import FileContents
+from esb.admin.held.passed_calls import warn_of_passed_work
 from esb.admin.store.dead_letter_queries import DeadLetter, read_by_row
 from esb.config.model import Config, RouteSpec
 from esb.config.repeated_rows import expects_repeats, find_doubling_age, list_file_routes
@@ -114,7 +115,7 @@ async def warn_of_repeats(control: ControlBus, letters: Sequence[DeadLetter]) ->
     duplicates = sum(item.cause == "duplicate" for item in letters)
     if duplicates:
         warnings.append(f"items that were held as duplicates, and arrive twice: {duplicates}")
-    return warnings
+    return warnings + await control.query(warn_of_passed_work, letters)
 
 
 def _name_wholes(db: sqlite3.Connection, held: Sequence[int]) -> dict[int, str]:

@@ -89,7 +89,7 @@ def decide_repeat(
 
 
 def _may_have_written(earlier: EarlierRequest, target: CompiledTarget) -> bool:
-    return has_succeeded(earlier, once=target.responds_once) or earlier.unsure
+    return has_succeeded(earlier, once=target.responds_once) or earlier.unsure or earlier.is_from_group
 
 
 def _find_earlier(

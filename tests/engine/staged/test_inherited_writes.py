@@ -171,6 +171,15 @@ async def test_a_returned_row_with_a_changed_reason_repeats_no_write(name: str, 
         assert ("have made writes" in str(await reasons(bus, "parked"))) == has_written
 
 
+async def test_a_called_message_that_failed_before_its_first_write_holds_no_correction() -> None:
+    check = '{ set = { "local.terms" = "int(body.terms)" } }'
+    async with open_harness(config_text("", is_called=True).replace(WRITES, f"{check}, {WRITES}")) as bus:
+        script(bus)
+        await drop(bus, "a,x,1", "b,1,1")
+        await drop(bus, "a,1,1,2,other words (line 2)", head="id,terms,n,line,reason")
+        assert (created(bus), sent(bus)) == ("ab", "ab")
+
+
 async def refuse_first_version(delivery: Delivery) -> str:
     return "422" if json.loads(await delivery.body())["n"] == "1" else "ok"
 

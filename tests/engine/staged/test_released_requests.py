@@ -8,8 +8,24 @@ from typing import Any
 
 import pytest
 from support import held_items
-from support.message_outcomes import balanced, fate
+from support.message_outcomes import fate
 from support.paired_cases import paired
+from support.released_orders import (
+    CONFIRM,
+    CREATE,
+    FIND,
+    ORDER,
+    SAGA,
+    call,
+    config_text,
+    correct,
+    counts,
+    ids,
+    is_finished,
+    refused,
+    release,
+    reply,
+)
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held, show_held
@@ -17,91 +33,12 @@ from esb.admin.held.failed_deliveries import Planning, try_items
 from esb.admin.store.dead_letter_queries import Selection
 from esb.admin.store.replay import Selected
 from esb.config.loader import load
-from esb.engine.store.journal_chain import OperatorAction
 from esb.plugin.registry import load_plugins
 from esb.plugin.targets import Reply
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
-CONFIG = """esb = 2
-[defaults]
-owner = "tests@example.org"
-[retry.short]
-transient = { attempts = 1 }
-[target.find]
-http = "GET http://127.0.0.1:1/{body}"
-[target.create]
-http = "POST http://127.0.0.1:1/create"
-retry = "short"
-[target.cancel]
-http = "POST http://127.0.0.1:1/cancel"
-[target.confirm]
-http = "POST http://127.0.0.1:1/confirm"
-[target.out]
-http = "POST http://127.0.0.1:1/out"
-[route.r]
-from = { http = "POST /r" }
-do = [{ read = "json" }, STEPS]
-to = ["out"]
-"""
-FIND = '{ enrich = "find", with = "{body.ref}", into = "local.found" }'
-CREATE = '{ enrich = "create", with = "{body.ref} {uuid()} {now}", into = "local.order" }'
-CONFIRM = '{ enrich = "confirm", with = "{body.note}", into = "local.confirmed" }'
-CALL = '{ enrich = "route:NAME", with = "{body}", into = "local.NAME" }'
-SAGA = '{ saga = [{ ask = "create", with = "{body.ref}"UNDO }, { ask = "confirm" }] }'
-ORDER = {"ref": "A-1", "note": "first"}
-ACT = OperatorAction(what="test")
 UNNAMED_BODIES = """SELECT id FROM body b WHERE NOT EXISTS (SELECT 1 FROM message WHERE b.id IN (body, edited))
 AND NOT EXISTS (SELECT 1 FROM delivery WHERE b.id IN (body, edited))"""
-
-
-def config_text(*steps: str, **called: str) -> str:
-    routes = (
-        f'[route.{name}]\nfrom = {{ route = true }}\ndo = [{{ read = "json" }}, {inner}, {{ reply = "yes" }}]\n'
-        for name, inner in called.items()
-    )
-    return CONFIG.replace("STEPS", ", ".join(steps)) + "".join(routes)
-
-
-def call(name: str) -> str:
-    return CALL.replace("NAME", name)
-
-
-def reply(value: Any = 7) -> Reply:
-    return Reply(status=200, body=json.dumps({"id": value}).encode())
-
-
-async def refused(bus: Harness, body: Any = ORDER) -> str:
-    """Sends an order whose first confirmation is refused."""
-    for name in ("find", "create"):
-        bus.targets[name].answer(*[reply(number) for number in range(7, 17)])
-    bus.targets["confirm"].answer("422", *[reply()] * 5)
-    uid = (await bus.send("r", json.dumps(body))).id
-    await bus.advance(60)
-    return uid
-
-
-async def release(bus: Harness, uid: str | None, kind: str = "quarantine", **more: Any) -> Any:
-    which = {"all": True} if uid is None else {"ids": [uid]}
-    response = await release_held(create_control_bus(bus.bus), {"kind": kind, **which, **more})
-    await bus.advance(60)
-    return response
-
-
-async def correct(bus: Harness, uid: str, **fields: str) -> None:
-    await held_items.edit(bus.bus.store, uid, json.dumps(ORDER | fields).encode(), ACT)
-
-
-def ids(bus: Harness, target: str) -> list[str]:
-    return [item.id for item in bus.targets[target].received]
-
-
-def counts(bus: Harness, *targets: str) -> list[int]:
-    return [len(ids(bus, name)) for name in targets or ("create", "confirm", "out")]
-
-
-async def is_finished(bus: Harness, uid: str) -> bool:
-    held = [item for kind in ("quarantine", "dead") for item in await held_items.found(bus.bus.store, kind)]
-    return (await fate(bus, uid))[0] == "done" and not held and await balanced(bus)
 
 
 @pytest.mark.slow
@@ -316,67 +253,6 @@ async def test_a_caller_gets_the_reply_that_its_called_route_has_given_late() ->
         await release(bus, None, "dead")
         await release(bus, uid)
         assert counts(bus, "confirm", "out") == [2, 1]
-        assert await is_finished(bus, uid)
-
-
-IMPATIENT_CALLS = {
-    "ask": '{ ask = "route:a", with = "{body}", timeout = "10m" }',
-    "saga": '{ saga = [{ ask = "route:a", with = "{body}" }], timeout = "10m" }',
-}
-
-
-@pytest.mark.slow
-async def test_a_release_does_not_repeat_a_called_message_that_waits_for_an_earlier_number() -> None:
-    resequence = '{ resequence = "{body.number}", gap = "15m" }'
-    async with open_harness(config_text(call("a"), a=f"{resequence}, {CREATE}")) as bus:
-        uid = await refused(bus, ORDER | {"number": 5})
-        await release(bus, uid)
-        await bus.advance(1800)
-        await release(bus, uid)
-        assert counts(bus, "create", "out") == [1, 1]
-        assert await is_finished(bus, uid)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("step", IMPATIENT_CALLS)
-async def test_a_released_caller_waits_for_its_called_message_that_is_behind_another_one(step: str) -> None:
-    text = config_text(IMPATIENT_CALLS[step], a=f"{FIND}, {CREATE}") + 'order_by = "{body.note}"'
-    async with open_harness(text) as bus:
-        bus.targets["find"].answer(*["down"] * 1000)
-        bus.targets["create"].answer(*[reply()] * 3)
-        uids = [(await bus.send("r", json.dumps(ORDER | {"ref": ref}))).id for ref in ("A-1", "A-2")]
-        await bus.advance(660)
-        assert [(await fate(bus, uid))[0] for uid in uids] == ["quarantined"] * 2
-        await release(bus, None)
-        bus.targets["find"].forget()
-        bus.targets["find"].answer(*[reply()] * 3)
-        await bus.advance(600)
-        assert counts(bus, "create", "out") == [2, 2]
-        assert await is_finished(bus, uids[1])
-
-
-@pytest.mark.slow
-async def test_a_caller_and_its_called_message_that_are_both_held_write_once() -> None:
-    lenient = '{ ask = ["route:a"], with = "{body}", missing = "null", into = "local.a" }'
-    to_number = '{ set = { "body.note" = "int(body.note)" } }'
-    async with open_harness(config_text(lenient, CONFIRM, a=f"{to_number}, {CREATE}")) as bus:
-        uid = await refused(bus)
-        held = await held_items.found(bus.bus.store, "quarantine")
-        assert len(held) == 2
-        for item in held:
-            await correct(bus, item.id, note="2")
-        await release(bus, uid)
-        await release(bus, None)
-        assert counts(bus, "create", "out") == [1, 1]
-        assert await is_finished(bus, uid)
-
-
-@pytest.mark.slow
-async def test_a_release_of_all_items_writes_once_in_a_called_route() -> None:
-    async with open_harness(config_text(call("a"), a=call("b"), b=f"{CREATE}, {CONFIRM}")) as bus:
-        uid = await refused(bus)
-        await release(bus, None)
-        assert counts(bus) == [1, 2, 1]
         assert await is_finished(bus, uid)
 
 

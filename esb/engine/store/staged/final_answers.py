@@ -17,6 +17,7 @@ from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.facts import IS_REQUEST, step_of_request
 from esb.engine.store.outbox.rows import DECODE_ERRORS, HAS_RECIPIENTS, HELD_STATES, pack, read_params, unpack_response
 from esb.engine.store.sqlite.selects import select_value
+from esb.engine.store.staged.passed_work import has_joined_group
 from esb.engine.store.staged.sequential_requests import REQUEST_COLUMNS, AnswerRow, RequestRow, may_have_acted
 from esb.message.delivery_marks import REQUEST_ID_KEY, RepeatChoice
 from esb.plugin.remote_steps import UNDO_PREFIX, Answer, Question, requested_route
@@ -32,7 +33,7 @@ ORDER BY step, nr, rowid"""
 _REQUESTS: Final = f"SELECT {REQUEST_COLUMNS} FROM delivery WHERE message = ? AND {IS_REQUEST} ORDER BY nr"
 _SENT: Final = """SELECT m.uid, d.params, d.crashes OR NOT EXISTS (SELECT 1 FROM attempt WHERE delivery = d.id)
 FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
-_HAS_BEGUN: Final = """EXISTS (SELECT 1 FROM delivery WHERE message = m.id)
+_HAS_BEGUN: Final = """m.state = 'gathered' OR EXISTS (SELECT 1 FROM delivery WHERE message = m.id)
 OR EXISTS (SELECT 1 FROM message WHERE parent = m.id)"""
 _MAY_BEGIN: Final = f"m.state = 'open' OR m.state IN {HELD_STATES}"
 _CALLED: Final = f"""SELECT m.id, m.state, a.data FROM message m
@@ -65,6 +66,8 @@ class EarlierRequest(Answer, frozen=True, kw_only=True):
     called: int | None = None
     choice: Choice | None = None
     sent_by: int | None = None
+    is_from_group: bool = False
+    """The reply has come from a group, which cannot be made again. So even a "not found" is final."""
 
     def with_choice(self, choice: Choice | None) -> EarlierRequest:
         """Only a call keeps the ids of other writes, for its message in the called route."""
@@ -155,7 +158,8 @@ def _with_called(db: sqlite3.Connection, message: int, item: EarlierRequest) -> 
     if late is not None and not item.done:
         names = {name: getattr(item, name) for name in ("about", "target", "label", "id", "nr", "sent_by")}
         item = replace(unpack_response(late, EarlierRequest), **names)
-    return replace(item, called=row, unsure=state == "open" and not item.done)
+    is_from_group = item.done and row is not None and has_joined_group(db, row)
+    return replace(item, called=row, unsure=state == "open" and not item.done, is_from_group=is_from_group)
 
 
 def keep_earlier_requests(db: sqlite3.Connection, message: int, choice: Choice | None) -> None:

@@ -19,6 +19,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import SUCCESSOR_ORIGINS
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, find_row
 from esb.engine.store.staged import step_requests
+from esb.engine.store.staged.passed_work import WITH_SUCCESSORS
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer, requested_route
 from esb.plugin.targets import Reply
 
@@ -29,11 +30,7 @@ JOIN message m ON m.id = up.id WHERE up.made NOT IN {SUCCESSOR_ORIGINS}"""
 _QUESTION = """SELECT d.id, d.message, d.nr, d.target, d.state, d.expires FROM message c
 JOIN delivery d ON d.message = c.parent AND d.target = ? || c.route AND d.nr = c.part
 WHERE c.id = ?"""
-_DOWN = f"""WITH RECURSIVE down (id, made, route, stage, state, reason) AS (
-SELECT id, made, route, stage, state, reason FROM message WHERE id = :top
-UNION ALL SELECT m.id, m.made, m.route, m.stage, m.state, m.reason FROM message m JOIN down ON m.parent = down.id
-WHERE m.made IN {SUCCESSOR_ORIGINS})"""
-_HAS_OPEN_WORK = f"""{_DOWN} SELECT 1 FROM down WHERE stage <> ''
+_HAS_OPEN_WORK = f"""{WITH_SUCCESSORS} SELECT 1 FROM down WHERE stage <> ''
 OR (state = 'open' AND NOT EXISTS (SELECT 1 FROM delivery WHERE message = down.id AND ended_at IS NULL))
 OR (state = 'gathered' AND NOT EXISTS (SELECT 1 FROM down WHERE made = 'gathered')
 AND NOT (EXISTS (SELECT 1 FROM down WHERE state IN {HELD_STATES})
@@ -42,10 +39,10 @@ OR EXISTS (SELECT 1 FROM delivery WHERE message = down.id AND target = :target A
 AND ended_at IS NULL)
 LIMIT 1"""
 """Something is still to be planned, waits for other messages, or is on its way to the target."""
-_CAME_TO = f"""{_DOWN} SELECT d.state, min({opened("d.error")})
+_CAME_TO = f"""{WITH_SUCCESSORS} SELECT d.state, min({opened("d.error")})
 FROM down CROSS JOIN delivery d ON d.message = down.id
 WHERE d.target = :target AND d.{IS_TO_RECIPIENT} GROUP BY d.state"""
-_SET_ASIDE = f"""{_DOWN} SELECT state, reason FROM down WHERE (state IN ('quarantined', 'unmatched')
+_SET_ASIDE = f"""{WITH_SUCCESSORS} SELECT state, reason FROM down WHERE (state IN ('quarantined', 'unmatched')
 OR (state = 'dead' AND route = :route))
 AND (:route IS NULL OR route = :route OR NOT EXISTS (SELECT 1 FROM down CROSS JOIN delivery d ON d.message = down.id))
 LIMIT 1"""
@@ -213,7 +210,7 @@ def _read_route(db: sqlite3.Connection, row: int) -> str:
 
 def _missing_reply_reason(db: sqlite3.Connection, called: int) -> str:
     """Why no reply will come of a called message; "" while one may."""
-    family = db.execute(f"{_DOWN} SELECT stage, state, reason FROM down", {"top": called}).fetchall()
+    family = db.execute(f"{WITH_SUCCESSORS} SELECT stage, state, reason FROM down", {"top": called}).fetchall()
     if any(stage for stage, _, _ in family):
         return ""
     ends = [(state, reason) for _, state, reason in family if state != "open"]

@@ -15,6 +15,7 @@ from esb.engine.store.staged import inherited
 from esb.engine.store.staged.continuation import plan_again
 from esb.engine.store.staged.edited_bodies import correct_message
 from esb.engine.store.staged.final_answers import SENDER_STEP, Choice
+from esb.engine.store.staged.passed_work import has_joined_group, is_spent
 from esb.message.delivery_marks import release_marks, without_release
 from esb.plugin.remote_steps import ROUTE_PREFIX
 
@@ -45,15 +46,18 @@ def resume_call(
     transaction: Transaction, caller: int, call: ResumedCall, new: NewMessage
 ) -> list[StoredDelivery] | None:
     """Lets the stored message answer in the place of the `new` one. Returns the deliveries that its refused ones had
-    blocked; None when it is gone, or answers another request."""
+    blocked; None when it is gone, answers another request, or cannot start anew."""
     db = transaction.db
     if (found := db.execute(_CALLED, (call.row, call.nr)).fetchone()) is None:
         return None
     state, has_replied = found
+    starts_anew = call.choice is not None and call.choice.name == "from-start"
+    if starts_anew and not has_replied and is_spent(db, call.row):
+        return None
     for (request,) in db.execute(_AWAITED, (call.row, caller)).fetchall():  # else that caller would wait for ever
         transitions.end_call(transaction, request, "dropped", "a correction of this message has taken the call over")
     db.execute(_MOVE, {"nr": new.part, "caller": caller, "row": call.row})
-    if state == "open" or (has_replied and call.not_found_at is None):
+    if state == "open" or (has_replied and call.not_found_at is None) or has_joined_group(db, call.row):
         transaction.reply_notices.append((call.row, None, ""))
         return []
     if call.is_changed:

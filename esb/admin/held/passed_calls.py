@@ -1,0 +1,29 @@
+"""Warns where the correction of a caller cannot reach the work of its called route."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator, Sequence
+
+from esb.admin.store.dead_letter_queries import DeadLetter
+from esb.engine.store.staged.final_answers import read_earlier_requests
+from esb.engine.store.staged.passed_work import has_joined_group, has_unfinished_successor
+
+
+def warn_of_passed_work(db: sqlite3.Connection, letters: Sequence[DeadLetter]) -> list[str]:
+    corrected = [item for item in letters if item.edited and not item.target]
+    return [
+        f"the correction of {item.id} does not reach what {target} has split, gathered or handed over; "
+        f"correct those messages too: esb trace {item.id}"
+        for item in corrected
+        for target in dict.fromkeys(_list_passing_routes(db, item.row))
+    ]
+
+
+def _list_passing_routes(db: sqlite3.Connection, caller: int) -> Iterator[str]:
+    for request in read_earlier_requests(db, caller):
+        if request.called is None or request.done:
+            continue
+        if has_joined_group(db, request.called) or has_unfinished_successor(db, request.called):
+            yield request.target
+        yield from _list_passing_routes(db, request.called)

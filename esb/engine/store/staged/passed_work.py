@@ -1,0 +1,39 @@
+"""Finds the work that a message has passed on to its parts, its group or another route."""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Final
+
+from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
+from esb.engine.store.outbox.rows import HELD_STATES
+from esb.engine.store.records import SUCCESSOR_ORIGINS
+
+WITH_SUCCESSORS: Final = f"""WITH RECURSIVE down (id, made, route, stage, state, reason) AS (
+SELECT id, made, route, stage, state, reason FROM message WHERE id = :top
+UNION ALL SELECT m.id, m.made, m.route, m.stage, m.state, m.reason FROM message m JOIN down ON m.parent = down.id
+WHERE m.made IN {SUCCESSOR_ORIGINS})"""
+"""Defines `down`: the message `:top`, and all that go on in its place."""
+_IN_GROUP: Final = f"""{WITH_SUCCESSORS} SELECT 1 FROM message m WHERE m.id = :top AND (m.state = 'gathered'
+OR (m.state = 'split' AND m.parts > 0 AND EXISTS (SELECT 1 FROM down WHERE 'gathered' IN (state, made))))"""
+_UNFINISHED: Final = f"""{WITH_SUCCESSORS} SELECT 1 FROM down
+WHERE id <> :top AND (state = 'open' OR state IN {HELD_STATES}) LIMIT 1"""
+_PASSED_ON: Final = f"""SELECT 1 FROM message m WHERE m.id = ? AND (m.state IN ('split', 'gathered')
+OR (m.state = 'done' AND EXISTS (SELECT 1 FROM message WHERE parent = m.id AND made = 'route')
+AND NOT EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND {IS_TO_RECIPIENT})))"""
+
+
+def has_joined_group(db: sqlite3.Connection, row: int) -> bool:
+    """Whether the message or its parts were gathered. A new plan would join a group twice, or make an empty one."""
+    return db.execute(_IN_GROUP, {"top": row}).fetchone() is not None
+
+
+def has_unfinished_successor(db: sqlite3.Connection, row: int) -> bool:
+    """Whether a message that goes on in the place of this one waits or is held."""
+    return db.execute(_UNFINISHED, {"top": row}).fetchone() is not None
+
+
+def is_spent(db: sqlite3.Connection, row: int) -> bool:
+    """Whether the message has passed all its work on, and that work has ended. A new plan would not repeat it."""
+    has_passed_on = db.execute(_PASSED_ON, (row,)).fetchone() is not None
+    return has_passed_on and not has_unfinished_successor(db, row)
