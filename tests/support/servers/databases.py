@@ -25,6 +25,8 @@ from support.ports import free_port
 
 PASSWORD = "k4tze"
 EMPTY_DATABASES = ROOT / ".build" / "databases"
+SCRAM_ROUNDS = 2 if "PYTEST_VERSION" in os.environ else 4096
+"""The usual rounds are most of the cost of a connection. A benchmark must pay them, and Bento's driver refuses two."""
 
 
 class Server(Struct, frozen=True):
@@ -156,12 +158,13 @@ def _folder(owner: str, tls: Pair | None, **files: str) -> Iterator[tuple[str, l
 
 
 def _scram_secret() -> str:
-    """PASSWORD as PostgreSQL stores it, with two rounds. The usual 4,096 are most of the cost of a connection."""
+    """PASSWORD as PostgreSQL stores it."""
     salt = b"only for the tests"
-    salted = hashlib.pbkdf2_hmac("sha256", PASSWORD.encode(), salt, 2)
+    salted = hashlib.pbkdf2_hmac("sha256", PASSWORD.encode(), salt, SCRAM_ROUNDS)
     stored_key = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
     server_key = hmac.digest(salted, b"Server Key", "sha256")
-    return (b"SCRAM-SHA-256$2:%b$%b:%b" % (b64encode(salt), b64encode(stored_key), b64encode(server_key))).decode()
+    fields = (SCRAM_ROUNDS, b64encode(salt), b64encode(stored_key), b64encode(server_key))
+    return (b"SCRAM-SHA-256$%d:%b$%b:%b" % fields).decode()
 
 
 def _create_data(folder: str, user: Sequence[str], command: Sequence[str]) -> None:
