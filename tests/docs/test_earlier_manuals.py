@@ -19,7 +19,7 @@ from support.releases import unpack_source
 
 pytestmark = pytest.mark.slow
 
-RELEASES = ("c33cee51", "fb63c12d", "8ab15b27", "fc5df87e", "643adb00")
+RELEASES = ("c33cee51", "fb63c12d", "8ab15b27", "fc5df87e", "643adb00", "82e84bf9")
 MANUAL = ("README.md", "docs", "examples", "routes.toml")
 SAMPLE = {
     "c33cee51": (
@@ -29,12 +29,12 @@ SAMPLE = {
         "docs/tasks/patterns/python-step.md",
         "docs/reference/errors/M290.md",
     ),
-    "643adb00": ("docs/tasks/jobs/xml-orders-by-content.md", "docs/tasks/patterns/saga.md"),
+    "82e84bf9": ("docs/tasks/jobs/xml-orders-by-content.md", "docs/tasks/patterns/saga.md"),
 }
 """The programs that run with this file, of the first and the last release. The others have the mark `soak`."""
 COMMAND = r"^\$ esb (check|test( #|$)|plugin check|explain [a-z]|eval|convert|send [a-z])"
 """A page with such a line is a program."""
-ILLUSTRATIONS = [(commit, "docs/reference/plugins/plugin-check.md") for commit in ("fc5df87e", "643adb00")]
+ILLUSTRATIONS = [(commit, "docs/reference/plugins/plugin-check.md") for commit in ("fc5df87e", "643adb00", "82e84bf9")]
 """The only command is in a block of text, and names a file that the page does not have."""
 SERVERS = {"docs/tasks/write-a-broker-adapter.md": pytest.mark.redis, "docs/tasks/openpgp.md": pytest.mark.gnupg}
 _NO_CONFIGURATION = "it was refused; without a configuration `esb eval` now uses format 2, which has a result"

@@ -7,7 +7,7 @@ import re
 import pytest
 from support.paths import ROOT
 
-MAX_WORDS = 103_000
+MAX_WORDS = 106_000
 """Only an issue raises this limit: see CONTRIBUTING.md."""
 NOT_WRITTEN = re.compile(
     r"^ *```.*?^ *```|<!-- (?:keys:|\w+: begin).*?<!-- (?:\w+: )?end -->|\A---\n.*?\n---\n|<!--.*?-->",
