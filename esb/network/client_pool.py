@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequen
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, asynccontextmanager
 from typing import Final, Generic, Literal, TypeVar
 
-from esb.errors import DeliveryError, MaybeSent, Rejected, Throttled, Unavailable, describe
+from esb.errors import DeliveryError, MaybeSent, Rejected, Throttled, Unauthorized, Unavailable, describe
 from esb.message.message import Delivery
 from esb.network.pool_shares import Claim, Slot, Use
 from esb.network.pooled_client import PooledClient
@@ -149,7 +149,10 @@ class ClientPool(Generic[Client]):
         while loan is None:
             claim = self.__pool.claim(self.__use, is_urgent=is_urgent, is_long=is_long)
             slot = claim.granted.result() if claim.granted.done() else await self.__wait(claim, deliveries, timer)
-            loan = await self.__log_in(slot) if slot.client is None else await self.__take_over(slot, slot.client)
+            if slot.client is None:
+                loan = await self.__log_in(slot, claim)
+            else:
+                loan = await self.__take_over(slot, slot.client)
         try:
             note_client()
             yield loan
@@ -191,13 +194,16 @@ class ClientPool(Generic[Client]):
             if not claim.granted.done():
                 raise NotAttempted(f"all connections to {self.__server.title} were in use; nothing was sent")
 
-    async def __log_in(self, slot: Slot) -> Loan[Client]:
+    async def __log_in(self, slot: Slot, claim: Claim) -> Loan[Client] | None:
+        """Returns None if the login was refused, but an open client can do the work."""
         slot.client = PooledClient(self._connect, self._context)
         try:
             client = await slot.client.opened
         except BaseException as error:
             slot.client.task.cancel()
             self.__pool.fail_login(slot, error)
+            if isinstance(error, Unauthorized) and self.__pool.has_client_for(claim):
+                return None
             raise
         self.__pool.confirm_login(slot)
         return Loan(client, is_new=True, is_same_use=False)

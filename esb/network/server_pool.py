@@ -18,6 +18,8 @@ from esb.plugin.context import Services
 
 MAX_LOGINS: Final = 3
 """Logins at a time to one address. OpenSSH begins to refuse at ten, and several workers may start together."""
+NO_GROWTH_S: Final = 5.0
+"""For this time after a refused login, a claim that an open client can serve waits for that client."""
 POLL_PATIENCE_S: Final = 0.25
 """A poll opens a further client only when none has come back for so long. Many sources poll at the same moment."""
 POLL_CLIENTS: Final = 3
@@ -121,6 +123,7 @@ class ServerPool:
         self._closing: set[Slot] = set()
         self._logins: set[Slot] = set()
         self._is_login_proven = False
+        self._grows_at = 0.0
         self.last_success: float | None = None
         self._last_turn = 0.0
         self._timer: asyncio.TimerHandle | None = None
@@ -188,20 +191,34 @@ class ServerPool:
         self._end_login(slot)
 
     def fail_login(self, slot: Slot, error: BaseException) -> None:
-        """The claims that wait to log in get the same error, so that one wrong password is sent only once."""
+        """The claims that wait to log in get the same error, so that one wrong password is sent only once. After a
+        refusal, those that an open client can serve go on waiting."""
         seconds = time.monotonic() - self._lent[slot].since
         self._is_login_proven = False
         self._end_loan(slot)
         self._close(slot)
+        if isinstance(error, Unauthorized):
+            self._grows_at = time.monotonic() + NO_GROWTH_S
         # While other clients work, the server may only be full.
         is_general = isinstance(error, Unauthorized) or self._lent.keys() <= self._logins
         if is_general and self._server is not UNSHARED:
-            if isinstance(error, Exception):
+            if isinstance(error, Unauthorized):
+                self._fail([claim for claim in self._claims if not self.has_client_for(claim)], error)
+            elif isinstance(error, Exception):
                 self._fail(self._claims.copy(), error)
             else:
                 late = [claim for claim in self._claims if seconds >= 0.9 * claim.use.context.timeout]
                 self._fail(late, Unavailable(f"not connected within {seconds:.2g}s; nothing was sent", code="D414"))
         self._end_login(slot)
+
+    def has_client_for(self, claim: Claim) -> bool:
+        """Whether the claim needs no login, because a client that it may take is idle or will soon come back."""
+        returning = [
+            slot
+            for slot, loan in self._lent.items()
+            if slot not in self._logins and not loan.is_long and loan.task is not claim.task
+        ]
+        return any(_may_take(claim.use, slot) for slot in self._idle + returning)
 
     def release(self, slot: Slot) -> None:
         """Takes a sound client back."""
@@ -303,6 +320,9 @@ class ServerPool:
         slot = self._take_idle(claim.use)
         if slot is not None or not self._may_log_in():
             return slot
+        if time.monotonic() < self._grows_at and self.has_client_for(claim):
+            self._wake_at(self._grows_at)
+            return None
         if not is_exempt and (self._defer_poll(claim) or not self._make_room()):
             return None
         slot = Slot(claim.use)
@@ -330,7 +350,7 @@ class ServerPool:
     def _take_idle(self, use: Use) -> Slot | None:
         """The client that came back last, so that the others can expire."""
         for slot in self._idle[::-1]:
-            if slot.use is use or not (use.is_private or slot.use.is_private):
+            if _may_take(use, slot):
                 self._idle.remove(slot)
                 if _is_usable(slot):
                     return slot
@@ -397,6 +417,10 @@ def _copy_error(error: Exception) -> Exception:
     copy.__cause__ = error.__cause__
     vars(copy).update(vars(error))
     return copy
+
+
+def _may_take(use: Use, slot: Slot) -> bool:
+    return slot.use is use or not (use.is_private or slot.use.is_private)
 
 
 def _is_usable(slot: Slot) -> bool:

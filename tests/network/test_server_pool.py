@@ -115,6 +115,20 @@ async def test_a_wrong_password_is_sent_once_for_all_who_wait(server: Server) ->
     assert (server.logins, len(set(errors))) == (1, 10)
 
 
+async def test_after_a_refused_login_the_waiters_take_the_open_client(server: Server) -> None:
+    pools = [await server.use() for _ in range(10)]
+    private = await server.use(sharing="private")
+    async with pools[0].borrow():
+        server.error = Unauthorized("no")
+        calls = asyncio.gather(*map(call, pools))
+        await until(lambda: server.logins > 1 and server.open == {1})
+    assert await calls == [1] * 10
+    assert await asyncio.gather(*map(call, pools)) == [1] * 10
+    assert server.logins == 1 + server_pool.MAX_LOGINS
+    with pytest.raises(Unauthorized):
+        await call(private)
+
+
 async def test_a_login_that_hangs_fails_all_who_wait(server: Server) -> None:
     server.answers.clear()
     first = server.hold(await server.use())
