@@ -4,7 +4,7 @@ PY      := $(VENV)/bin/python
 RUN     := $(VENV)/.run
 DEV     := $(VENV)/.dev
 TYPES   := .build/types/esb_plugins
-PYTEST   = $(PY) -m pytest --continue-on-collection-errors $(PYTEST_ARGS)
+PYTEST   = $(PY) -m pytest --continue-on-collection-errors $(PYTEST_ARGS) $(PROGRESS)
 PROCESSES := 3
 SPREAD   = -q --processes $(PROCESSES)
 DEV_LOCK := .ci/requirements-dev.lock
@@ -74,12 +74,14 @@ test-rabbitmq-4: $(DEV)
 # Not $(MAKE), with which `make --dry-run` would install that Python.
 test-newest-python: GOALS := test
 test-newest-python:
-	.ci/newest-python make --no-print-directory $(GOALS) VENV=.build/newest-venv
+	.ci/newest-python make --no-print-directory $(GOALS) VENV=.build/newest-venv \
+		PROGRESS="$(call progress_of,newest-python)"
 
 # With the lowest versions of the libraries that pyproject.toml allows.
 test-lowest: OF := tests/plugins/adapters tests/plugins/formats
 test-lowest:
-	$(MAKE) --no-print-directory test TIERS=quick OF="$(OF)" VENV=.build/lowest-venv DEV_LOCK=.ci/requirements-lowest.lock
+	$(MAKE) --no-print-directory test TIERS=quick OF="$(OF)" VENV=.build/lowest-venv DEV_LOCK=.ci/requirements-lowest.lock \
+		PROGRESS="$(call progress_of,lowest)"
 
 # The only step that needs root.
 server-packages:
@@ -146,15 +148,19 @@ docs-adapters: $(DEV)
 site: $(DEV)
 	$(PY) docs/site/build.py docs .build/site
 
-# All that CI leaves out. Each part also runs alone.
+# All that CI leaves out. Each part also runs alone. RESUME=1 leaves out the tests that have passed since the last start.
+progress_of = --passed=.build/soak/$(1) $(if $(RESUME),--resume)
+
 soak:
+	$(if $(RESUME),,rm -rf .build/soak)
 	@$(MAKE) --no-print-directory --keep-going soak-tests soak-versions soak-rabbitmq-4
 
-soak-tests: PROCESSES := 2
+soak-tests: PROCESSES := 3
+soak-tests: PROGRESS = $(call progress_of,tests)
 soak-tests: servers
 	.ci/packages openssl
 	.ci/download keycloak tryton
-	ESB_TEST_FORK=0 $(PYTEST) $(SPREAD) --tier soak --timeout=0 $(OF)
+	$(PYTEST) $(SPREAD) --tier soak --timeout=0 $(OF)
 
 # CI repeats this part while the lock files are not those that have passed it.
 soak-versions:
@@ -162,9 +168,9 @@ soak-versions:
 	sha256sum .ci/requirements-dev.lock .ci/requirements-lowest.lock >.ci/tested-locks
 
 soak-rabbitmq-4: PROCESSES := 2
+soak-rabbitmq-4: PROGRESS = $(call progress_of,rabbitmq-4)
 soak-rabbitmq-4: $(DEV)
 	ESB_TEST_FORK=0 .ci/rabbitmq-4 $(PYTEST) $(SPREAD) -m rabbitmq $(or $(OF),tests)
-	$(if $(OF),,.ci/rabbitmq-4 $(PYTEST) $(SPREAD) --tier soak tests/docs/test_job_layouts.py)
 
 wheel: $(DEV)
 	$(PY) -m build --no-isolation --wheel --outdir dist . --quiet

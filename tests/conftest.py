@@ -34,7 +34,7 @@ from esb.plugin.registry import load_plugins
 pytest_plugins = [
     "support.tiers", "support.processor_time", "support.empty_store", "support.installed_wheel",
     "support.parallel", "support.page_choice", "support.store_rules", "support.servers.chromium",
-    "support.forked_plans",
+    "support.forked_plans", "support.resume",
 ]  # fmt: skip
 
 MEMORY_FOLDER = "/dev/shm"

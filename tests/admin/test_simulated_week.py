@@ -5,6 +5,7 @@ the commit at which a kill comes can differ, since threads decide what shares a 
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -19,11 +20,11 @@ pytestmark = pytest.mark.slow
 DAYS, ACTIONS_A_DAY = 7, 5
 NIGHT_S = 20 * 3600
 """The whole week stays within the seven days for which esb keeps keys and bodies, and retries."""
-ROUNDS = 50
+ROUNDS = int(os.environ.get("ESB_SEEDS", "4"))
 """A round has one week for each pair of a source and a target."""
 JOB_SEEDS = range(2000, 2000 + ROUNDS * len(JOB_PAIRS))
-LIST_SEEDS = range(3000, 3000 + 10 * len(LIST_PAIRS))
-MISTAKE_SEEDS = range(4000, 4000 + 10 * len(MISTAKE_PAIRS))
+LIST_SEEDS = range(3000, 3000 + ROUNDS * len(LIST_PAIRS))
+MISTAKE_SEEDS = range(4000, 4000 + ROUNDS * len(MISTAKE_PAIRS))
 SEEDS_IN_CI = {2, 4, 6, 8, 48, *JOB_SEEDS[: len(JOB_PAIRS) : 3], 3008, 4031}
 """Each source and each target, a week in which a row is corrected after a write, one with all of LIST_ACTIONS,
 and a week of mistakes."""

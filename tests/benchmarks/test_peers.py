@@ -210,7 +210,6 @@ def test_each_way_to_the_database_has_its_options(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_a_full_store_has_its_messages_delivered_and_kept(tmp_path: Path) -> None:
     from products import LONG_RETAIN, Place, esb_with_store
 

@@ -158,7 +158,7 @@ def test_a_stopped_bus_refuses_apply(tmp_path: Path, words: tuple[str, ...]) -> 
 
 
 @pytest.mark.parametrize("words", [(), ("--workers", "2")])
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 def test_a_saved_configuration_is_reloaded_and_an_invalid_one_leaves_the_old_one_serving(
     tmp_path: Path, words: tuple[str, ...]
 ) -> None:
@@ -215,7 +215,6 @@ def test_all_workers_of_a_machine_apply_a_configuration_or_none_does(tmp_path: P
         assert hashes() == first, "the other one could have"
 
 
-@pytest.mark.long
 def test_a_schema_in_a_subfolder_is_planned_applied_and_rolled_back(tmp_path: Path) -> None:
     schema = '<schema xmlns="http://www.w3.org/2001/XMLSchema" {}>{}</schema>'.format
     (main := tmp_path / "contracts/std/main/doc.xsd").parent.mkdir(parents=True)

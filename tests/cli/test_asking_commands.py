@@ -145,7 +145,6 @@ def test_no_command_that_only_asks_the_bus_loads_the_model_a_plugin_or_a_lookup(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("workers", ["1", "2"])
-@pytest.mark.long
 def test_the_bus_loads_changed_files_once_and_gives_their_errors(
     shop: CommandBus, monkeypatch: pytest.MonkeyPatch, workers: str
 ) -> None:
@@ -174,7 +173,6 @@ def test_the_bus_loads_changed_files_once_and_gives_their_errors(
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_an_environment_with_another_data_folder_and_a_key_on_the_socket_needs_no_loading(
     shop: CommandBus, monkeypatch: pytest.MonkeyPatch
 ) -> None:

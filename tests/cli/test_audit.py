@@ -209,7 +209,7 @@ def test_records_of_an_earlier_release_stay_and_join_the_chain(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("archive", ARCHIVES_WITHOUT_CHAIN, ids=lambda archive: archive.name)
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 def test_the_journals_that_a_release_has_written_stay_also_of_a_former_worker(
     bus: CommandBus, tmp_path: Path, archive: Path
 ) -> None:

@@ -215,7 +215,6 @@ def test_explain_reports_the_case_its_leaves_the_retries_and_the_once_key(shop: 
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_explain_plans_every_part_of_a_split_and_shows_the_first(shop: str) -> None:
     Path(shop).write_text(
         Path(shop).read_text()

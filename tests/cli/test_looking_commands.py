@@ -136,7 +136,6 @@ def test_looking_leaves_the_store_of_an_earlier_release_to_that_release(stopped)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("stopped", ["has run"], indirect=True)
-@pytest.mark.long
 def test_each_looking_command_finds_its_tables_in_the_store_of_an_earlier_release(stopped):
     bus, uid = stopped
     rewrite_in_version(Path("var/esb.db"), 19)

@@ -46,7 +46,6 @@ ENDED = "SELECT uid FROM message WHERE state <> 'open' ORDER BY id"
 
 
 @pytest.mark.parametrize("commit", ["fc5df87e", pytest.param("8ab15b27", marks=pytest.mark.soak)])
-@pytest.mark.long
 async def test_an_old_message_is_no_duplicate_of_itself(tmp_path: Path, commit: str) -> None:
     source = unpack_source(commit, tmp_path)
     folder = tmp_path / "bus"

@@ -72,7 +72,6 @@ async def typed(folder: Path, *words: str) -> tuple[int, str]:
     return result.exit_code, result.output
 
 
-@pytest.mark.long
 async def test_a_message_of_the_last_release_goes_on_without_a_second_write(tmp_path: Path) -> None:
     source, folder = unpack_source("fb63c12d", tmp_path), tmp_path / "bus"
     for route in ROUTES:

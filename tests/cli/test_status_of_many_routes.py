@@ -53,7 +53,6 @@ def test_the_status_fits_the_screen_and_ends_with_the_problems(company: CommandB
     assert ("environment" in piped.stdout, "environment prod" in piped.stderr) == (False, True)
 
 
-@pytest.mark.long
 def test_an_apply_with_another_environment_is_told_the_running_one(company: CommandBus) -> None:
     (company.folder / "routes.prod.toml").write_text('[target.t0]\nmemory = "new"\n')
     assert "! the bus runs with the environment prod" in company.call("plan").stderr

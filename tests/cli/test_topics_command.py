@@ -53,7 +53,6 @@ def test_an_operator_sees_which_subscriber_lags_and_replays_its_events(tmp_path:
         assert made.json("account")["balanced"]
 
 
-@pytest.mark.long
 def test_a_plan_says_how_many_old_events_a_new_subscriber_begins_with(tmp_path: Path) -> None:
     made = CommandBus(tmp_path, CONFIG)
     later = '[route.shipping]\nfrom = { topic = "order.created", start = "%s" }\nto = ["bank"]\n'

@@ -239,7 +239,7 @@ def test_times_ids_counters_and_encrypted_fields_make_no_difference(jobs: Shop) 
         ("body.n + 7", "body.n + 8", "gathered", "go to erp with different content"),
     ],
 )
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 def test_another_result_is_listed(jobs: Shop, old: str, new: str, route: str, effect: str) -> None:
     jobs.edit((old, new))
     found = effects(jobs.impact())
@@ -373,7 +373,6 @@ def esb_functions():
 """
 
 
-@pytest.mark.long
 async def test_each_result_that_is_not_compared_is_named_with_its_reason(tmp_path: Path) -> None:
     shop = Shop(tmp_path, UNKNOWN_RESULTS)
     shop.edit(("[bus]", '[bus]\nplugins = "plugins"'))
@@ -476,7 +475,6 @@ RELEASES = {
         pytest.param("8ab15b27", True, (), marks=pytest.mark.soak),
     ],
 )
-@pytest.mark.long
 async def test_the_store_of_a_release_is_compared_while_it_runs_and_after_its_stop(
     tmp_path_factory: pytest.TempPathFactory, commit: str, is_encrypted: bool, words: tuple[str, ...]
 ) -> None:

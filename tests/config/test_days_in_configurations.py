@@ -30,7 +30,7 @@ def write(file: Path, text: str) -> None:
         ('{ map = "m" }, { write = "json" }', f"[map.m]\nday = 'default({DAY}, null)'"),
     ],
 )
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 def test_a_date_that_is_written_out_is_a_day_and_format_1_warns(tmp_path: Path, steps: str, more: str) -> None:
     assert "W451" in configure(tmp_path, steps, 1, more)
     assert "T" in delivered(tmp_path, {"day": "01.01.2027"})

@@ -147,7 +147,7 @@ def test_an_order_gets_one_reader_of_a_queue(way: str, holds: bool) -> None:
 
 
 @rule()
-@pytest.mark.soak
+@pytest.mark.slow
 async def test_the_update_after_a_corrected_table_looks_at_the_target(way: str, holds: bool) -> None:
     text = config_text(way, steps=setting('lookup("sites", "A")'))
     text += 'lookup.sites = { csv = "sites.csv", key = "code", value = "plant" }'
@@ -196,7 +196,7 @@ async def plan_change(way: str, before: str, after: str) -> Impact:
         "the plan names the target in between, and cannot know its answer to other content",
     ),
 )
-@pytest.mark.soak
+@pytest.mark.slow
 async def test_a_plan_follows_a_changed_route_to_the_target_or_its_sender(way: str, holds: bool) -> None:
     impact = await plan_change(way, config_text(way, steps=setting("1")), config_text(way, steps=setting("2")))
     said = " ".join([*(group.what for group in impact.groups), *impact.left_out])
@@ -204,7 +204,7 @@ async def test_a_plan_follows_a_changed_route_to_the_target_or_its_sender(way: s
 
 
 @rule(**NO_STEPS)
-@pytest.mark.soak
+@pytest.mark.slow
 async def test_a_plan_compares_the_changed_steps_of_the_target(way: str, holds: bool) -> None:
     if holds:
         text = config_text(way, POST + ', do = [{ set = { "body.plant" = "VALUE" } }]')
@@ -300,7 +300,7 @@ class BlockingStep:
 
 
 @rule(**NO_STEPS)
-@pytest.mark.soak
+@pytest.mark.slow
 async def test_a_blocking_step_of_the_target_runs_in_a_thread(way: str, holds: bool) -> None:
     step = BlockingStep()
     if way not in NO_STEPS:

@@ -118,7 +118,6 @@ def test_the_files_that_the_image_copies_exist_and_are_in_the_build_context() ->
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_every_step_of_the_image_runs(tmp_path: Path) -> None:
     """In a copy of what COPY takes, in a venv with links to the packages of the tests instead of installing the locked ones;
     and what is left is a bus that runs."""
@@ -574,7 +573,6 @@ PR_SET_MDWE = 65
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_the_bus_runs_where_memory_is_never_both_written_and_executed_with_a_credential(tmp_path: Path) -> None:
     """As MemoryDenyWriteExecute and LoadCredential have it: the kernel's own switch, which children inherit."""
     port = free_port()

@@ -511,7 +511,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("section", "key", "example"), EXAMPLES, ids=[f"{name} {key}" for name, key, _ in EXAMPLES])
-@pytest.mark.sampled(7)
+@pytest.mark.soak(ci_step=7)
 def test_an_example_of_the_page_is_accepted(section: str, key: str, example: str, folder: Path) -> None:
     text = shown(section, key, example)
     tomli.loads(text)

@@ -103,9 +103,9 @@ def test_a_sample_of_documents_has_the_results_of_the_last_release(
     assert_same_results(releases, generate, Draw(Random(format), SAMPLE_SHARE), format, tmp_path)
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("format", [1, 2])
 @pytest.mark.parametrize("generate", GENERATORS)
+@pytest.mark.soak(ci_step=2 * len(GENERATORS))
 def test_all_documents_have_the_results_of_the_last_release(
     releases: Sequence[Release], generate: Generator, format: int, tmp_path: Path
 ) -> None:

@@ -29,9 +29,15 @@ SAMPLE = {
         "docs/tasks/patterns/python-step.md",
         "docs/reference/errors/M290.md",
     ),
-    "82e84bf9": ("docs/tasks/jobs/xml-orders-by-content.md", "docs/tasks/patterns/saga.md"),
+    "82e84bf9": (
+        "docs/tasks/jobs/xml-orders-by-content.md",
+        "docs/tasks/patterns/saga.md",
+        "routes.toml",
+        "examples/factory/run.py",
+        "target",
+    ),
 }
-"""The programs that run with this file, of the first and the last release. The others have the mark `soak`."""
+"""The programs that CI runs, of the first and the last release. The others have the mark `soak`."""
 COMMAND = r"^\$ esb (check|test( #|$)|plugin check|explain [a-z]|eval|convert|send [a-z])"
 """A page with such a line is a program."""
 ILLUSTRATIONS = [(commit, "docs/reference/plugins/plugin-check.md") for commit in ("fc5df87e", "643adb00", "82e84bf9")]
@@ -64,6 +70,15 @@ def list_files(pattern: str, *paths: str) -> list[tuple[str, str]]:
     command = ["git", "grep", "-lE", pattern, *RELEASES, "--", *paths]
     found = subprocess.run(command, cwd=ROOT, capture_output=True, text=True).stdout if shutil.which("git") else ""
     return [tuple(line.split(":", 1)) for line in found.splitlines()] or [(RELEASES[0], SAMPLE[RELEASES[0]][0])]
+
+
+def list_pages() -> list[tuple[str, str]]:
+    """Each page with a program, in the first and in the last release that has it."""
+    commits_of: dict[str, list[str]] = {}
+    for commit, name in list_files(COMMAND, "README.md", "docs"):
+        commits_of.setdefault(name, []).append(commit)
+    pages = {(commit, name) for name, commits in commits_of.items() for commit in (commits[0], commits[-1])}
+    return sorted(pages.union(MENDED).difference(ILLUSTRATIONS))
 
 
 def programs(found: list[tuple[str, str]]) -> pytest.MarkDecorator:
@@ -119,8 +134,7 @@ def assert_same_results(comparison: Comparison, commit: str, name: str) -> None:
     assert mended or not command, "the result is as it was: remove it from MENDED"
 
 
-@programs([page for page in list_files(COMMAND, "README.md", "docs") if page not in ILLUSTRATIONS])
-@pytest.mark.sampled(5)
+@programs(list_pages())
 def test_a_page_gives_the_results_of_its_release(commit: str, name: str, manual: Path, comparison: Comparison) -> None:
     comparison.follow(blocks(manual / name))
     assert_same_results(comparison, commit, name)
@@ -174,13 +188,12 @@ def refused_texts(comparison: Comparison, component: str) -> dict[str, str]:
     }
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("commit", RELEASES)
+@pytest.mark.soak(ci_step=len(RELEASES))
 def test_an_option_that_took_a_text_with_braces_still_takes_it(comparison: Comparison) -> None:
     assert refused_texts(comparison, "") == {}
 
 
-@pytest.mark.soak
 def test_the_comparison_finds_what_version_0_4_has_broken(open_release: Open, tmp_path: Path) -> None:
     (manual, old), (_, later) = map(open_release, RELEASES[:2])
     comparison = Comparison(old, later, tmp_path / "files")

@@ -13,7 +13,7 @@ from support.jobs.site import GREEN, RED, Job, Layout, Site, open_site
 from support.servers.rabbit import Rabbit
 
 SAMPLE = {"keep-a-table-equal"}
-"""The job that runs with this file. It has a corrected file."""
+"""The job that CI runs. It has a corrected file."""
 OTHER_ANSWERS = {
     "partner-keys-and-dedupe": "a route without `once` has no home, so the other node answers a repeated "
     "`Idempotency-Key` with duplicate = false; the target still gets the message once",
@@ -58,7 +58,6 @@ async def run_three_days(site: Site, job: Job) -> AsyncIterator[Results]:
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", [pytest.param(name, marks=marks_of(name)) for name in JOBS])
-@pytest.mark.long
 async def test_workers_and_nodes_give_the_result_of_one_box(
     name: str, broker: Rabbit, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:

@@ -46,7 +46,7 @@ async def run_with_a_repair(site: Site, job: Job) -> Results:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", PLAIN_CASES)
-@pytest.mark.sampled(7)
+@pytest.mark.soak(ci_step=7)
 async def test_a_job_is_green_after_a_repair(name: str, tmp_path: Path, request: pytest.FixtureRequest) -> None:
     job = JOBS[name]
     servers = {server: request.getfixturevalue(server) for server in job.servers}
@@ -56,7 +56,7 @@ async def test_a_job_is_green_after_a_repair(name: str, tmp_path: Path, request:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_a_job_is_green_after_a_repair_and_gives_the_same_targets_with_strict(
     name: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:

@@ -93,27 +93,26 @@ def assert_explained(differences: Sequence[Difference]) -> None:
     assert not unexplained, "\n".join(map(str, [f"{len(unexplained)} differences:", *one_of_each_route][:40]))
 
 
-def test_each_difference_of_a_sample_has_its_reason(open_release: OpenRelease) -> None:
-    assert_explained(list(compare(open_release(LAST_RELEASE), open_release(None), draw_sample())))
-
-
-@pytest.mark.soak
-def test_each_difference_has_its_reason_and_each_reason_a_difference(open_release: OpenRelease) -> None:
-    differences = list(compare(open_release(LAST_RELEASE), open_release(None), list_all_series()))
+@pytest.mark.parametrize("is_whole", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["sample", "whole"])
+def test_each_difference_has_its_reason_and_each_reason_a_difference(is_whole: bool, open_release: OpenRelease) -> None:
+    series = list_all_series() if is_whole else draw_sample()
+    differences = list(compare(open_release(LAST_RELEASE), open_release(None), series))
     assert_explained(differences)
-    assert [change.why for change in CHANGES if not any(map(change.matches, differences))] == []
+    if is_whole:
+        assert [change.why for change in CHANGES if not any(map(change.matches, differences))] == []
 
 
-@pytest.mark.soak
-def test_the_generators_find_what_version_0_5_has_broken(open_release: OpenRelease) -> None:
-    """Only the generated routes that a line names are run, to save time."""
-    named = re.compile("|".join(change.route for change in BROKEN_BY_0_5))
+@pytest.mark.parametrize("change", BROKEN_BY_0_5, ids=lambda change: change.why)
+@pytest.mark.soak(ci_step=len(BROKEN_BY_0_5))
+def test_the_generators_find_what_version_0_5_has_broken(change: Change, open_release: OpenRelease) -> None:
+    """Only the generated routes that the line names are run, to save time."""
+    named = re.compile(change.route)
     chosen = [
         replace(series, trials=[trial for trial in series.trials if named.search(series.describe(trial))])
         for series in list_all_series()
     ]
     differences = list(compare(open_release("fb63c12d"), open_release("8ab15b27"), chosen))
-    assert [change.why for change in BROKEN_BY_0_5 if not any(map(change.matches, differences))] == []
+    assert any(map(change.matches, differences))
 
 
 @pytest.mark.quick

@@ -76,7 +76,6 @@ async def test_an_order_keeps_its_properties_and_invalid_json_reaches_the_dead_l
         broker.evaluate('rabbit_policy:delete(<<"/">>, <<"orders">>, <<"tests">>)')
 
 
-@pytest.mark.long
 async def test_the_backlog_stays_in_the_broker_where_priorities_work_and_no_order_arrives_late(
     mq, broker, tmp_path, caplog
 ):

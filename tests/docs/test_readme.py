@@ -101,7 +101,6 @@ def test_the_second_block_runs_in_an_empty_folder_and_each_command_says_what_to_
         assert (tmp_path / "shop" / "out" / "order-4711.json").is_file()
 
 
-@pytest.mark.soak
 def test_what_runs_after_the_block_is_the_bus_until_it_is_stopped(installed: Path, tmp_path: Path) -> None:
     with reading(tmp_path, installed) as reader:
         for line in ("esb init shop", "cd shop", "esb run &", "esb send orders sample.xml"):

@@ -195,7 +195,6 @@ async def test_a_full_redis_is_tried_again_and_a_key_of_another_type_is_not(shop
             await target.deliver(new_delivery())
 
 
-@pytest.mark.long
 async def test_a_paused_source_reads_nothing_and_shows_its_lag(shop: Shop) -> None:
     async def shows_lag() -> bool:
         return [item["lag"] for item in (await bus.ask("/sources"))[1]["lags"]] == [30]

@@ -47,7 +47,7 @@ def build(folder: Path, link: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize("link", ["gone.md", "queues.md#gone", "#gone", "../CHANGELOG.md#gone"])
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 def test_a_dead_link_or_anchor_fails_the_build(tmp_path: Path, link: str) -> None:
     built = build(tmp_path, link)
     assert built.returncode == 1
@@ -77,7 +77,6 @@ async def test_the_search_works_from_a_folder_and_loads_nothing_from_elsewhere(b
 
 
 @pytest.mark.asyncio(loop_scope="module")
-@pytest.mark.long
 async def test_site_page_and_command_have_the_same_hits(browser: Browser, site: Path, tmp_path: Path) -> None:
     """The small site gets the index of the real manual."""
     copy, index = shutil.copytree(site, tmp_path / "site"), build_index(ROOT / "docs")

@@ -7,7 +7,6 @@ import logging
 from pathlib import Path
 
 import pytest
-from support.paired_cases import paired
 from support.small_configs import find_problems, registry, written
 
 from esb.admin.control_bus import ControlBus
@@ -45,7 +44,7 @@ async def explained(text: str, body: str = ORDER, **files: str) -> list[tuple[st
     return [(line["name"], line["text"]) for line in answer["lines"] if line["kind"] == "map"]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "fields",
@@ -194,7 +193,8 @@ async def logged(text: str, bodies: list[str], caplog: pytest.LogCaptureFixture)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("fields", "format"), paired(WRONG_LISTS, [1, 2]))
+@pytest.mark.parametrize("format", [1, 2])
+@pytest.mark.parametrize("fields", WRONG_LISTS)
 async def test_a_running_bus_warns_of_a_list_that_never_occurs(fields: str, format: int, caplog) -> None:
     line = 'map: body.Order.Item reached nothing in {0} of {0} messages; did you mean "Line"?'
     assert await logged(config(fields, format=format), [ORDER] * 11, caplog) == [line.format(1), line.format(10)]

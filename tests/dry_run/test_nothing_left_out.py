@@ -274,7 +274,7 @@ LEFT_OUT = {
 
 
 @pytest.mark.parametrize("name", LEFT_OUT)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_part_that_was_not_compared_is_named_and_the_plan_does_not_say_none(name: str) -> None:
     *change, part = LEFT_OUT[name]
     _, lines = await plan(*change)
@@ -285,7 +285,7 @@ async def test_a_part_that_was_not_compared_is_named_and_the_plan_does_not_say_n
 @pytest.mark.parametrize(
     "text", [*BY_EDGE.values(), FOUND["nested call that asks"][0], FOUND["steps of an undo target"][0]]
 )
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_change_without_effect_that_was_compared_says_none(text: str) -> None:
     _, [line] = await plan(text, "body.n * 7", "7 * body.n")
     assert line.startswith("none of the last")
@@ -325,7 +325,7 @@ RARELY = "if = 'body.n > 99' }"
         (route("r", f"{{ set = {{ 'body.p' = 'lookup(body.t, \"A\")' }}, {RARELY}, {WRITE}"), "not compared: route r, step set"),
     ],
 )  # fmt: skip
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_the_review_of_a_table_finds_each_use_or_names_it(tmp_path: Path, text: str, line: str) -> None:
     config = HEAD.replace('name = "b"', 'admin = "127.0.0.1:1"') + text + TABLE
     files = {"lookups/sites.csv": b"code,plant\nA,1000\n", "maps/letter.txt": f"{{{{ {PLANT} }}}}".encode()}
@@ -417,7 +417,7 @@ BEFORE_A_REQUEST = route("r", f"{PRICE}, {WRITE}", 'to = ["route:next"]') + rout
 )
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 @pytest.mark.parametrize("text", [*BY_EDGE.values(), BEFORE_A_REQUEST, FOUND["with"][0], FOUND["reply"][0]])
 @pytest.mark.parametrize("share", ["0%", "100%"])
 async def test_a_canary_compares_each_message_once_behind_each_kind_of_edge(text: str, share: str) -> None:

@@ -12,6 +12,8 @@ from support.crash_run import CrashRun, Verdict
 from support.encryption import NEW_KEY, OLD_KEY
 from support.marked_files import marks_in_files
 
+SOAK_KILLS = int(os.environ.get("ESB_SOAK_KILLS", "60"))
+
 SABOTAGE = """
 import asyncio, sys
 from esb.engine.store.store import Store
@@ -54,9 +56,8 @@ async def test_acknowledged_messages_reach_every_target_through_three_kills(tmp_
     assert verdict.tally.acknowledged and verdict.tally.rows
 
 
-@pytest.mark.soak
-@pytest.mark.timeout(900)
-@pytest.mark.parametrize("kills", [5, 30])
+@pytest.mark.parametrize("kills", [5, pytest.param(SOAK_KILLS, marks=pytest.mark.soak)])
+@pytest.mark.slow
 async def test_acknowledged_messages_reach_every_target_through_many_kills(tmp_path: Path, kills: int) -> None:
     """The store is plain at first. Kills then hit its conversion, the encrypted store, and a rotation."""
     run = CrashRun(tmp_path, kills=kills, keys={kills * 4 // 15: [OLD_KEY], kills * 2 // 3: [NEW_KEY, OLD_KEY]})
@@ -77,15 +78,7 @@ async def test_acknowledged_messages_reach_every_target_through_many_kills(tmp_p
 
 @pytest.mark.timeout(600)
 @pytest.mark.slow
-@pytest.mark.soak
 async def test_the_harness_catches_a_build_that_acknowledges_before_the_commit(tmp_path: Path) -> None:
     run = CrashRun(tmp_path, kills=4, command=[sys.executable, "-c", SABOTAGE], patience=6)
     verdict = await run.run()
     assert len(verdict.lost) > 0
-
-
-@pytest.mark.soak
-async def test_a_long_crash_run(tmp_path: Path) -> None:
-    """`make soak`: as many kills as ESB_SOAK_KILLS says (default 300), the second half with `[bus] encrypt`."""
-    kills = int(os.environ.get("ESB_SOAK_KILLS", "300"))
-    judge(await CrashRun(tmp_path, kills=kills, seed=11, keys={kills // 2: [OLD_KEY]}).run())

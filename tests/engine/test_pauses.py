@@ -83,7 +83,6 @@ def test_a_paused_route_stays_paused_over_a_restart_and_answers_503(tmp_path: Pa
         assert shop.sent()[0] == 202
 
 
-@pytest.mark.long
 def test_a_route_paused_until_a_time_goes_on_by_itself_also_when_that_passed_while_the_bus_was_down(
     tmp_path: Path,
 ) -> None:

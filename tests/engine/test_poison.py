@@ -32,7 +32,6 @@ async def test_a_file_that_kills_the_process_comes_back_after_three_crashes_r15(
         assert await running_bus.balanced()
 
 
-@pytest.mark.long
 async def test_neighbours_of_a_delivery_that_kills_the_process_are_not_set_aside_with_it_r15(tmp_path: Path) -> None:
     running_bus = prepared(tmp_path)
     (tmp_path / "plugins" / "fatal.py").write_text(DEADLY)
@@ -61,7 +60,6 @@ def with_ways(folder: Path, target: str = 'deadly = "x"', steps: str = "", more:
 
 
 @pytest.mark.parametrize("way", ["task", "thread", "library", "memory"])
-@pytest.mark.long
 async def test_a_delivery_that_ends_the_process_while_it_seems_to_wait_is_parked_r15(tmp_path: Path, way: str) -> None:
     running_bus = with_ways(tmp_path)
     (tmp_path / "drop" / "a.txt").write_text(way)
@@ -75,7 +73,6 @@ async def test_a_delivery_that_ends_the_process_while_it_seems_to_wait_is_parked
     assert ("Segmentation fault" in running_bus.log.read_text()) == (way == "library")
 
 
-@pytest.mark.long
 async def test_a_delivery_that_waits_in_a_plugin_is_not_parked_by_kills_r15(tmp_path: Path) -> None:
     running_bus, reached = with_ways(tmp_path), tmp_path / "reached"
     (tmp_path / "drop" / "a.txt").write_text("waits")
@@ -91,7 +88,6 @@ async def test_a_delivery_that_waits_in_a_plugin_is_not_parked_by_kills_r15(tmp_
 @pytest.mark.parametrize(
     "is_request", [pytest.param(False, marks=pytest.mark.soak), True], ids=["delivery", "request of a step"]
 )
-@pytest.mark.long
 async def test_messages_that_wait_for_a_hanging_target_are_not_set_aside_by_kills_r15(
     tmp_path: Path, is_request: bool
 ) -> None:
@@ -128,7 +124,6 @@ async def test_a_slow_split_is_not_quarantined_by_kills_r15(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("good_rows", [pytest.param(0, marks=pytest.mark.soak), 30])
-@pytest.mark.long
 async def test_a_row_that_kills_the_process_ends_its_split_after_three_crashes_r15(
     tmp_path: Path, good_rows: int
 ) -> None:

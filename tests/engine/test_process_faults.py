@@ -125,7 +125,6 @@ MOVES = [("rename", 3), ("unlink", 3)]
 
 
 @pytest.mark.strace
-@pytest.mark.long
 async def test_a_file_is_in_one_place_whenever_its_move_is_cut_off(tmp_path: Path) -> None:
     make(tmp_path, MEMORY + FILES)
     (tmp_path / "drop").mkdir()
@@ -242,7 +241,6 @@ async def test_a_crash_at_any_point_loses_nothing_and_makes_no_second_message(
 
 @pytest.mark.parametrize("when", [22])
 @pytest.mark.strace
-@pytest.mark.long
 async def test_a_crash_at_an_fdatasync_loses_nothing_that_was_acknowledged(tmp_path: Path, when: int) -> None:
     keys = [f"order-{number}" for number in range(30)]
     port = make(tmp_path, OUT + ORDERS)
@@ -291,7 +289,6 @@ def test_a_bus_whose_admin_key_is_missing_says_so_in_one_line(tmp_path: Path) ->
     assert "Traceback" not in output.stderr
 
 
-@pytest.mark.long
 async def test_a_plugin_that_ends_the_process_at_start_lets_no_message_be_taken(tmp_path: Path) -> None:
     make(tmp_path, OUT + FILES, bus='plugins = "mine"')
     (tmp_path / "drop").mkdir()

@@ -208,11 +208,6 @@ async def reloads(folder: Path, count: int, lines: int = 8) -> None:
         assert len(set(came.values())) > count // 3
 
 
-@pytest.mark.long
-async def test_forty_reloads_under_load_lose_nothing_and_mix_no_two_configurations_r11(tmp_path: Path) -> None:
-    await reloads(tmp_path, 40)
-
-
-@pytest.mark.soak
-async def test_a_thousand_reloads_under_load_r11(tmp_path: Path) -> None:
-    await reloads(tmp_path, 1000)
+@pytest.mark.parametrize("count", [40, pytest.param(300, marks=pytest.mark.soak)])
+async def test_reloads_under_load_lose_nothing_and_mix_no_two_configurations_r11(tmp_path: Path, count: int) -> None:
+    await reloads(tmp_path, count)

@@ -62,7 +62,6 @@ async def _admin_answers(running_bus: BusProcess) -> bool:
         return False
 
 
-@pytest.mark.long
 async def test_a_bus_starts_on_a_full_disk_and_sends_what_waits_r9(tmp_path: Path) -> None:
     with small_disk(tmp_path / "disk", "110m"):
         port = make(tmp_path, bus='data = "disk/var"')
@@ -90,7 +89,6 @@ async def test_a_bus_starts_on_a_full_disk_and_sends_what_waits_r9(tmp_path: Pat
 
 
 @pytest.mark.strace
-@pytest.mark.long
 async def test_a_failed_fdatasync_is_never_an_acknowledgement(tmp_path: Path) -> None:
     port = make(tmp_path)
     running_bus = BusProcess(tmp_path, injected(tmp_path, "fdatasync:error=EIO:when=22..24"))
@@ -115,7 +113,6 @@ async def test_a_failed_fdatasync_is_never_an_acknowledgement(tmp_path: Path) ->
     assert {body for body, status in answers.items() if status == 202} <= set(taken(tmp_path))
 
 
-@pytest.mark.long
 async def test_a_store_locked_by_another_program_is_waited_for_then_refused(tmp_path: Path) -> None:
     port = make(tmp_path)
     impatient = "import sys, esb.engine.store.writer as w; w.LOCK_TIMEOUT_S = 8.0; from esb.cli import main; sys.argv[0] = 'esb'; main()"
@@ -144,7 +141,6 @@ async def test_a_store_locked_by_another_program_is_waited_for_then_refused(tmp_
         assert await running_bus.balanced()
 
 
-@pytest.mark.long
 async def test_without_file_descriptors_the_bus_does_not_spin_and_recovers(
     tmp_path: Path,
 ) -> None:
@@ -172,7 +168,6 @@ async def test_without_file_descriptors_the_bus_does_not_spin_and_recovers(
         assert running_bus.stop() == 0
 
 
-@pytest.mark.long
 async def test_a_process_that_was_stopped_goes_on_and_repeats_only_with_the_same_id(tmp_path: Path) -> None:
     peer = Peer()
     sent: set[bytes] = set()
@@ -212,7 +207,6 @@ class Unheard(BusProcess):
         os.close(reading)
 
 
-@pytest.mark.long
 async def test_a_bus_whose_output_is_closed_keeps_routing(tmp_path: Path) -> None:
     files = '[route.files]\nfrom = { file = "away", settled = "50ms", every = "50ms" }\nto = ["lost"]\n'
     lost = '[target.lost]\nfile = "routes.toml/no"\nname = "x"\n'
@@ -255,7 +249,6 @@ main()
 """
 
 
-@pytest.mark.long
 async def test_a_jump_of_the_wall_clock_by_a_year_expires_and_repeats_nothing(tmp_path: Path) -> None:
     peer = Peer(failing=1.0)
     config = PEER.format(address=peer.address).replace("timeout =", 'expires = "1h"\ntimeout =')

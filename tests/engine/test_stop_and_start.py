@@ -280,7 +280,6 @@ async def test_a_live_tick_is_made_however_late_the_loop_is(tmp_path: Path) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_retries_are_paced_while_a_clock_jump_is_unconfirmed_r12(tmp_path: Path) -> None:
     clock = VirtualClock()
     async with start(tmp_path, PLAIN, clock) as bus:

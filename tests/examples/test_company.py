@@ -112,7 +112,6 @@ def change(project: Project) -> None:
 
 
 @pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.soak)])
-@pytest.mark.long
 def test_many_files_answer_like_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int) -> None:
     for name in ("ERP_TOKEN", "CARRIER_PASSWORD"):
         monkeypatch.setenv(name, "not-used")

@@ -81,7 +81,6 @@ def all_gone(*names: str) -> list[str]:
 
 
 @pytest.mark.rabbitmq
-@pytest.mark.soak
 def test_the_demo_on_rabbitmq_loses_nothing_and_ends_by_ctrl_c_with_all_its_processes() -> None:
     with made("demo-rabbit", "KEEP=1") as process:
         output = read_until(process, "esb runs until Ctrl-C")
@@ -116,7 +115,6 @@ def test_the_demo_prints_under_40_plain_lines_and_ends_with_the_way_to_the_live_
     assert all_gone("demo") == []
 
 
-@pytest.mark.long
 def test_a_demo_that_is_cut_short_leaves_no_process_and_no_traceback(with_forks: str) -> None:
     with made("demo", "KEEP=1", with_forks) as process:
         read_until(process, "A branch office drops a CSV")

@@ -8,7 +8,7 @@ import sys
 import pytest
 from support.paths import ROOT
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.slow
 
 SCRIPT = ROOT / "examples" / "factory" / "run.py"
 

@@ -13,7 +13,6 @@ pytestmark = pytest.mark.slow
 SCRIPT = ROOT / "examples" / "hospital" / "run.py"
 
 
-@pytest.mark.long
 def test_admissions_and_results_reach_the_portal_and_the_host() -> None:
     done = subprocess.run([sys.executable, SCRIPT], capture_output=True, encoding="utf-8", check=False)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -197,7 +197,6 @@ first = 0
 """
 
 
-@pytest.mark.long
 async def test_a_window_and_the_pages_of_enrich_go_on_after_kills(tmp_path):
     bus, cuts = BusProcess(tmp_path), {("/orders", "1"), ("/lines", "2")}
 

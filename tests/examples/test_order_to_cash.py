@@ -223,7 +223,7 @@ async def check_run(
         assert await company.bus.balanced()
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 async def test_each_order_is_confirmed_and_paid_once_in_a_mock_of_the_erp(tmp_path: Path) -> None:
     kills = [(NEW_SALE, 5), (PAYMENT, 5)]
     await check_run(tmp_path, MockErp(ARTICLES).call, messages.make_orders(6, customers=2), kills)

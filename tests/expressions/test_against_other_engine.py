@@ -41,7 +41,7 @@ def absorbed(text: str, mine: Any, other: Any) -> bool:
     return other == FAILED and mine != FAILED and (".all(" in text or ".exists(" in text)
 
 
-@pytest.mark.sampled(6)
+@pytest.mark.soak(ci_step=6)
 @pytest.mark.parametrize("series", range(6))
 @given(st.integers(0, 2**48))
 @settings(max_examples=100, deadline=None)
@@ -163,7 +163,6 @@ _SOUP = st.lists(
 
 @given(_SOUP, st.sampled_from(["", " "]))
 @settings(max_examples=500, deadline=None)
-@pytest.mark.long
 def test_tokens_in_a_row_are_an_expression_or_have_findings_within_the_text(words: list[str], between: str) -> None:
     text = between.join(words)
     for compiled in (Environment().compile, Environment(checked=False).compile, Environment().compile_template):
@@ -174,7 +173,7 @@ def test_tokens_in_a_row_are_an_expression_or_have_findings_within_the_text(word
             assert all(0 <= found.offset <= len(text) and found.length > 0 for found in problems.findings)
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("series", range(3))
 @given(st.integers(0, 2**48))
 @settings(max_examples=100, deadline=None)

@@ -7,7 +7,6 @@ from decimal import Decimal
 
 import pytest
 from support.expression_scope import ENVIRONMENT, value
-from support.paired_cases import paired
 
 from esb.errors import ExpressionError
 from esb.message.item_scope import BodyScope
@@ -32,7 +31,8 @@ def outcome(text: str, scope: Scope) -> str:
         return f"{error.code}: {error}"
 
 
-@pytest.mark.parametrize(("mark", "name"), paired(["", ".", ",", "?"], ["int", "decimal"]))
+@pytest.mark.parametrize("name", ["int", "decimal"])
+@pytest.mark.parametrize("mark", ["", ".", ",", "?"])
 @pytest.mark.slow
 def test_a_text_is_converted_like_one_of_another_class(name: str, mark: str) -> None:
     for item in VALUES:

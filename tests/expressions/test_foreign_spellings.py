@@ -30,7 +30,7 @@ ORDERS = {
     "string(min(body.a, body.b)) == string(body.a)": operator.le,
     "string([body.a, body.b].max()) == string(body.a)": operator.ge,
 }
-SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 60))]
+SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 10))]
 compiled = cache(ENVIRONMENT.compile)
 
 

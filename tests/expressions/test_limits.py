@@ -13,7 +13,7 @@ from esb.expressions import Environment, ExpressionProblems
 LONG = {"items": list(range(1000)), "text": "x" * 10_000}
 
 
-@pytest.mark.sampled(12)
+@pytest.mark.soak(ci_step=12)
 @pytest.mark.parametrize(
     "text",
     [

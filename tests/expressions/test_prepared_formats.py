@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 from support.days import BERLIN, environment_in
 from support.formatted_values import DAYS, damaged, date_format, formatted_call, iso_value, moment, number_value
-from support.paired_cases import paired
 
 from esb.errors import ExpressionError
 from esb.expressions import Environment, call_codegen
@@ -47,7 +46,6 @@ def outcomes(text: str, values: list[Any], version: int, mark: str = "") -> list
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [pytest.param(1, marks=pytest.mark.soak), 2])
-@pytest.mark.long
 def test_a_prepared_call_equals_the_general_one(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
     dice = Random(version)
     for _ in range(200):
@@ -60,7 +58,8 @@ def test_a_prepared_call_equals_the_general_one(version: int, monkeypatch: pytes
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("mark", "text"), paired(["", ".", ",", "?"], ["int(body)", "decimal(body)"]))
+@pytest.mark.parametrize("text", ["int(body)", "decimal(body)"])
+@pytest.mark.parametrize("mark", ["", ".", ",", "?"])
 def test_a_usual_number_is_converted_like_any_other(text: str, mark: str, monkeypatch: pytest.MonkeyPatch) -> None:
     dice = Random(3)
     values = [number_value(dice) for _ in range(1000)]

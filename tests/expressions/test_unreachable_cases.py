@@ -117,7 +117,6 @@ def test_no_message_makes_a_condition_true_that_is_reported_as_never_true(text: 
 @settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])  # the machine may be busy
 @given(st.lists(CONDITIONS, min_size=2, max_size=4))
 @pytest.mark.slow
-@pytest.mark.long
 def test_no_message_reaches_a_case_that_is_reported_as_shadowed(texts: list[str]) -> None:
     if not taken(*texts):
         return

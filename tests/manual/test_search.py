@@ -36,7 +36,7 @@ def write_manual(folder: Path, pages: dict[str, str]) -> Path:
     ("questions", "first", "least"),
     [(EVERYDAY_QUESTIONS, 3, 12), (OTHER_QUESTIONS, 3, 27), (NEWCOMER_QUESTIONS, 2, 94)],
 )
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 def test_one_of_the_first_hits_answers_a_question(questions: dict[str, str], first: int, least: int) -> None:
     hits = {question: find(question)[:first] for question in questions}
     missed = {key: hits[key] for key in hits if not any(re.search(questions[key], hit) for hit in hits[key])}

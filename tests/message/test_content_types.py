@@ -58,7 +58,7 @@ async def sent(steps: str, media: str, body: bytes) -> Received:
         return bus.targets["out"].taken[0]
 
 
-@pytest.mark.sampled(5)
+@pytest.mark.soak(ci_step=5)
 @pytest.mark.parametrize("is_split", [False, True])
 @pytest.mark.parametrize("case", BODIES)
 @pytest.mark.slow

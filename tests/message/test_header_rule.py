@@ -194,7 +194,7 @@ async def sent(steps: str, body: bytes) -> list[bytes]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("route", ROUTES)
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 async def test_a_route_sends_the_same_for_a_found_form_as_for_a_declared_one(route: str) -> None:
     steps = ", ".join(ROUTES[route])
     declared = steps.replace('read = "csv"', 'read = "csv", delimiter = ";", encoding = "utf-16", skip_first = 1')

@@ -73,7 +73,7 @@ ODD_FIELDS = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize("odd", [None, *({"body": b"2", **fields} for fields in ODD_FIELDS)], ids=ascii)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_an_item_that_lacks_a_part_stops_no_other(tmp_path, odd):
     spool = Spool({"body": b"1"}, odd, {"body": b"3"})
     async with open_harness(CONFIG, plugins=[spool.as_plugin()], folder=tmp_path, sources=True) as bus:

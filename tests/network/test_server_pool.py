@@ -249,7 +249,7 @@ async def test_a_delivery_does_not_wait_beyond_its_expiry(server: Server) -> Non
     await server.reaches(in_use=1, waiting=0)
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("limit", [1, 2, 3, 8])
 async def test_cancellations_at_any_moment_lose_no_slot_and_keep_the_limit(server: Server, limit: int) -> None:
     server.limit = limit

@@ -242,7 +242,6 @@ async def test_the_note_of_a_plugin_shows_neither_a_secret_nor_a_hidden_value(tm
     assert unmasked["deliveries"][0]["note"] == "sent for Samsa with ***"
 
 
-@pytest.mark.long
 def test_status_counts_connections_and_the_process_ends_in_spite_of_plugins_that_never_do(tmp_path):
     port = free_port()
     stuck = "(self.context.folder / self.context.name).touch()\n" + FOR_EVER

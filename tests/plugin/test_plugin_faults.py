@@ -70,7 +70,6 @@ async def test_the_bus_survives_any_exception_of_a_step_a_target_or_a_source(tmp
         assert running_bus.stop() == 0
 
 
-@pytest.mark.long
 async def test_a_step_that_spins_or_sleeps_is_stopped_and_the_others_go_on(tmp_path: Path) -> None:
     port = make_faulty(tmp_path, ORDERS + STEP + TARGET)
     running_bus = BusProcess(tmp_path)
@@ -113,7 +112,6 @@ async def test_a_target_that_holds_the_loop_is_named_and_ends_the_process(tmp_pa
         assert running_bus.stop() == 0
 
 
-@pytest.mark.long
 async def test_a_plugin_that_changes_the_state_of_the_process_does_not_stop_the_bus(tmp_path: Path) -> None:
     port = make_faulty(tmp_path, FILES + ORDERS + STEP)
     (tmp_path / "drop").mkdir()
@@ -131,7 +129,7 @@ async def test_a_plugin_that_changes_the_state_of_the_process_does_not_stop_the_
 
 
 @pytest.mark.parametrize("where", ["step-http", "split-file", "target"])
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_a_message_that_kills_the_process_is_set_aside_after_three_crashes(tmp_path: Path, where: str) -> None:
     """A kill by the kernel for lack of memory looks the same, and must not repeat for ever either (R15)."""
     step = 'do = [{ faulty = "" }]\nto = ["out"]'

@@ -147,6 +147,5 @@ with dog.watching():
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("step", "code"), [("compute", 0), ("sleep", 3)])
-@pytest.mark.long
 def test_beside_a_busy_program_only_a_step_that_blocks_is_stopped_r18(step: str, code: int) -> None:
     assert subprocess.run([sys.executable, "-c", STARVED.replace("STEP", step)], check=False).returncode == code

@@ -199,7 +199,6 @@ def test_deliveries_for_the_target_of_a_refused_plugin_wait_and_go_out_with_thei
     assert office.json("account")["balanced"]
 
 
-@pytest.mark.long
 def test_a_message_whose_planning_needs_a_refused_plugin_waits_and_is_planned_when_it_is_back_r11(
     office: Office,
 ) -> None:

@@ -17,7 +17,7 @@ TIERS = {
     "quick": "needs Python alone: `make test`. A test without the mark of another tier is in this one",
     "slow": "needs Python alone, but starts processes or takes over an eighth of a second: `make test-slow`",
     "server": "needs a server or a system program: `make test-servers`. The mark of any server gives this one",
-    "soak": "takes minutes or hours: `make soak`",
+    "soak": "repeats what CI tests: `make soak`. With `ci_step=3` on a function, each third case stays in CI",
 }
 COLLECTED = pytest.StashKey[list[pytest.Item]]()
 """The tests of all tiers."""
@@ -34,8 +34,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     for name, meaning in TIERS.items():
         config.addinivalue_line("markers", f"{name}: {meaning}")
-    config.addinivalue_line("markers", "sampled(step): the cases repeat one guarantee; all but each step-th are soak")
-    config.addinivalue_line("markers", "long: a dear further form of what CI tests; soak, unless its folder is named")
     for name, server in SERVERS.items():
         config.addinivalue_line("markers", f"{name}: needs {server.needs}")
 
@@ -53,7 +51,7 @@ def servers_of(item: pytest.Item) -> list[str]:
 
 def tier_of(item: pytest.Item) -> str:
     """The most expensive tier whose mark the test has. `quick` takes back the `slow` of its file."""
-    marks = {mark.name for mark in item.iter_markers()}
+    marks = {mark.name for mark in item.iter_markers() if "ci_step" not in mark.kwargs}
     if "quick" in marks:
         marks.discard("slow")
     return next((name for name in reversed(TIERS) if name in marks), "quick")
@@ -63,18 +61,21 @@ def in_tiers(items: list[pytest.Item], tiers: Collection[str]) -> list[pytest.It
     return [item for item in items if tier_of(item) in tiers]
 
 
+def function_of(item: pytest.Item) -> str:
+    return item.nodeid.partition("[")[0]
+
+
 def mark_repeats(items: list[pytest.Item]) -> None:
-    """Of a function with `sampled(3)`, the first, the fourth and each further third case keep their tier. Of one
-    with `long` no case does."""
+    """Of a function with `soak(ci_step=3)`, the first, the fourth and each further third case keep their tier."""
     counts: Counter[str] = Counter()
     for item in items:
-        if item.get_closest_marker("long"):
+        mark = item.get_closest_marker("soak")
+        if mark is None or tier_of(item) == "soak":
+            continue
+        function = function_of(item)
+        if counts[function] % mark.kwargs["ci_step"]:
             item.add_marker("soak")
-        if (mark := item.get_closest_marker("sampled")) and tier_of(item) != "soak":
-            function = item.nodeid.partition("[")[0]
-            if counts[function] % mark.args[0]:
-                item.add_marker("soak")
-            counts[function] += 1
+        counts[function] += 1
 
 
 @pytest.hookimpl(tryfirst=True)

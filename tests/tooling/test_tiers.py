@@ -63,7 +63,7 @@ def test_the_tests_of_a_named_folder_include_its_slow_ones() -> None:
 
 
 def test_soak_has_the_tests_that_ci_leaves_out() -> None:
-    assert tiers_of("soak") == [["soak"], ["quick"], ["soak"]]
+    assert tiers_of("soak") == [["soak"], ["quick"]]
 
 
 def test_ci_checks_then_runs_the_quick_tier_then_the_rest() -> None:
@@ -93,10 +93,10 @@ def test_a_server_needs_its_mark_and_a_missing_one_names_its_package(option: str
 @pytest.mark.parametrize(
     ("mark", "arguments", "cases"),
     [
-        ("sampled(3)", "--tier=quick", "a d"),
-        ("sampled(3)", "--tier=soak", "b c e"),
-        ("long", "--tier=soak", "a b c d e"),
-        ("long", "--tier=quick test_sample.py", "a b c d e"),
+        ("soak(ci_step=3)", "--tier=quick", "a d"),
+        ("soak(ci_step=3)", "--tier=soak", "b c e"),
+        ("soak", "--tier=soak", "a b c d e"),
+        ("soak(ci_step=3)", "--tier=quick test_sample.py", "a b c d e"),
     ],
 )
 def test_ci_has_a_sample_of_repeated_cases_and_soak_has_the_others(mark, arguments, cases, tmp_path: Path) -> None:

@@ -127,7 +127,6 @@ async def test_in_format_2_no_right_comes_by_a_distribution_group(
     ("name", "state"),
     [("off", "is disabled"), ("gone", "has expired"), ("new", "must get a new password"), ("lock", "is locked")],
 )
-@pytest.mark.long
 async def test_the_log_has_the_state_of_an_account_and_the_sender_does_not(
     domain_controller, tmp_path, name, state, caplog, monkeypatch
 ):

@@ -128,7 +128,6 @@ def asked_for(door: str, ids: Mapping[str, str]) -> list[dict[str, Any]]:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_no_answer_page_or_log_line_has_a_hidden_value(
     filled: tuple[Harness, dict[str, str]], caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -171,7 +170,6 @@ async def stopped(tmp_path: Path) -> dict[str, str]:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_no_command_shows_a_hidden_value(stopped: dict[str, str], tmp_path: Path) -> None:
     (tmp_path / "order.json").write_text(json.dumps(ORDER))
     (tmp_path / "tests").mkdir()

@@ -286,7 +286,6 @@ def test_another_spelling_of_an_author_is_no_second_person() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_with_workers_a_browser_and_a_command_have_the_rights_of_their_group_by_route(
     tmp_path: Path, provider: IdentityProvider, monkeypatch: pytest.MonkeyPatch
 ) -> None:

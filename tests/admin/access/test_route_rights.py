@@ -201,7 +201,7 @@ async def test_payloads_are_shown_and_recorded_for_their_route_only(bus: PageBus
 
 @pytest.mark.slow
 @pytest.mark.parametrize("user", ["all", "see", "helper"])
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_each_link_and_button_of_the_page_works_and_shows_no_other_route(bus: PageBus, user: str) -> None:
     """The helper is also a viewer, and so sees the other route without its payloads."""
     hidden = [OTHER, *([] if user == "helper" else ["payroll", *await ids_of(bus, "payroll")])]

@@ -106,7 +106,6 @@ async def test_a_command_uses_tls_and_a_personal_key_and_a_wrong_certificate_sto
                 pass
 
 
-@pytest.mark.long
 async def test_users_have_the_same_rights_with_workers_and_lose_them_with_a_reload(tmp_path: Path) -> None:
     authority, port = Authority(tmp_path), free_port()
     server = authority.issue("server")

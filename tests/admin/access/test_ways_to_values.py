@@ -118,7 +118,7 @@ def choose_users(at: int, path: str, is_whole: bool) -> Sequence[str]:
 @pytest.mark.parametrize(
     "is_whole", [pytest.param(False, marks=pytest.mark.slow), pytest.param(True, marks=pytest.mark.soak)]
 )
-@pytest.mark.long
+@pytest.mark.slow
 async def test_no_endpoint_or_page_shows_a_value_without_its_right_or_without_a_record(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_whole: bool
 ) -> None:

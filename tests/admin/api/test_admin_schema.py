@@ -78,7 +78,6 @@ def list_changes(port: int) -> list[object]:
 @pytest.mark.parametrize(
     ("without_key", "as_viewer", "as_admin"), [(0, 0, 1), pytest.param(1, 3, 8, marks=pytest.mark.soak)]
 )
-@pytest.mark.long
 def test_no_request_that_the_document_allows_causes_a_server_error_with_or_without_rights(
     tmp_path: Path, without_key: int, as_viewer: int, as_admin: int
 ) -> None:

@@ -118,7 +118,6 @@ async def begins(store: Path) -> None:
         pass
 
 
-@pytest.mark.long
 def test_signatures_hold_when_the_number_of_workers_changes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bus = Signed(tmp_path, monkeypatch)
     with bus.running():
@@ -133,7 +132,6 @@ def test_signatures_hold_when_the_number_of_workers_changes(tmp_path: Path, monk
         assert bus.call("apply", plan).exit_code == 0
 
 
-@pytest.mark.long
 def test_new_rows_of_a_database_leave_a_plan_and_its_signatures_as_they_are(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

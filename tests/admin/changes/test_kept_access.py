@@ -120,7 +120,6 @@ def test_users_of_includes_and_environments_stay_removed(tmp_path: Path, monkeyp
     assert roles == {"ada": "admin", "otto": "operator", "nina": "editor"}
 
 
-@pytest.mark.long
 async def test_a_user_stays_out_after_two_rollbacks_and_a_start_until_the_page_names_it(tmp_path: Path) -> None:
     text, file = 'esb = 2\n[defaults]\nowner = "%s"\n' + SECTIONS["ada"], tmp_path / "routes.toml"
     async with open_page_bus(tmp_path, text % "first" + SECTIONS["otto"]) as page:

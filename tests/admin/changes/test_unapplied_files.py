@@ -146,7 +146,6 @@ async def test_a_changed_file_beside_an_included_one_is_a_problem(tmp_path: Path
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_workers_hold_a_change_back_also_after_a_restart(tmp_path: Path) -> None:
     (tmp_path / "lookups").mkdir()
     (tmp_path / TABLE).write_text(ROWS)

@@ -138,7 +138,6 @@ async def test_returned_rows_overwrite_newer_values_only_if_the_operator_insists
 
 
 @pytest.mark.parametrize(("split", "fault"), [("", "ask"), (SIZE, "-1")])
-@pytest.mark.long
 async def test_returned_rows_overwrite_no_newer_value_that_was_pruned(tmp_path, split, fault):
     async with open_shop(tmp_path, split=split) as shop:
         bad = await shop.send(f"A,1 B,{fault} C,{fault}")
@@ -150,7 +149,6 @@ async def test_returned_rows_overwrite_no_newer_value_that_was_pruned(tmp_path, 
 
 
 @pytest.mark.parametrize(("stem", "last"), [("prices", "A,2"), ("prices", "D,none"), ("other", "A,2")])
-@pytest.mark.long
 async def test_rows_of_a_pruned_file_are_older_than_all_stored_values(tmp_path, stem, last):
     async with open_shop(tmp_path) as shop:
         bad = await shop.send("A,1 B,ask C,ask")
@@ -247,7 +245,6 @@ async def test_other_keys_a_few_seconds_and_a_stated_order_of_names_are_no_probl
 
 
 @pytest.mark.parametrize("event", ["pruned", "acknowledged", "replaced"])
-@pytest.mark.long
 async def test_the_problem_of_an_older_file_outlasts_its_messages_but_not_its_repair(tmp_path, event):
     async with open_shop(tmp_path) as shop:
         control = create_control_bus(shop.harness.bus)
@@ -337,7 +334,6 @@ async def test_a_row_of_a_corrected_file_does_not_overwrite_the_duplicates_after
         assert shop.prices() == {"B": 1, "C": 1}
 
 
-@pytest.mark.long
 async def test_encrypted_workers_guard_a_corrected_file_under_any_name(tmp_path):
     file, quickly = create_prices(tmp_path), ', settled = "100ms", every = "100ms"'
     text = CONFIG.format(job=UPSERT, split=', once = "{body.id}"', form="csv", order=quickly)
@@ -437,7 +433,6 @@ async def test_a_correction_is_no_newer_value_in_a_route_with_another_effect(tmp
 
 
 @pytest.mark.parametrize("fault", ["ask", "-1"])
-@pytest.mark.long
 async def test_a_correction_does_not_hide_a_newer_value_that_was_pruned(tmp_path, fault):
     async with open_shop(tmp_path, config=TO_EITHER) as shop:
         bad = await shop.send(f"A,1 B,{fault} C,{fault}")

@@ -108,7 +108,6 @@ async def test_a_waiver_names_an_item_that_ends_unsent():
         assert response["dropped"] == [{"id": held.id, "state": "dropped", "reason": "unwanted"}]
 
 
-@pytest.mark.soak
 async def test_workers_name_the_items_that_end_unsent(tmp_path):
     config = (CONFIG + KEEP + TO).replace('memory = "out"', 'file = "out"')
     config = config.replace('memory = "r"', 'file = "in", settled = "10ms"')
@@ -126,7 +125,6 @@ async def test_workers_name_the_items_that_end_unsent(tmp_path):
     assert re.match("0 released\n! .* is not sent but dropped: unwanted", output)
 
 
-@pytest.mark.soak
 async def test_a_new_row_does_not_count_a_message_that_it_drops_as_released(tmp_path):
     async with table_bus.open_table_bus(tmp_path) as tables:
         await tables.order(1, partner="c")

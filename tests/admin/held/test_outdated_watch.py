@@ -111,7 +111,7 @@ async def open_shop(folder, *changes, encrypt=False):
         yield Shop(harness)
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("wrong", ["x", "-1"])
 @pytest.mark.parametrize("job", BY_KEY)
 async def test_only_a_delivered_newer_value_of_its_key_ends_the_problem(tmp_path, job, wrong):
@@ -123,7 +123,7 @@ async def test_only_a_delivered_newer_value_of_its_key_ends_the_problem(tmp_path
         assert [(group["count"], group["outdated"]) for group in (await shop.held())["groups"]] == [(1, 1)]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("wrong", ["A,1 B,x C,1", "A,1 B,-1 C,1", "A,1 B,1,1 C,1", "", b"sku,sku\n\xff\x00"])
 @pytest.mark.parametrize("job", [WHOLE, EQUAL], ids=["replace", "keep equal"])
 async def test_a_newer_whole_list_outdates_also_the_rows_that_it_lacks(tmp_path, job, wrong):
@@ -315,7 +315,6 @@ async def test_a_file_that_is_upserted_without_a_split_becomes_outdated(tmp_path
 
 
 @pytest.mark.parametrize("wrong", ["-1", "7"])
-@pytest.mark.long
 async def test_a_release_must_insist_also_after_the_newer_delivery_was_pruned(tmp_path, wrong):
     brief = ("[route.r]", '[route.r]\nretain = { body = "1m", journey = "1m" }')
     async with open_shop(tmp_path, brief, ("'int(body.n)'", "'int(body.n) + 0 % (int(body.n) - 7)'")) as shop:

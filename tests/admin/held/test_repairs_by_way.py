@@ -225,7 +225,7 @@ def test_each_kind_of_link_and_edge_is_tried_or_has_a_reason():
     assert {*get_args(Link), *get_args(Edge)} <= {*WAYS, *OTHER_WAYS}
 
 
-@pytest.mark.sampled(6)
+@pytest.mark.soak(ci_step=6)
 @pytest.mark.parametrize("repair", REPAIRS)
 @pytest.mark.parametrize("way", WAYS)
 async def test_a_repair_overwrites_a_newer_value_only_if_the_operator_insists(way, repair, tmp_path):
@@ -366,7 +366,7 @@ DOUBTS = {
 
 @pytest.mark.parametrize("is_strict", [False, True])
 @pytest.mark.parametrize("doubt", DOUBTS)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_only_strict_holds_a_release_for_a_weak_doubt(doubt, is_strict):
     setting = f"defaults.strict = {json.dumps(is_strict)}\ndefaults.owner"
     async with open_job(DOUBTS[doubt].replace("defaults.owner", setting)) as job:

@@ -116,7 +116,7 @@ RECORDS = {
 
 
 @pytest.mark.parametrize("case", RECORDS)
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 async def test_the_verdict_is_the_same_before_and_after_pruning_and_for_the_status(tmp_path, case):
     target, later, verdict = RECORDS[case]
     async with open_shop(tmp_path, target) as shop:

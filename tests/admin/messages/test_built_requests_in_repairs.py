@@ -92,7 +92,6 @@ async def test_escaped_hidden_values_and_logins_stay_hidden(tmp_path: Path) -> N
         assert "Ww77" not in shown
 
 
-@pytest.mark.soak
 async def test_an_edited_delivery_is_shown_in_its_envelope(tmp_path: Path) -> None:
     async with open_plant(tmp_path, CONFIG, files=FILES) as plant:
         plant.harness.targets["erp"].answer("422", "ok")
@@ -106,7 +105,6 @@ async def test_an_edited_delivery_is_shown_in_its_envelope(tmp_path: Path) -> No
         assert "B-2</PlaceOrder></soap:Body>" in str(await read_sent(plant, uid))
 
 
-@pytest.mark.soak
 async def test_a_request_is_deleted_with_its_record(tmp_path: Path) -> None:
     config = CONFIG.replace("keys =", 'retain = { sent = "1h" }\nkeys =')
     async with open_plant(tmp_path, config, files=FILES) as plant:

@@ -97,7 +97,7 @@ async def test_the_problem_names_its_messages_in_a_stopped_and_in_a_restarted_bu
     ],
 )
 @pytest.mark.parametrize("is_reloaded", [False, True])
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_only_a_correction_ends_it(tmp_path: Path, old: str, new: str, count: int, is_reloaded: bool) -> None:
     async with running(tmp_path) as bus:
         await send(bus, WRONG)
@@ -172,7 +172,6 @@ async def test_the_named_messages_are_bounded(tmp_path: Path, monkeypatch: pytes
 
 @pytest.mark.slow
 @pytest.mark.parametrize("size", [pytest.param("", marks=pytest.mark.soak), ", size = 50"])
-@pytest.mark.long
 async def test_after_a_kill_the_shown_commands_repair_the_rows_in_encrypted_workers(tmp_path: Path, size: str) -> None:
     text = CONFIG.replace('memory = "erp"', 'file = "out"\nname = "rows.jsonl"\nappend = true')
     text = text.replace('memory = "orders"', 'file = "in", settled = "100ms", every = "100ms"')

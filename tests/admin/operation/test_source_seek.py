@@ -132,7 +132,6 @@ async def test_the_source_of_a_stopped_bus_is_set_to_a_time(tmp_path: Path, log:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_workers_set_the_broker_once_and_forget_the_positions_in_every_store(tmp_path: Path, log: Path) -> None:
     bus = write_bus(tmp_path, log)
 
@@ -150,7 +149,6 @@ def test_workers_set_the_broker_once_and_forget_the_positions_in_every_store(tmp
     assert (read_log(log)["round"], stored()) == (2, {})
 
 
-@pytest.mark.long
 async def test_all_nodes_forget_their_positions_and_a_missing_one_prevents_the_change(
     broker: Rabbit, tmp_path: Path, log: Path
 ) -> None:

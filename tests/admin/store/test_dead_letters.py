@@ -242,7 +242,6 @@ async def test_a_discarded_message_ends_as_dropped(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_thousand_are_released_in_small_transactions_and_the_later_ones_paced(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         stored = await accept(store, *[delivery("erp", nr=number) for number in range(1, 1001)])

@@ -100,7 +100,7 @@ PLACES = {
 
 
 @pytest.mark.parametrize("place", PLACES)
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 async def test_a_column_in_capitals_gives_the_same_result(place: str) -> None:
     clean, capitals = await sent(PLACES[place], "id,total\n1,9000\n", "id,TOTAL\n1,9000\n")
     assert capitals == clean

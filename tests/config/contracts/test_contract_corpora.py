@@ -20,7 +20,6 @@ XSD = """<xs:schema xmlns:xs="http://www.w3.org/2001/XMLSchema"{space}>
 """A contract of the kind that a route tells documents apart by: this root, whatever is in it."""
 
 
-@pytest.mark.soak
 @pytest.mark.corpus
 def test_documents_of_ubl_and_iso_20022_keep_the_contract_of_their_root_and_no_other(
     corpora: Path, tmp_path: Path

@@ -148,7 +148,7 @@ def test_the_value_of_a_secret_field_is_hidden(check: Check) -> None:
     assert texts(check(content, "<a><IBAN>DE02</IBAN></a>")) == ["not ***"]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("content", "text"),

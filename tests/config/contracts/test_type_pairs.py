@@ -139,7 +139,6 @@ def test_two_versions_of_camt_053_are_compared(tmp_path: Path) -> None:
     assert len(rows) < 150
 
 
-@pytest.mark.soak
 @pytest.mark.corpus
 @pytest.mark.slow
 def test_a_change_of_ubl_is_named_within_the_invoice(tmp_path: Path) -> None:

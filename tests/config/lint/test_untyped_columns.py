@@ -53,7 +53,7 @@ def warnings(steps: str, more: str = "", **files: str) -> list[str]:
         ('{ set = { "header.x" = "body.qty" }, if = "body.account != \'\'" }', "", False),
     ],
 )
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_the_check_warns_of_just_the_routes_that_refuse_a_code(steps: str, rule: str, is_refused: bool) -> None:
     more = f"[map.m]\nx = '{rule}'" if rule else ""
     untyped, typed = (

@@ -71,7 +71,6 @@ def outcome(run: Callable[[Any], Any], scope: Any) -> tuple[str, set[Guess]]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [pytest.param(1, marks=pytest.mark.soak), 2])
-@pytest.mark.long
 def test_skipping_for_an_absent_field_has_the_outcome_of_its_error(
     version: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

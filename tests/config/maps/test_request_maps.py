@@ -59,7 +59,7 @@ def config(request: str, step: str = "enrich") -> str:
     return CONFIG.replace("STEP", STEPS[step].replace("WITH", request))
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("step", [*STEPS, "ask_first"])
 @pytest.mark.parametrize("request_text", REQUESTS)

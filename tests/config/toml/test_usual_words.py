@@ -52,7 +52,7 @@ def check(folder: Path, text: str) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("place", PLACES)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 def test_a_usual_word_leads_to_our_key_wherever_it_stands(tmp_path: Path, place: str) -> None:
     for word, ours in OURS.items():
         output = check(tmp_path, draft(**{place: f'{word} = "x"'}))

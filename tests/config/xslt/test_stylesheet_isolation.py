@@ -62,7 +62,7 @@ async def refusal(text: str, body: str = "<a/>") -> str:
     return reason
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("way", READS)
 async def test_a_file_or_an_address_is_an_error(way: str, outside: str) -> None:
@@ -76,7 +76,7 @@ async def test_it_cannot_be_found_out_whether_a_file_exists(outside: str) -> Non
     assert await transformed(text) == b"false false"
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "top",

@@ -13,7 +13,6 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("kills", [2, pytest.param(8, marks=pytest.mark.soak)])
-@pytest.mark.long
 async def test_a_target_that_dedupes_batches_sees_each_message_once_through_kills_r13(
     tmp_path: Path, kills: int
 ) -> None:

@@ -125,7 +125,7 @@ async def test_a_delivery_that_ignores_its_timeout_is_given_up_and_named_and_the
         await until(lambda: "plugin.target.lab" not in problems(harness))
 
 
-@pytest.mark.long
+@pytest.mark.slow
 async def test_a_delivery_that_swallows_its_timeout_and_returns_is_not_delivered():
     async with bus_with(Device()) as harness:
         await harness.send("orders", "swallowed")

@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 from support.file_bus import file_bus
-from support.paired_cases import paired
 from support.plugin_context import FakeServices, make_context, options_of
 from support.remote_folders import COMPONENTS
 from support.waiting import until
@@ -88,7 +87,8 @@ async def joined(folder: Path, target: str, steps: str, bodies: Sequence[bytes],
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("way", "target"), paired(WAYS, TARGETS))
+@pytest.mark.parametrize("target", TARGETS)
+@pytest.mark.parametrize("way", WAYS)
 async def test_bodies_are_joined_by_their_format(tmp_path: Path, target: str, way: str) -> None:
     steps, bodies, expected, has_notice = WAYS[way]
     assert await joined(tmp_path, target, steps, bodies, len(expected)) == (expected, has_notice)

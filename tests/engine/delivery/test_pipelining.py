@@ -151,7 +151,7 @@ async def die(folder: Path, way: str, window: str, more: str = "") -> Path:
 WINDOWS = ["before the confirms", "before the commit of the outcomes"]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("window", WINDOWS)
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.slow

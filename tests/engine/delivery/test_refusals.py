@@ -113,7 +113,7 @@ WAYS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_refusal_is_one_item_with_the_words_and_its_release_ends_it(
     way: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -144,7 +144,7 @@ async def test_a_failed_called_route_stays_held_when_its_caller_goes_on() -> Non
         assert [group["route"] for group in await held(bus)] == ["inner"]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("step", ["", enrich("route:outer")])
 @pytest.mark.parametrize(("target", "counts"), [(NAMED, [2, 1]), ("", [3])])
@@ -171,7 +171,7 @@ async def test_a_reason_that_fails_does_not_hide_the_refusal() -> None:
         assert (await held(bus))[0]["reason"] == 'answered 400; it said "a\\u202eb"'
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("target", ["", "reason = '[reply.error, reply.password]'"])
 @pytest.mark.parametrize(("bus_keys", "field"), [('hide = ["email"]', "email"), ("", "iban")])

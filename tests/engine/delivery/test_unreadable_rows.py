@@ -164,7 +164,7 @@ DAMAGE = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", DAMAGE)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_damaged_row_is_held_alone_and_can_be_listed_shown_and_discarded(name: str, tmp_path: Path) -> None:
     text, cell = DAMAGE[name]
     async with open_harness(encrypting(text, tmp_path) if "encrypted" in name else text, folder=tmp_path) as bus:

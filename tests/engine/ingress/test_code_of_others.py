@@ -183,7 +183,7 @@ async def test_a_blocking_step_of_a_following_route_takes_no_unmarked_code_into_
     assert 'route "r" hands messages to a blocking step' in caplog.text and 'route "next" hands' not in caplog.text
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("count", [1, 2])
 @pytest.mark.parametrize("slow_at", [2, 4], ids=["slow before", "slow after"])
 async def test_a_function_is_called_once_for_a_slow_body_and_no_line_is_logged_twice_r18(

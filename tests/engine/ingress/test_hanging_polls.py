@@ -147,7 +147,7 @@ async def problems_after(seconds: float, bus: Bus) -> list[str]:
     "poll", [Shop.wait, Shop.block, Shop.wait_in_thread, Shop.wait_longer_than_declared, Shop.pass_a_file_that_hangs]
 )
 @on_fast_loop
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_poll_that_hangs_is_a_problem_until_it_goes_on(
     poll: Any, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -180,7 +180,7 @@ async def test_a_poll_that_hangs_is_a_problem_until_it_goes_on(
     ],
 )
 @on_fast_loop
-@pytest.mark.sampled(5)
+@pytest.mark.soak(ci_step=5)
 async def test_a_long_poll_or_pause_is_no_problem(poll: Any, blocking: bool, tmp_path: Path) -> None:
     async with open_shop(tmp_path, Shop(poll, blocking=blocking), f'{POLLING}, limit = "1/h"') as bus:
         for _ in range(20):

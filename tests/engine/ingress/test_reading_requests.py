@@ -84,7 +84,7 @@ async def count_left(harness):
 
 
 @each_route
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_target_that_is_down_gives_503_at_once_and_the_result_when_it_is_back(tmp_path, route, caplog):
     async with open_shop(tmp_path, route) as harness:
         harness.targets["price"].answer("503", REFUSED, REFUSED, FOUND)
@@ -118,7 +118,7 @@ async def test_a_target_that_hangs_gives_504(tmp_path, name):
         assert await count_left(harness) == 0
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @each_route
 async def test_a_paused_target_gives_503_and_does_not_get_the_request_later(tmp_path, route):
     async with open_shop(tmp_path, route) as harness:
@@ -140,7 +140,7 @@ async def test_a_refused_request_gives_502_and_leaves_nothing_to_release(tmp_pat
         assert caplog.messages[-1].endswith("it has expired, and nothing waits for an operator")
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @each_route
 async def test_refusals_pause_the_target_only_if_no_caller_gets_them(tmp_path, route):
     more = '\n[route.bulk]\nfrom = { memory = "bulk" }\nto = ["price"]\n[retry.strict]\npermanent = { pause_after = "2 in a row" }'
@@ -187,7 +187,7 @@ async def test_a_step_that_can_do_without_a_target_goes_on(tmp_path):
     ],
     ids=["POST", "also writes", "sends a GET for its effect", "once", "late", "taps its result"],
 )
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_any_other_request_gets_202_and_is_carried_out(tmp_path, route, method):
     async with open_shop(tmp_path, route) as harness:
         flow = harness.bus.outbound.lanes["price"].flow
@@ -302,7 +302,6 @@ async def test_a_request_is_not_sent_after_a_disconnect_or_a_crash(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_each_worker_answers_with_503_or_the_result(tmp_path):
     port, peer = free_port(), Peer()
     write_config(tmp_path, configuration(ROUTES["target"].replace("5s", "1m"), "", port, peer.address), {})
@@ -319,7 +318,7 @@ async def test_each_worker_answers_with_503_or_the_result(tmp_path):
         assert [item["waiting"] for item in (await bus.ask("/status"))[1]["targets"]] == [0, 0, 0]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @each_route
 async def test_a_request_is_sent_also_while_the_backlog_of_its_target_is_deferred(tmp_path, route, monkeypatch):
     monkeypatch.setattr("esb.engine.delivery.outage.UNREACHABLE_AFTER_FAILURES", 10)

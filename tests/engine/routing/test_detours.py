@@ -187,7 +187,7 @@ async def test_each_rule_gives_the_result_of_the_plain_route(detour, caplog):
         assert caplog.text.count("seen a") == 1
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("detour", CACHED.values(), ids=CACHED)
 async def test_a_turn_or_a_request_runs_no_step_again(detour, monkeypatch):

@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 from msgspec import Struct
-from support.paired_cases import paired
 from support.waiting import until
 
 from esb.admin.store import message_queries
@@ -197,7 +196,7 @@ WITH_DEFAULT = [pytest.param(name, True, marks=[pytest.mark.soak] if at % 3 else
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "has_default"), [(name, False) for name in JOINING] + WITH_DEFAULT)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_no_empty_key_joins_in_silence_unless_it_has_a_default(name: str, has_default: bool) -> None:
     field = "item.k" if name.startswith(("by", "groupBy", "distinctBy")) else "body.k"
     default = '"none"' if name in ("lookup", "enrich") else '""'
@@ -276,7 +275,7 @@ def test_a_delivery_that_an_earlier_release_has_planned_still_chooses_its_member
 OLD_SPELLINGS = ["100.0", '" 200"', "3E+2", "true", "[4, 5.0]"]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("formats", [(1, 2), (2, 1)])
 @pytest.mark.parametrize("name", ["once", "once of a part"])
@@ -373,10 +372,8 @@ HANDOVER = User(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("user", "stored"),
-    paired([HANDOVER, *(user for name, user in USERS.items() if name.startswith("once"))], [[], ['"1.10"', '"100"']]),
-)
+@pytest.mark.parametrize("stored", [[], ['"1.10"', '"100"']])
+@pytest.mark.parametrize("user", [HANDOVER, *(user for name, user in USERS.items() if name.startswith("once"))])
 async def test_declared_codes_are_different_keys_and_a_key_from_before_stops_its_repeat(
     user: User, stored: list[str]
 ) -> None:
@@ -433,7 +430,7 @@ async def test_a_part_with_a_declared_key_stops_its_repeat_in_format_1_and_witho
 TEXT_V = '{ read = "json", types = { v = "text", "rows.v" = "text" } }'
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["once", "once of a part"])
 @pytest.mark.parametrize("spelling", ['"{}"', "{}"])

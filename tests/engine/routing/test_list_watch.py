@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.paired_cases import paired
 from support.small_configs import registry
 
 from esb.config.loader import load
@@ -47,8 +46,9 @@ async def run(folder: Path, text: str, *bodies: str) -> tuple[int, int]:
         return len(bus.bus.notices.list_open()), len(held)
 
 
-@pytest.mark.parametrize(("job", "strict"), paired(JOBS, ["false", "true"]))
-@pytest.mark.sampled(3)
+@pytest.mark.parametrize("strict", ["false", "true"])
+@pytest.mark.parametrize("job", JOBS)
+@pytest.mark.soak(ci_step=3)
 async def test_new_names_in_place_of_the_list_are_found_after_a_restart(tmp_path, job, strict):
     result = (0, 2) if strict == "true" else (1, 0)
     steps, good, empty, bad = JOBS[job]

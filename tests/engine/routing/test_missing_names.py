@@ -9,7 +9,6 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
-from support.paired_cases import paired
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.message_trace import explain_message
@@ -134,7 +133,7 @@ do = [{{ read = '{format}'{read} }}, {construct[0]}]
         yield Route(bus, format, text)
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 @pytest.mark.parametrize("name", CONSTRUCTS)
 @pytest.mark.parametrize("format", ["json", "xml"])
 async def test_another_letter_case_holds_the_message_and_an_absent_name_does_not(name: str, format: str) -> None:
@@ -174,8 +173,9 @@ async def test_a_route_may_name_both_spellings(construct: Construct) -> None:
         assert len(route.bus.targets["out"].bodies) == 2
 
 
-@pytest.mark.parametrize(("name", "version"), paired([*CASES, "step cases"], [1, 2]))
-@pytest.mark.sampled(3)
+@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("name", [*CASES, "step cases"])
+@pytest.mark.soak(ci_step=3)
 async def test_missing_gives_the_outcome_for_an_absent_or_empty_field(name: str, version: int) -> None:
     async with running(WATCHED[name], defaults=HOLD, version=version) as route:
         assert not await route.held(USUAL)
@@ -205,7 +205,7 @@ async def test_missing_gives_the_outcome_for_an_absent_or_empty_field(name: str,
         table("long.csv", 'default(body.o.total, "")'),
     ],
 )
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 async def test_missing_lets_an_optional_field_pass(construct: Construct) -> None:
     async with running(construct, defaults=HOLD) as route:
         assert not await route.held({})
@@ -235,7 +235,7 @@ async def test_the_outcome_of_a_route_wins_and_its_own_targets_get_the_message()
 
 
 @pytest.mark.parametrize("name", CONSTRUCTS)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_name_that_has_gone_is_a_problem_until_it_returns(name: str) -> None:
     field = "body.o.line" if name in LISTS else "body.o.total"
     async with running(CONSTRUCTS[name], "xml") as route:
@@ -278,7 +278,7 @@ async def test_a_field_that_comes_and_goes_is_only_information_in_a_limit() -> N
         assert [first in text and "body.o.total" in text for text in route.notices(is_information=True)] == [True]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("name", LISTS)
 @pytest.mark.parametrize(("format", "read"), [("json", ""), ("xml", ", arrays = ['o.line[*]']")])
 async def test_a_list_under_another_name_is_a_problem_at_once(name: str, format: str, read: str) -> None:
@@ -304,7 +304,6 @@ async def test_missing_wins_over_bad_in_the_step_cases() -> None:
         assert "body.o.total" in await route.held({})
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("share", [0.3, 0.7, 0.95])
 async def test_a_field_and_a_list_that_come_at_random_are_never_a_problem(share: float) -> None:
     chance = random.Random(1)

@@ -124,7 +124,7 @@ def test_the_places_have_every_option_of_a_step_that_takes_an_outcome() -> None:
             assert f"{step.name}.{key}" in PLACES
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("word", OUTCOME_WORDS)
 @pytest.mark.parametrize("place", PLACES)
 async def test_each_word_has_the_same_effect_at_each_key(place: str, word: str, tmp_path: Path) -> None:

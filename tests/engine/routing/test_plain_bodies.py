@@ -36,7 +36,7 @@ STEPS = {
 }
 
 
-@pytest.mark.sampled(7)
+@pytest.mark.soak(ci_step=7)
 @pytest.mark.parametrize("step", STEPS)
 @pytest.mark.parametrize(
     ("expression", "output"),

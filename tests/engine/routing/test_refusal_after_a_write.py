@@ -68,7 +68,7 @@ async def refuse(steps: str, answers: dict[str, Reply | str]) -> tuple[int, str]
         (SAGA, {"bank": "422", "cancel": "422"}),
     ],
 )
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_message_that_may_have_written_is_held(steps: str, answers: dict[str, Reply | str]) -> None:
     assert await refuse(steps, answers) == (502, "quarantined")
 

@@ -136,7 +136,6 @@ def plan_of(planner: Planner, body: bytes, headers: dict[str, str] | None = None
 @pytest.mark.slow
 @pytest.mark.parametrize("snapshot_bytes", [reader._MAX_SNAPSHOT_BYTES, 0], ids=["small", "large"])
 @pytest.mark.parametrize("count", [15, pytest.param(40, marks=pytest.mark.soak)])
-@pytest.mark.long
 async def test_any_route_plans_any_message_as_with_the_whole_tree(tmp_path, monkeypatch, snapshot_bytes, count):
     monkeypatch.setattr(reader, "_MAX_SNAPSHOT_BYTES", snapshot_bytes)
     chance, names, delivered = random.Random(snapshot_bytes), [f"r{at}" for at in range(count)], 0

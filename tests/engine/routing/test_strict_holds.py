@@ -132,7 +132,7 @@ WAYS = {
 }
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize(("strict", "dropped"), [(True, "Total"), (True, "Z"), (False, "Z")])
 @pytest.mark.parametrize("way", WAYS)
 async def test_totals_count_only_if_they_reach_a_target(way, strict, dropped, tmp_path):
@@ -161,7 +161,7 @@ async def test_a_table_is_planned_once_more_for_all_its_subtotals(way, tmp_path,
         assert len(trials) == 1
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("dropped", ["Total", "Z"])
 @pytest.mark.parametrize("gather", ['{ gather = "split" }', '{ gather = "all", until = { idle = "1s" } }'])
 async def test_totals_that_are_left_out_behind_a_gather_are_no_problem(gather, dropped, tmp_path):
@@ -173,7 +173,7 @@ async def test_totals_that_are_left_out_behind_a_gather_are_no_problem(gather, d
         assert len(await notice_problems(site.control)) == (dropped == "Z")
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("dropped", ["Total", "Z"])
 @pytest.mark.parametrize("way", ["each", "map and split"])
 async def test_totals_that_a_route_needs_as_totals_are_no_record(way, dropped, tmp_path):
@@ -215,7 +215,7 @@ async def test_a_copy_of_a_table_is_sent_with_its_totals(steps, tmp_path):
         assert (await site.count_sent(), site.problems()) == (1, [])
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize(("cure", "added"), [(", foot = 0", ["Total"]), (", foot = 1", []), ("", ["Total"])])
 @pytest.mark.parametrize("job", ['upsert = "sku"', 'replace = "all"'])
 async def test_a_release_follows_the_cure(job, cure, added, tmp_path):
@@ -280,7 +280,7 @@ PLACES = {
 
 
 @pytest.mark.parametrize("place", PLACES)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_an_expression_holds_at_any_place_until_it_is_cured(place, tmp_path):
     example = replace(Example([JSON], '{"a": 2026011510, "items": [{}]}'), **PLACES[place])
     async with open_site(example, tmp_path) as site:

@@ -117,11 +117,11 @@ async def test_all_ways_give_the_same_results(name: str) -> None:
     await compare_ways(name, 0, ways, documents=3, splits=1)
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("seed", [1, 2])
 @pytest.mark.parametrize("name", KINDS)
-async def test_all_ways_give_the_same_results_for_all_expressions(name: str, seed: int) -> None:
-    await compare_ways(name, seed, ways_of(KINDS[name].format), documents=6, splits=len(KINDS[name].values))
+@pytest.mark.slow
+@pytest.mark.soak(ci_step=len(KINDS))
+async def test_all_ways_give_the_same_results_for_all_expressions(name: str) -> None:
+    await compare_ways(name, 1, ways_of(KINDS[name].format), documents=6, splits=len(KINDS[name].values))
 
 
 ROW_TARGETS = """
@@ -216,16 +216,16 @@ async def compare_sized_ways(name: str, seed: int, documents: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["json", "csv", "csv foot", "fixed"])
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 async def test_rows_that_share_a_plan_get_the_plans_that_they_get_alone(name: str) -> None:
     await compare_sized_ways(name, 0, documents=2)
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("seed", [1, 2, 3])
 @pytest.mark.parametrize("name", KINDS)
-async def test_rows_that_share_a_plan_get_these_plans_in_both_formats(name: str, seed: int) -> None:
-    await compare_sized_ways(name, seed, documents=8)
+@pytest.mark.slow
+@pytest.mark.soak(ci_step=len(KINDS))
+async def test_rows_that_share_a_plan_get_these_plans_in_both_formats(name: str) -> None:
+    await compare_sized_ways(name, 1, documents=8)
 
 
 def test_each_way_is_proved_by_some_documents() -> None:

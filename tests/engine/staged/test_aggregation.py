@@ -159,7 +159,6 @@ async def send_all(bus: Harness) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_kill_after_any_commit_gives_the_same_groups_r21(tmp_path: Path) -> None:
     async with open_harness(config_text(ORDERS, more=ALL)) as bus:
         sending = asyncio.ensure_future(send_all(bus))
@@ -196,7 +195,6 @@ async def test_a_group_survives_a_reload_and_is_sent_when_its_step_is_removed_r2
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_messages_that_wait_for_a_number_go_on_when_the_step_leaves_the_configuration_r21() -> None:
     async with open_harness(config_text('{ resequence = "{body.n}", gap = "1h" }')) as bus:
         await send(bus, *({"n": n} for n in range(300, 1, -1)))

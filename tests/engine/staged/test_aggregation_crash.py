@@ -13,7 +13,7 @@ from support.bus_process import BusProcess, Peer
 from support.ports import free_port
 from support.waiting import delay_fault
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.timeout(300)

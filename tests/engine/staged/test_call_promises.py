@@ -71,7 +71,7 @@ def requests(bus: Harness) -> list[dict[str, int]]:
     return [json.loads(item.body) for item in bus.targets["erp"].received]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("step", STEPS)
 @pytest.mark.parametrize(("key", "erp"), [("only_reads", PARKS), ("safe_to_repeat", ASKS)], ids=["parks", "asks"])

@@ -68,7 +68,7 @@ async def values(
         ('xpath("count(//Line)")', [3, 3, 3]),
     ],
 )
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_line_carries_the_values_of_its_own_order(between: str, carry: str, expected: list[Any]) -> None:
     assert await values('"xml"', ORDERS, LINES, carry, between) == expected
 
@@ -136,7 +136,7 @@ async def test_the_last_of_two_keys_counts_in_a_stream_too() -> None:
     assert "occurs again" in (await values(read, '{"lines": [0], "lines": [1]}', "body.lines", "1"))[-1]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @both_ways
 @pytest.mark.parametrize("seen", ["parent.x", "source.foot[0][1]"])
 @pytest.mark.parametrize("format", ["csv", "xlsx"])

@@ -146,7 +146,7 @@ async def test_parts_that_wait_for_a_slow_target_are_stored(monkeypatch):
     ],
 )
 @pytest.mark.slow
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_parts_that_need_their_rows_are_stored(old, new):
     async with open_harness(CONFIG.replace(old, new)) as bus:
         journey = await drop(bus)
@@ -187,7 +187,7 @@ async def restarted(bus, folder):
         yield new
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("deliveries", [1, CHUNK, CHUNK + 3, len(IDS)])
 @pytest.mark.slow
 async def test_after_a_crash_the_chunk_under_way_is_sent_again_with_its_ids(deliveries, tmp_path):

@@ -89,7 +89,7 @@ async def sent_and_held(bus: Harness) -> tuple[int, list[str]]:
 
 
 @pytest.mark.parametrize("way", WAYS)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_release_after_the_correction_is_a_conflict_that_a_second_release_sends(way: str) -> None:
     async with open_harness(text := config(**WAYS[way]), files=FILES) as bus:
         await send(bus, order(2), order(1))
@@ -100,7 +100,7 @@ async def test_a_release_after_the_correction_is_a_conflict_that_a_second_releas
         assert len({item.id for item in bus.targets["out"].taken}) == 2
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("way", WAYS)
 async def test_copies_that_are_released_together_and_a_later_repeat_are_sent_once(way: str) -> None:
     async with open_harness(text := config(**WAYS[way]), files=FILES) as bus:
@@ -148,7 +148,7 @@ async def test_a_released_duplicate_is_parked_where_the_route_says_so() -> None:
         assert await sent_and_held(bus) == (2, [])
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("cause", ["conflict", ""], ids=["today", "held by 0.6"])
 @pytest.mark.parametrize("way", ["plain", "key of the next route"])
 async def test_a_conflict_from_the_acceptance_is_sent_by_its_first_release(way: str, cause: str) -> None:

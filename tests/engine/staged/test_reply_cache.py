@@ -76,7 +76,7 @@ async def count_requests(folder, text, status=200):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("text", CHOOSERS.values(), ids=CHOOSERS)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_each_tenant_has_its_own_cached_response(tmp_path, text):
     assert await count_requests(tmp_path, text) == 2
 

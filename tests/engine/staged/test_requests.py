@@ -113,7 +113,7 @@ async def test_a_system_that_is_down_is_asked_again_by_its_retry_policy() -> Non
     ],
 )
 @pytest.mark.slow
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_a_failed_request_ends_and_leaves_nothing_waiting(
     answers: list[Any], more: str, state: str, bodies: list[Any]
 ) -> None:
@@ -318,7 +318,6 @@ async def test_a_sender_gets_the_outcome_of_its_message_after_the_requests_r6(
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_message_with_its_answer_goes_on_though_new_ones_keep_coming() -> None:
     async with open_harness(config_text(ENRICH)) as bus:
         bus.targets["catalogue"].answer(*[output(name="Bolt")] * MANY)

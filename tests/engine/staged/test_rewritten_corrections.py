@@ -6,7 +6,6 @@ import json
 
 import pytest
 from support import held_items
-from support.paired_cases import paired
 
 from esb.admin.store import message_queries
 from esb.admin.store.dead_letter_queries import Selection
@@ -48,7 +47,7 @@ async def parked(bus: Harness) -> list[str]:
     return [letter.reason for letter in await held_items.found(bus.bus.store, "parked")]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize(
     ("before", "after"),
     [
@@ -126,7 +125,8 @@ UNCLEAR = {
 }
 
 
-@pytest.mark.parametrize(("change", "policy"), paired(UNCLEAR, ["", 'duplicate = "drop"']))
+@pytest.mark.parametrize("policy", ["", 'duplicate = "drop"'])
+@pytest.mark.parametrize("change", UNCLEAR)
 @pytest.mark.slow
 async def test_an_unclear_correction_is_parked_until_it_is_released(change: str, policy: str) -> None:
     before, again = UNCLEAR[change]
@@ -174,7 +174,7 @@ async def test_the_next_daily_file_of_the_same_name_is_sent(before: str, today: 
         assert (len(sent(bus)), await parked(bus)) == (7, [])
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize(("read", "name"), [(0, "orders.csv"), (1, "orders.csv"), (1, "mended.csv"), (3, "mended.csv")])
 async def test_a_correction_is_parked_when_the_second_reading_of_the_faulty_file_broke_off(

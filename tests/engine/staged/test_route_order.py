@@ -50,7 +50,7 @@ ROUTES = {
 
 
 @pytest.mark.parametrize("name", ROUTES)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_message_begins_when_the_one_before_has_ended_and_other_keys_go_on_r14(name: str) -> None:
     async with open_harness(HEAD + ROUTES[name]) as bus:
         systems = Systems(bus, down=("a1",))
@@ -126,7 +126,7 @@ async def test_parts_with_keys_are_gathered_again() -> None:
         await check_ended(bus)
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("verb", ["release", "discard"])
 @pytest.mark.parametrize(("steps", "kind"), [((), "dead"), ((LOOK_UP,), "quarantine")])
 async def test_a_failed_message_blocks_its_key_until_an_operator_acts_r14(
@@ -172,7 +172,7 @@ async def test_a_message_with_bad_data_keeps_its_place_through_a_reload_r14() ->
         assert systems.calls == ["a1", "a2", "a3"]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("duplicate", ["answer", "drop", "park"])
 @pytest.mark.parametrize("is_handed", [False, True])
 async def test_a_duplicate_takes_no_place(duplicate: str, is_handed: bool) -> None:
@@ -211,7 +211,6 @@ async def test_a_source_does_not_wait_for_a_message_behind_a_stuck_one() -> None
         assert (await accepted.planned()).state == "open"
 
 
-@pytest.mark.long
 async def test_the_order_holds_after_a_kill_at_each_commit_r14(tmp_path: Path) -> None:
     async with open_harness(HEAD + ROUTES["a next route with the same key"], folder=tmp_path) as bus:
         Systems(bus)

@@ -176,7 +176,7 @@ async def test_only_new_rows_are_gathered() -> None:
         assert [len(json.loads(body)) for body in bus.targets["erp"].bodies] == [3, 1]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("route", ["", ONCE], ids=["no key", "once"])
 @pytest.mark.parametrize("operator_first", [False, True])
 @pytest.mark.parametrize(
@@ -254,7 +254,6 @@ async def discard_and_prune(bus: Harness) -> None:
     assert await bus.bus.store.query(message_queries.messages) == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_pruned", [False, True])
 @pytest.mark.parametrize("name", ["orders.csv", ""], ids=["file", "request"])
 @pytest.mark.slow

@@ -186,7 +186,6 @@ CASES = """cases = [
 ]"""
 
 
-@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("format", FORMATS)
 async def test_size_changes_no_result_and_the_newest_value_wins(tmp_path, format):
@@ -317,7 +316,6 @@ KEPT_VALUES = ["1.50", "-0.0", "-9223372036854775807", "true", "null", '"ä\\n\\
 READ_VALUES = ["9223372036854775808", "5e0", "1e3", "1.5e-9", "1e60", '"},{"', "[1.0]", '{"a": 1e2}']
 
 
-@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("key", ["", *UPSERT])
 async def test_a_table_gets_the_same_rows_from_the_planner_as_from_the_store(tmp_path, monkeypatch, key):

@@ -137,8 +137,7 @@ def check_waiting_rows(load, lines):
         assert re.search(f"line {line}: .*sales_pieces_check", reason)
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize(("rows", "kills"), [(6000, 1), (100_000, 5), (1_000_000, 5)])
+@pytest.mark.parametrize(("rows", "kills"), [(6000, 1), pytest.param(1_000_000, 5, marks=pytest.mark.soak)])
 async def test_each_row_is_in_the_table_once_or_waits_with_its_reason_r13(tmp_path, rows, kills):
     lines = range(2, rows + 2)
     write_sales(tmp_path / "in" / "sales.csv", lines)

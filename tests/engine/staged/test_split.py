@@ -53,7 +53,6 @@ async def release(bus: Harness, letter: Any, body: bytes) -> None:
     await bus.settled()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("read", "broken", "whole"),
     [

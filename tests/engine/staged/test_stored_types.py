@@ -163,7 +163,7 @@ async def test_a_tree_that_was_stored_without_types_is_right_or_refused(steps, p
     assert "with a fraction" in found if place == "body[0].qty" else found == "1250"
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("read", "steps", "text", "expected"),

@@ -99,7 +99,6 @@ async def test_an_event_that_a_subscriber_refuses_is_quarantined() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_whenever_the_process_is_killed_every_subscriber_has_each_event_once_r2(tmp_path: Path) -> None:
     async with open_harness(BEGIN + ORDERS + BILLING + SHIPPING) as bus:
         sending = asyncio.ensure_future(send_all(bus))

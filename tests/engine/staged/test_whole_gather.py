@@ -61,7 +61,7 @@ async def assert_nothing_is_left(bus: Harness) -> None:
         ([1, "x"], [0], [1]),
     ],
 )
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_an_order_is_sent_once_after_its_last_repair(
     lines: list[int | str], repairs: list[int | str], expected: list[int]
 ) -> None:

@@ -96,7 +96,6 @@ async def test_a_body_of_many_parts_is_not_stopped_for_the_sum_of_their_times() 
         assert len(bus.targets["erp"].bodies) == PARTS
 
 
-@pytest.mark.long
 async def test_a_split_that_continues_is_not_stopped_for_the_time_of_the_parts_that_it_skips() -> None:
     async with open_harness(CONFIG.replace(", whole = true", ""), plugins=[Plugin(SlowAfterError)]) as bus:
         await bus.send("r", "numbers")

@@ -18,7 +18,6 @@ from esb.engine.store.sqlite.migrations import schema_version
 from esb.errors import StoreFull
 
 
-@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [11, 19])
 async def test_a_restored_old_store_is_refused_unchanged_and_converted_with_the_room_that_is_named(

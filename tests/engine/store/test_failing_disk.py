@@ -56,7 +56,7 @@ async def kept(folder: Path) -> tuple[set[str], bool]:
         return {row.uid for row in rows}, (await store.query(check_accounting_now)).balanced
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 @pytest.mark.parametrize("at", [6, 7, 20, 30])
 async def test_after_a_failed_fsync_no_lost_message_is_acknowledged(tmp_path: Path, at: int) -> None:
     await made(tmp_path)
@@ -68,7 +68,6 @@ async def test_after_a_failed_fsync_no_lost_message_is_acknowledged(tmp_path: Pa
     assert outcomes[-2]["said"] == "stored", "after one failed fsync it goes on with a new connection"
 
 
-@pytest.mark.long
 async def test_a_disk_whose_fsync_fails_again_and_again_is_never_believed(tmp_path: Path) -> None:
     await made(tmp_path)
     outcomes = await asyncio.to_thread(run, tmp_path, "fdatasync:error=EIO:when=8+", 30)
@@ -78,7 +77,6 @@ async def test_a_disk_whose_fsync_fails_again_and_again_is_never_believed(tmp_pa
     assert balanced
 
 
-@pytest.mark.long
 async def test_a_disk_that_is_full_for_a_while_refuses_and_then_resumes(tmp_path: Path) -> None:
     await made(tmp_path)
     outcomes = await asyncio.to_thread(run, tmp_path, "pwrite64:error=ENOSPC:when=40..60", 60)

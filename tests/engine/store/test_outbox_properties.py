@@ -283,7 +283,6 @@ class Outbox(RuleBasedStateMachine):
 
 
 @pytest.mark.parametrize("examples", [5, pytest.param(40, marks=pytest.mark.soak)])
-@pytest.mark.long
 def test_any_sequence_of_steps_keeps_the_rules_of_the_outbox(examples: int) -> None:
     limits = settings(max_examples=examples, stateful_step_count=30, suppress_health_check=list(HealthCheck))
     run_state_machine_as_test(Outbox, settings=limits)

@@ -72,7 +72,6 @@ async def count_steps(bus: Harness, work: Callable[[], Awaitable[object]], patch
     return next(steps)
 
 
-@pytest.mark.long
 async def test_costs_do_not_grow_with_dead_parked_and_quarantined_messages(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -133,7 +132,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.long
 def test_an_idle_bus_gives_the_memory_of_its_store_back() -> None:
     busy, idle = map(int, subprocess.check_output([sys.executable, "-c", MEASURE, CONFIG]).split())
     assert busy > 7_000_000

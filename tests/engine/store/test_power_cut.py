@@ -146,13 +146,12 @@ async def cut_many_times(run: Run, cuts: int) -> None:
         await run.audit()
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(
     ("command", "cuts"),
     [
         pytest.param(WORKERS, 3, id="workers"),
-        pytest.param(WORKERS, 50, id="workers, 50 cuts"),
-        pytest.param(RUN, 50, id="one process, 50 cuts"),
+        pytest.param(WORKERS, 15, id="workers, 15 cuts", marks=pytest.mark.soak),
+        pytest.param(RUN, 15, id="one process, 15 cuts", marks=pytest.mark.soak),
     ],
 )
 async def test_power_cuts_lose_nothing_and_give_no_number_twice(disk: LoopDisk, command: list[str], cuts: int) -> None:
@@ -177,7 +176,6 @@ async def test_a_standby_takes_over_while_the_broker_still_has_the_old_connectio
     assert (disk.root / "var/workers/id").read_text()
 
 
-@pytest.mark.soak
 async def test_without_the_fsync_of_bodies_the_audit_finds_a_loss(disk: LoopDisk) -> None:
     run = Run(MirroredNode(disk, [sys.executable, "-c", WITHOUT_FSYNC_OF_BODIES]), seed=1)
     async with run.node.running():

@@ -48,7 +48,6 @@ def assert_newest_bodies_have_their_share(folder: Path, clock: VirtualClock, spa
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_journeys_that_would_fill_the_space_give_way_to_bodies_and_that_is_reported(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
@@ -65,7 +64,7 @@ async def test_journeys_that_would_fill_the_space_give_way_to_bodies_and_that_is
         await store.maintenance.check_space()
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("field", ["source_id", "key"])
 @pytest.mark.slow
 async def test_ids_or_keys_that_fill_the_space_stay_beside_the_bodies_and_that_is_reported(
@@ -82,7 +81,6 @@ async def test_ids_or_keys_that_fill_the_space_stay_beside_the_bodies_and_that_i
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_store_that_is_full_of_ids_recovers_when_their_source_declares_a_lifetime(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:

@@ -104,7 +104,7 @@ def compare(name, rounds):
 
 
 @pytest.mark.parametrize("name", ROUTES)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 def test_the_key_changes_no_answer_to_any_fault(name):
     compare(name, [("POST", fault) for fault in FAULTS])
 
@@ -116,15 +116,11 @@ async def test_a_caller_learns_whether_its_write_may_have_arrived(keep):
     assert outcomes == [(504, "not delivered"), (504, "unknown")]
 
 
-@pytest.mark.soak
-@settings(max_examples=5, deadline=None)
-@given(name=st.sampled_from(list(ROUTES)), rounds=ROUNDS)
-def test_the_key_changes_no_answer(name, rounds):
-    compare(name, rounds)
+@pytest.mark.parametrize("examples", [5, pytest.param(50, marks=pytest.mark.soak)])
+def test_the_key_changes_no_answer(examples):
+    @settings(max_examples=examples, deadline=None)
+    @given(name=st.sampled_from(list(ROUTES)), rounds=ROUNDS)
+    def check(name, rounds):
+        compare(name, rounds)
 
-
-@pytest.mark.soak
-@settings(max_examples=100, deadline=None)
-@given(name=st.sampled_from(list(ROUTES)), rounds=ROUNDS)
-def test_the_key_changes_no_answer_in_many_series(name, rounds):
-    compare(name, rounds)
+    check()

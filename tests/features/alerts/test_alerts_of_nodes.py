@@ -6,7 +6,6 @@ import json
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-import pytest
 from support.http_peer import peer
 from support.nodes import Node, group
 from support.servers.rabbit import Rabbit
@@ -41,7 +40,6 @@ async def has_sent_all(node: Node) -> bool:
     return [item.unsent for item in await read_incidents(node.bus.store.query)] == [()]
 
 
-@pytest.mark.long
 async def test_two_nodes_notify_once_for_their_sum_and_the_second_resolves(broker: Rabbit, tmp_path: Path) -> None:
     async with peer() as hook, AsyncExitStack() as stack:
         one, two = await group(stack, tmp_path, broker.url, "a", "b", text=CONFIG.replace("HOOK", hook.url()))

@@ -180,7 +180,7 @@ async def run_rounds(folder, hapi, postgresql, rounds, *, asks=True, batch="", w
     return [patients[item] for item in sent], [rows[item] for item in sent]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("rounds", "batch", "words"),
@@ -195,7 +195,6 @@ async def test_each_message_arrives_once_and_nothing_is_parked_r16(tmp_path, hap
         assert set(counts) == {1}
 
 
-@pytest.mark.soak
 async def test_without_the_question_both_get_messages_twice(tmp_path, hapi, postgresql):
     for counts in await run_rounds(tmp_path, hapi, postgresql, 1, asks=False):
         assert min(counts) == 1

@@ -35,7 +35,6 @@ to = ["shop"]
 """
 
 
-@pytest.mark.long
 def test_the_wait_and_the_answer_show_in_the_journey_and_an_erasure_ends_the_wait(tmp_path):
     shop = Neighbour()
     shop.answer = lambda path, body: (504, b"") if body else (200, b"1")

@@ -54,7 +54,6 @@ class Shop(Peer):
 
 
 @pytest.mark.parametrize("dies", [pytest.param("a", marks=pytest.mark.soak), "b"])
-@pytest.mark.long
 async def test_each_order_arrives_once_when_the_accepting_or_another_node_dies_r16(broker, tmp_path, dies):
     group, shop, ports = f"g{uuid4().hex[:8]}", Shop(), {name: free_port() for name in "ab"}
     async with AsyncExitStack() as stack:

@@ -150,7 +150,7 @@ async def test_a_delivery_that_has_not_arrived_is_sent_again_and_each_lost_respo
         ('arrived = "reply.total >= 0", not_arrived = "reply.total == 0"', NONE),
     ],
 )
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_an_answer_that_decides_nothing_parks_the_delivery(question, answer):
     async with open_harness(config(question=question)) as bus:
         uid = await lost(bus, answer)

@@ -33,7 +33,6 @@ to = ["out"]
 NEXT = "".join(line for line in HEAD.splitlines(keepends=True) if "canary" not in line) + ROUTE
 
 
-@pytest.mark.long
 def test_a_restart_resumes_neither_an_undone_nor_a_promoted_canary(tmp_path: Path) -> None:
     (tmp_path / "next.toml").write_text(NEXT.replace("ONE", "TWO"))
     shop = CommandBus(tmp_path, HEAD + ROUTE)
@@ -104,7 +103,6 @@ def signed(text: str) -> str:
     return once.replace("[bus]", f'{login}[bus]\napprove = 1\napprovers = "ops"').replace("0.1%", "50%")
 
 
-@pytest.mark.soak
 def test_workers_report_undo_and_promote_a_canary_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "next.toml").write_text(signed(NEXT.replace("ONE", "TWO")))
     (tmp_path / "keys").touch(0o600)

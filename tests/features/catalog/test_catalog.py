@@ -127,7 +127,6 @@ def test_each_link_in_the_catalog_of_an_example_leads_to_a_file(tmp_path: Path, 
 
 
 @pytest.mark.asyncio(loop_scope="module")
-@pytest.mark.long
 async def test_the_site_opens_from_its_folder_and_is_accessible(browser: Browser, tmp_path: Path):
     write_catalog(tmp_path)
     async with await browser.new_context() as context:

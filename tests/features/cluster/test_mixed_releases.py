@@ -132,7 +132,7 @@ async def check_pause(pauser: BusProcess, other: BusProcess) -> None:
     await wait_for_delivery(other, uid, "delivered")
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("names", [("old", "new"), ("new", "old")], ids=lambda names: f"{names[0]} delivers")
 async def test_an_old_and_a_new_node_share_deliveries_keys_pauses_and_requests(

@@ -92,7 +92,6 @@ async def turn_homes_on(node: BusProcess) -> None:
     assert code == 0, said
 
 
-@pytest.mark.soak
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("workers", [[], ["--workers", "2"]], ids=["one process", "workers"])
 async def test_nothing_is_lost_and_earlier_keys_stay_known(

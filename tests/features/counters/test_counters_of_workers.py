@@ -51,7 +51,6 @@ async def test_a_node_that_runs_alone_without_the_counters_of_its_group_gives_no
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_two_workers_give_no_number_twice_through_a_kill_and_either_takes_an_answer(tmp_path: Path) -> None:
     shop, port = Peer(), free_port()
     target = f'http = "POST {shop.address}/"\nid_header = "Idempotency-Key"\nacknowledged_within = "1h"'

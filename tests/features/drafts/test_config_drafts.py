@@ -295,7 +295,6 @@ async def test_the_file_is_written_only_with_its_signatures(tmp_path: Path) -> N
         await sign_and_apply(Api(bus.client), tmp_path)
 
 
-@pytest.mark.long
 def test_all_workers_get_a_signed_draft(tmp_path: Path) -> None:
     async def use() -> None:
         connector = aiohttp.UnixConnector(path=str(tmp_path / "var" / "admin.sock"))
@@ -312,7 +311,6 @@ def test_all_workers_get_a_signed_draft(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("end", ["apply", "discard", "deploy"])
-@pytest.mark.long
 async def test_a_reload_that_takes_an_edit_back_leaves_a_draft_that_restores_it(tmp_path: Path, end: str) -> None:
     file = tmp_path / "routes.toml"
     newer = "# newer\n" + CONFIG

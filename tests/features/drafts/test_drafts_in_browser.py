@@ -29,7 +29,6 @@ async def sign_in(tab: Page, name: str, picture: str = "") -> None:
     await press(tab, "Sign in", "Drafts", picture)
 
 
-@pytest.mark.long
 async def test_a_form_is_approved_while_an_admin_edits_the_text(browser: Browser, tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG) as bus, open_tab(browser, bus.url) as tab:
         await bus.harness.send("orders", '{"id": 7}')

@@ -138,7 +138,7 @@ async def test_a_conversion_goes_on_after_a_stop_behind_any_chunk(tmp_path: Path
     assert all(rows == seen[0] for rows in seen)
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "at_start"),

@@ -81,7 +81,6 @@ def test_commands_read_a_stopped_store_with_its_key_and_change_nothing_without(t
         assert (code in (2, 3), "store.key cannot be read" in text) == (True, True), (command, text)
 
 
-@pytest.mark.long
 def test_workers_convert_their_stores_and_the_status_shows_the_progress(tmp_path: Path) -> None:
     bus = with_keys(tmp_path)
     with bus.running("--workers", "2"):
@@ -101,7 +100,6 @@ def test_workers_convert_their_stores_and_the_status_shows_the_progress(tmp_path
     assert [path for path, content in read_files(tmp_path / "var").items() if b"A-4711" in content] == []
 
 
-@pytest.mark.soak
 def test_running_workers_take_a_new_key_and_accept_all_the_while(tmp_path: Path) -> None:
     bus, uids = with_keys(tmp_path, OLD_KEY), []
 

@@ -70,7 +70,6 @@ async def test_no_file_has_a_value_of_any_format_or_source(tmp_path: Path) -> No
         assert await readable(bus, tmp_path / "backup") == {}
 
 
-@pytest.mark.long
 async def test_a_plain_data_folder_is_converted_and_rotated_with_all_its_files(tmp_path: Path) -> None:
     data, workers = tmp_path / "var", WorkerGroup(1, 2, tmp_path / "var")
     tokens = GrantFile(data / TOKENS_FOLDER, "configured")
@@ -95,7 +94,6 @@ async def test_a_plain_data_folder_is_converted_and_rotated_with_all_its_files(t
         assert (await shown(bus)).items() >= before.items()
 
 
-@pytest.mark.long
 async def test_the_store_of_a_removed_worker_is_converted_too(tmp_path: Path) -> None:
     async with flows_bus(tmp_path) as bus:
         await bus.send("news", f'{{"id": "{marked("old")}", "scan": "{"x" * 70_000}"}}')

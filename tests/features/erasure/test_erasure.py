@@ -90,7 +90,7 @@ async def test_no_file_of_the_data_folder_or_of_a_later_backup_has_a_value_of_th
         assert files_with(tmp_path / "var", ANN) == []
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 async def test_an_encrypted_store_is_searched_and_erased_like_a_plain_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -312,7 +312,6 @@ async def test_a_slip_in_the_subject_is_refused(tmp_path: Path, subject: str, er
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_an_erasure_amid_splits_and_groups_loses_no_row_of_another_person(tmp_path: Path) -> None:
     steps = '{ split = "body.rows" }, { gather = "all", until = { count = "50", idle = "1m" } }'
     async with open_subject_bus(tmp_path, small(steps=steps)) as bus:

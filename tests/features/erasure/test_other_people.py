@@ -111,7 +111,6 @@ def handing_over(first: str, second: str, to: str = 'to = ["archive", "route:nex
 
 @pytest.mark.slow
 @pytest.mark.parametrize("steps", [('{ split = "body.rows" }', ""), ("", f'{{ split = "body.rows", {KEYS} }}')])
-@pytest.mark.long
 async def test_a_file_is_shared_when_its_parts_get_keys_in_another_route(
     tmp_path: Path, steps: tuple[str, str]
 ) -> None:

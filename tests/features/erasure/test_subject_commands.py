@@ -94,7 +94,6 @@ def test_the_commands_reach_all_workers_and_a_stopped_bus(tmp_path: Path) -> Non
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_a_hold_goes_to_new_workers_and_erasure_works_in_their_encrypted_stores(tmp_path: Path) -> None:
     settings = f'[bus]\nhttp = "127.0.0.1:{free_port()}"\nencrypt = "secret:key"\n[secrets]\nkey = "file:key"\n'
     bus = CommandBus(tmp_path, BEGIN + settings + ROUTES)
@@ -168,7 +167,6 @@ NODES = NODE_BEGIN + (
 )
 
 
-@pytest.mark.long
 async def test_an_erasure_reaches_the_groups_keys_and_receipts_of_other_nodes_and_names_a_missing_node(
     tmp_path: Path, broker: Any
 ) -> None:
@@ -206,7 +204,6 @@ async def test_an_erasure_reaches_the_groups_keys_and_receipts_of_other_nodes_an
         assert "node c" in receipt["missing"][0]
 
 
-@pytest.mark.long
 async def test_a_hold_reaches_all_nodes_and_status_names_a_node_that_lacks_it_or_cannot_erase(
     tmp_path: Path, broker: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -312,7 +312,7 @@ CASES = {f"{kind} {name}": case for kind, cases in KINDS.items() for name, case 
 
 
 @pytest.mark.parametrize("name", CASES)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 def test_the_rule_is_right_for_a_further_document_and_marked_unless_proven(name: str) -> None:
     *texts, marked = CASES[name]
     source, wanted, *further = ((detect_format("", text.encode()), text) for text in texts)

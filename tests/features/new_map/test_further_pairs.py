@@ -57,7 +57,7 @@ def as_pairs(*texts: str) -> list[tuple]:
     return list(zip(documents[::2], documents[1::2], strict=True))
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("lacking", PAIRS)
 @pytest.mark.parametrize("order", [1, -1])
 def test_both_pairs_are_as_wanted_when_one_lacks(lacking: str, order: int) -> None:

@@ -106,7 +106,7 @@ def test_a_project_keeps_its_text_and_its_names(file: Path) -> None:
     ],
     ids=range(10),
 )
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 def test_a_refusal_names_the_cause_and_writes_nothing(
     file: Path, project: str, line: str, wanted: str, said: str
 ) -> None:

@@ -179,7 +179,7 @@ def document(text: str) -> tuple[str, str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 def test_a_rule_is_right_for_another_document_or_has_a_mark(name: str) -> None:
     *texts, marked = CASES[name]
     source, wanted, *other = map(document, texts)

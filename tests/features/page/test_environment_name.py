@@ -18,7 +18,6 @@ TAG = "span[@class='tag environment' and .='Environment prod']"
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_every_page_names_the_environment(tmp_path, monkeypatch):
     monkeypatch.setenv("ESB_ENV", "prod")
     paths = [re.sub(r"\{[^}]*\}", "orders", page.path) for page in list_pages() if page.method == "GET"]

@@ -51,7 +51,6 @@ async def test_the_saved_flow_stands_alone_with_whole_sources_and_the_kinds_of_t
     assert "var(" not in picture.findtext("{*}style") and picture.xpath("//@href") == []
 
 
-@pytest.mark.long
 async def test_bodies_are_coloured_as_text_and_rows_that_did_not_match_are_one_line(
     browser: Browser, tmp_path: Path
 ) -> None:

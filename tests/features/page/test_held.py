@@ -123,7 +123,6 @@ async def test_a_cause_is_found_tried_replayed_stopped_and_finished(browser: Bro
         await check_page(tab, "held-replays")
 
 
-@pytest.mark.long
 async def test_one_entry_lists_all_kinds_and_a_replay_takes_them_all(browser: Browser, tmp_path: Path) -> None:
     async with open_plant(tmp_path) as bus, open_tab(browser, bus.url) as tab:
         await order(bus, 1, answer=NO_CURRENCY)
@@ -147,7 +146,6 @@ async def test_one_entry_lists_all_kinds_and_a_replay_takes_them_all(browser: Br
         assert sorted(json.loads(body)["order"] for body in bus.harness.targets["erp"].bodies) == [1, 2, 3]
 
 
-@pytest.mark.long
 async def test_a_fix_changes_only_what_was_typed_and_hidden_values_stay(browser: Browser, tmp_path: Path) -> None:
     body = "\nNr;iban;Kunde\r\n1;DE0212;Müller\n2;DE0313;Weiß </textarea> &amp; x\r".encode("cp1252")
     async with open_plant(tmp_path) as bus, open_tab(browser, bus.url) as tab:
@@ -172,7 +170,6 @@ async def test_a_fix_changes_only_what_was_typed_and_hidden_values_stay(browser:
         assert bus.harness.targets["archive"].bodies == [body.replace(b" x", " Söhne".encode("cp1252"))]
 
 
-@pytest.mark.long
 async def test_items_are_waived_and_discarded_without_javascript(browser: Browser, tmp_path: Path) -> None:
     async with open_plant(tmp_path) as bus, open_tab(browser, bus.url, java_script_enabled=False) as tab:
         await order(bus, 1, total=5000)
@@ -307,7 +304,6 @@ to = ["erp"]
 """
 
 
-@pytest.mark.long
 async def test_the_buttons_that_release_send_what_is_typed(browser: Browser, tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, PRICES) as bus, open_tab(browser, bus.url) as tab:
         for price in ("x", "14"):

@@ -106,7 +106,6 @@ async def try_and_replay(tab: Page, erp: Peer) -> None:
     await expect(tab.locator("#progress")).to_contain_text("Each item that was sent has arrived")
 
 
-@pytest.mark.soak
 async def test_a_target_that_is_down_is_found_repaired_and_gets_every_order_once(
     browser: Browser, tmp_path: Path
 ) -> None:

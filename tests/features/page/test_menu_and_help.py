@@ -153,7 +153,6 @@ async def test_an_error_code_becomes_a_link_and_a_value_stays_text() -> None:
     assert link_error_codes(values) == values
 
 
-@pytest.mark.long
 async def test_a_row_is_corrected_in_fields_on_a_phone(browser: Browser, tmp_path: Path) -> None:
     async with (
         open_page_bus(tmp_path, CONFIG, sources=True) as own,

@@ -119,7 +119,6 @@ async def test_an_order_number_leads_to_what_was_sent_in_one_step(browser: Brows
         assert "a complaint" in await bus.text("/actions")
 
 
-@pytest.mark.long
 async def test_the_filters_find_a_dead_letter_without_javascript(browser: Browser, tmp_path: Path) -> None:
     async with open_shop(tmp_path) as (bus, _), open_tab(browser, bus.url, java_script_enabled=False) as tab:
         await tab.goto("/ui/messages")
@@ -136,7 +135,6 @@ async def test_the_filters_find_a_dead_letter_without_javascript(browser: Browse
         await expect(tab.get_by_role("heading", level=1)).to_contain_text("Dead letter: order 4712")
 
 
-@pytest.mark.long
 async def test_the_playground_shows_the_chosen_case_and_why_the_others_failed(browser: Browser, tmp_path: Path) -> None:
     async with open_shop(tmp_path, USERS) as (bus, _), open_tab(browser, bus.url) as tab:
         await tab.goto("/ui/playground")

@@ -73,7 +73,6 @@ async def test_an_open_page_follows_the_bus_and_keeps_the_input_of_the_user(brow
         assert await tab.evaluate("document.documentElement.scrollWidth") == phone["width"]
 
 
-@pytest.mark.long
 async def test_a_page_says_when_it_is_paused_or_out_of_date(browser: Browser, tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG, sources=True) as bus, open_tab(browser, bus.url) as tab:
         await tab.goto("/ui/map?view=routes")

@@ -76,7 +76,6 @@ async def text_of(client: Any, path: str) -> str:
     return str(await (await client.get(path, headers=BEARER)).text())
 
 
-@pytest.mark.soak
 @pytest.mark.chromium
 async def test_a_browser_signs_in_and_sees_the_worst_problem_first(plant: Harness, client: Any) -> None:
     async with async_playwright() as playwright:

@@ -31,7 +31,6 @@ async def press(tab: Page, button: str, notice: str) -> None:
     await expect(tab.locator("#notice")).to_contain_text(notice)
 
 
-@pytest.mark.long
 async def test_a_route_is_explained_paused_until_a_local_time_and_resumed(browser: Browser, tmp_path: Path) -> None:
     async with (
         open_page_bus(tmp_path, PLANT, FILES, sources=True, maintenance_s=DAY_S) as bus,
@@ -96,7 +95,6 @@ async def test_an_operator_handles_a_failing_target_and_the_audit_shows_it(brows
         await expect(tab.locator("#journal tbody tr")).to_have_count(1)
 
 
-@pytest.mark.long
 async def test_a_plan_is_read_signed_and_applied_and_the_way_back_works_without_scripts(
     browser: Browser, tmp_path: Path
 ) -> None:
@@ -144,7 +142,6 @@ async def test_a_plan_is_read_signed_and_applied_and_the_way_back_works_without_
         await check_page(viewer, "config-text")
 
 
-@pytest.mark.long
 async def test_the_system_shows_when_the_disk_is_full_and_a_masked_log(
     browser: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -34,7 +34,6 @@ to = ["out"]
 """
 
 
-@pytest.mark.long
 def test_the_pages_cover_both_workers(tmp_path: Path) -> None:
     async def read(path: str, **form: Any) -> str:
         connector = aiohttp.UnixConnector(path=str(tmp_path / "var" / "admin.sock"))

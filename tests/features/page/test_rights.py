@@ -244,7 +244,6 @@ async def test_a_reason_loses_the_values_that_it_quotes(reason: str, shown: str)
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_no_endpoint_and_no_page_gives_the_text_of_an_hl7_answer_without_the_right(tmp_path: Path) -> None:
     def error_of(answer: bytes) -> Exception:
         with pytest.raises(DeliveryError, match=MARK) as raised:

@@ -64,7 +64,7 @@ async def read(bus: PageBus, query: str = "") -> html.HtmlElement:
     return html.fromstring(await bus.text(f"/ui/map{query}"))
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 @pytest.mark.slow
 @pytest.mark.parametrize("hub_share", [0, 0.5, 0.8])
 @pytest.mark.parametrize(("systems", "routes"), [(1, 1), (2, 6), (3, 9), (4, 12), (7, 20), (12, 60), (50, 70)])
@@ -177,7 +177,6 @@ async def test_a_paused_group_pauses_the_arrows_to_its_members(tmp_path: Path) -
 
 
 @in_module_loop
-@pytest.mark.long
 async def test_sixty_routes_fit_a_small_screen_and_lead_to_their_details(browser: Browser, tmp_path: Path) -> None:
     pairs = draw_pairs(systems=12, routes=60, hub_share=0)
     async with (

@@ -60,7 +60,6 @@ async def test_the_curve_begins_with_the_bus_and_ends_with_the_present_backlog()
     assert draw_backlog({"50": 900}, 0, 10, 100 * 60, "unknown").peak == 900
 
 
-@pytest.mark.soak
 async def test_an_outage_is_finished_on_a_phone(browser: Browser, tmp_path: Path) -> None:
     options = {"extra_http_headers": bearer("paula"), "viewport": {"width": 390, "height": 800}}
     async with open_plant(tmp_path) as plant, open_tab(browser, plant.bus.url, **options) as tab:

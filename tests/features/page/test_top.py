@@ -68,7 +68,6 @@ async def test_top_fits_a_small_window_with_problems_first_and_reasons_as_text()
     assert ("waiting" in text, "owner" in text) == (True, False)
 
 
-@pytest.mark.long
 async def test_top_updates_in_a_terminal_until_ctrl_c(tmp_path: Path):
     bus = CommandBus(tmp_path, BEGIN + ROUTE.format("orders", "in"))
     async with open_store(bus.folder / "var", clock=SystemClock()):

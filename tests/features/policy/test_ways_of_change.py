@@ -224,7 +224,6 @@ async def test_each_way_refuses_a_new_breach_and_records_another_change(tmp_path
 
 
 @pytest.mark.parametrize("way", [by_apply, by_canary, by_form, by_schedule, by_approval])
-@pytest.mark.long
 async def test_a_start_after_a_kill_records_the_change_that_it_completes(tmp_path, monkeypatch, way):
     """A copy of the folder after a rename is what a kill there would leave."""
     live, copies, rename = tmp_path / "live", [], Path.rename
@@ -255,7 +254,6 @@ async def test_a_start_after_a_kill_records_the_change_that_it_completes(tmp_pat
 
 
 @pytest.mark.parametrize("rule", [RULE, ROUTE_RULE], ids=["target", "route"])
-@pytest.mark.long
 async def test_an_old_breach_is_a_problem_until_its_last_row_is_mended(tmp_path, rule):
     async with open_table_bus(tmp_path, CONFIG, {**BROKEN, "policy.toml": rule + b'severity = "warning"'}) as tables:
         (tmp_path / "policy.toml").write_bytes(rule)

@@ -47,7 +47,6 @@ async def route_to(tab: Page, target: str) -> None:
     await press(tab, "Apply", "applied")
 
 
-@pytest.mark.soak
 async def test_a_corrected_row_leads_to_the_repair_of_its_orders_on_all_workers(
     browser: Browser, tmp_path: Path
 ) -> None:
@@ -98,7 +97,6 @@ async def test_a_corrected_row_leads_to_the_repair_of_its_orders_on_all_workers(
         await take_screenshots(tab, "again-timeline")
 
 
-@pytest.mark.long
 async def test_a_later_edit_of_another_cell_does_not_shorten_the_time_of_the_wrong_value(tmp_path: Path) -> None:
     async with open_table_bus(tmp_path) as tables:
         for number, cells in enumerate([{"plant": "Bern"}, {"size": "7"}, {"plant": "Basel"}]):

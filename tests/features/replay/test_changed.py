@@ -143,7 +143,7 @@ to = ["wms"]
 """
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 async def test_with_workers_the_commands_send_each_changed_delivery_once(tmp_path: Path) -> None:
     (tmp_path / "lookups").mkdir()
     (tmp_path / "lookups" / "plants.csv").write_text("site,plant\nHH,1000\nK,3900\n")

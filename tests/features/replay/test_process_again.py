@@ -90,7 +90,7 @@ async def process(plant: Plant, runs: int = 2, **which: Any) -> None:
         ("erp", "erp topic:news", 0),
     ],
 )
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_the_right_target_gets_each_message_once(tmp_path: Path, old: str, new: str, wrong: int) -> None:
     async with open_plant(tmp_path, going(old)) as plant:
         await plant.order(1, 2)
@@ -261,7 +261,6 @@ async def send_rows(plant: Plant, *numbers: int) -> None:
 
 
 @pytest.mark.parametrize("is_waiting", [False, True])
-@pytest.mark.long
 async def test_each_row_of_a_part_goes_its_own_way(tmp_path: Path, is_waiting: bool) -> None:
     config = with_tables(tmp_path)
     async with open_plant(tmp_path, config, real=TABLES) as plant:
@@ -414,7 +413,6 @@ NEXT = '[route.b]\nfrom = { route = true }\ndo = [{ read = "json" }]\nto = ["wms
     ("config", "to"), [(CONFIG, "wms"), (CONFIG, "route:b"), (BY_ORDER_KEY, "wms")], ids=["key", "handed", "order"]
 )
 @pytest.mark.parametrize("is_strict", [False, True])
-@pytest.mark.long
 async def test_only_strict_keeps_an_order_from_following_its_amendment(
     tmp_path: Path, config: str, to: str, is_strict: bool
 ) -> None:
@@ -446,7 +444,6 @@ SHAPES = {
 
 
 @pytest.mark.parametrize("shape", SHAPES)
-@pytest.mark.long
 async def test_a_further_target_is_filled_and_the_first_gets_no_repeat(tmp_path: Path, shape: str) -> None:
     async with open_plant(tmp_path, SHAPES[shape]) as plant:
         await plant.order(1, 3)
@@ -484,7 +481,6 @@ south = { file = "south", name = "{message.id}.json" }
 """
 
 
-@pytest.mark.long
 def test_with_workers_the_command_repairs_a_wrong_row_and_writes_the_list(tmp_path: Path) -> None:
     (tmp_path / "lookups").mkdir()
     (tmp_path / "lookups" / "plants.csv").write_text("key,to\nDE,north\nAT,south\n")

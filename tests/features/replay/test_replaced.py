@@ -67,7 +67,7 @@ async def replay(harness, **fields):
     return await show_replay(control, {"name": "one"})
 
 
-@pytest.mark.sampled(7)
+@pytest.mark.soak(ci_step=7)
 @SIZES
 @pytest.mark.parametrize("files", [("A,2 B,3", "A,1 C,1"), ("A,2 B,3 A,1 C,1",)])
 @pytest.mark.parametrize(("fields", "replaced", "total"), [({}, 1, 10), ({"keep_newer": False}, 0, 20)])

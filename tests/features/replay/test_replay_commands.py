@@ -133,7 +133,6 @@ def test_a_comparison_warns_that_a_correction_would_be_replaced(shop: Shop, tmp_
     assert shop.json("dead", "replay", name, "--through", "sent")["replayed"] == 1
 
 
-@pytest.mark.soak
 def test_the_first_new_failure_ends_a_replay_and_the_others_stay(shop: Shop) -> None:
     names = shop.dead(11, 12, 13, 14, 15)
     plan = shop.mend()

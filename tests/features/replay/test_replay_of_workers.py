@@ -33,7 +33,6 @@ to = ["erp"]
 """
 
 
-@pytest.mark.soak
 async def test_a_replay_of_the_page_is_stopped_by_a_command_that_then_sends_the_rest(tmp_path: Path) -> None:
     async with peer(*[answer(422)] * 4) as erp:
         bus = CommandBus(tmp_path, CONFIG.format(erp=erp.url()))
@@ -76,7 +75,6 @@ async def test_a_replay_of_the_page_is_stopped_by_a_command_that_then_sends_the_
             assert (await get("/account"))["balanced"]
 
 
-@pytest.mark.long
 async def test_a_failure_in_one_worker_ends_the_replay_in_all(tmp_path: Path) -> None:
     async with peer(*[answer(422)] * 5) as erp:
         bus = CommandBus(tmp_path, CONFIG.format(erp=erp.url()))

@@ -31,7 +31,6 @@ def write_config(folder: Path, port: int) -> Path:
     return folder / "routes.toml"
 
 
-@pytest.mark.long
 async def test_a_wrong_password_pauses_all_uses_and_a_missing_right_only_its_own(tmp_path: Path) -> None:
     (tmp_path / "password").write_text("the-old-one")
     with postgresql_server() as server:

@@ -120,7 +120,6 @@ async def test_rows_are_read_applied_and_stored_with_their_configuration_r11(fol
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_rollback_takes_the_configuration_before_and_not_the_rows_before(folder: Path) -> None:
     async with running(folder) as bus:
         await until(lambda: not bus.config.stopped_routes)
@@ -207,7 +206,6 @@ def test_an_invalid_lookup_option_is_reported(folder: Path, line: str, instead: 
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_another_query_is_asked_at_once_and_old_rows_are_no_fault_of_the_configuration(folder: Path) -> None:
     async with running(folder) as bus:
         await until(lambda: not bus.config.stopped_routes)
@@ -241,7 +239,7 @@ async def test_a_time_without_a_zone_makes_a_notice(folder: Path, zone: str, tim
         assert [problem.line for _, problem in bus.notices.list_open()] == lines
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 async def test_workers_use_new_rows_but_no_other_change(folder: Path) -> None:
     bus = CommandBus(folder, CONFIG.replace('shop = "env:SHOP"', ""))
     async with bus.running_beside("--workers", "2"):

@@ -97,7 +97,7 @@ async def deploy(tables, content, name="plants.csv"):
     return await problems(tables)
 
 
-@pytest.mark.sampled(7)
+@pytest.mark.soak(ci_step=7)
 @pytest.mark.parametrize("decision", ["restore", "accept"])
 @pytest.mark.parametrize("is_strict", [False, True])
 @pytest.mark.parametrize("is_read_only", [False, True])
@@ -125,7 +125,6 @@ async def test_a_file_without_an_edit_is_a_problem_until_one_decision(
 
 
 @pytest.mark.parametrize("newline", [b"\r\n", b"\n"])
-@pytest.mark.long
 async def test_a_row_may_change_again_after_a_deployed_file_had_its_edit(tmp_path, newline):
     async with open_table_bus(tmp_path, STRICT) as tables:
         await tables.change(code="B", plant="Ulm")
@@ -143,7 +142,6 @@ async def keep_only_the_history(tables):
 
 @pytest.mark.parametrize("event", ["touch", "merge", "upgrade"])
 @pytest.mark.parametrize("is_strict", [False, True])
-@pytest.mark.long
 async def test_a_rewritten_file_is_no_proof_that_git_has_the_edit(tmp_path, event, is_strict):
     file = tmp_path / "lookups/plants.csv"
     async with open_table_bus(tmp_path, STRICT if is_strict else CONFIG) as tables:
@@ -209,7 +207,6 @@ async def test_an_edit_is_restored_in_a_file_with_other_columns_and_after_anothe
 
 
 @pytest.mark.parametrize("decision", ["restore", "accept"])
-@pytest.mark.long
 async def test_a_decision_needs_the_approval_of_its_table(tmp_path, decision):
     async with open_table_bus(tmp_path) as tables:
         await tables.act("/approve", (await tables.change("terms.csv", total=">= 0", days="5"))["draft"], "abe")
@@ -248,7 +245,6 @@ async def test_strict_refuses_files_that_the_edited_rows_do_not_fit(tmp_path):
 
 
 @pytest.mark.parametrize(("route", "plant"), [("orders", "Ulm"), ("notes", "Bonn")])
-@pytest.mark.long
 async def test_the_store_alone_keeps_the_edits_for_the_strict_routes_of_a_table(tmp_path, route, plant):
     async with open_table_bus(tmp_path, CONFIG.replace(f"{route}]", f"{route}]\nstrict = true")) as tables:
         await tables.change(code="B", plant="Ulm")

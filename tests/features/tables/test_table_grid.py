@@ -85,7 +85,6 @@ async def test_rows_are_typed_chosen_pasted_moved_and_removed_and_stay_text(brow
     )
 
 
-@pytest.mark.long
 async def test_a_long_table_is_changed_across_pages_and_searches(browser: Browser, tmp_path: Path) -> None:
     names = [f"p{number}" for number in range(1, 121)]
     async with open_grid(browser, tmp_path, "key,to\n" + "".join(f"{name},erp\n" for name in names)) as (bus, tab):
@@ -112,7 +111,6 @@ async def test_a_long_table_is_changed_across_pages_and_searches(browser: Browse
         ]
 
 
-@pytest.mark.long
 async def test_no_typed_change_is_lost_or_overwrites_another(browser: Browser, tmp_path: Path) -> None:
     async with open_grid(browser, tmp_path) as (bus, tab):
         await tab.context.set_offline(True)
@@ -147,7 +145,6 @@ async def test_no_typed_change_is_lost_or_overwrites_another(browser: Browser, t
         assert await column(bus, tab, 3) == ["offline", "on disk", "theirs"]
 
 
-@pytest.mark.long
 async def test_typing_after_add_this_row_fills_its_first_empty_cell(browser: Browser, tmp_path: Path) -> None:
     async with open_grid(browser, tmp_path) as (bus, tab):
         await bus.harness.send("orders", b'{"id": 7, "code": "UL"}')

@@ -106,7 +106,6 @@ def stored_plant(file: Path) -> int:
     return {PLANTS.replace("9999", str(plant)).encode(): plant for plant in (1100, 9999)}[file.read_bytes()]
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("name", ["plants.csv", pytest.param("plants.xlsx", marks=pytest.mark.libreoffice)])
 async def test_a_wrong_plant_is_corrected_approved_sent_and_undone(browser: Browser, tmp_path: Path, name: str) -> None:
     port, file = free_port(), tmp_path / "lookups" / name

@@ -104,7 +104,6 @@ async def read_history(bus):
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_drafts_and_history_stay_when_a_bus_gets_workers(tmp_path):
     write_config(tmp_path, CONFIG.format(group="shop"), FILES)
     ask = partial(post, tmp_path)
@@ -129,8 +128,8 @@ sys.addaudithook(kill_at_rename)
 """
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(("renamed", "plant"), [(".plants.csv.part", "Bonn"), (".last-good.part", "Ulm")])
+@pytest.mark.slow
 async def test_a_process_that_is_killed_in_an_apply_has_the_old_or_the_new_table(tmp_path, renamed, plant):
     text = CONFIG.format(group="shop").replace("[bus]", '[bus]\nplugins = "local"')
     write_config(tmp_path, text, {**FILES, "local/kill.py": KILL})
@@ -151,7 +150,6 @@ async def test_a_process_that_is_killed_in_an_apply_has_the_old_or_the_new_table
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_change_reaches_the_store_of_a_run_without_workers_at_once(tmp_path):
     """Otherwise a replay directly after the change would pass over its dead letters."""
     write_config(tmp_path, CONFIG.format(group="shop"), FILES)
@@ -166,7 +164,7 @@ async def test_a_change_reaches_the_store_of_a_run_without_workers_at_once(tmp_p
         assert bus.stop() == 0
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize(("decision", "plant"), [("restore", "Ulm"), ("accept", "Bonn")])
 async def test_a_deployment_stays_on_its_node_and_one_decision_reaches_all(broker, tmp_path, decision, plant):
     for name in "ab":

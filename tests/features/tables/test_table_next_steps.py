@@ -41,7 +41,6 @@ async def test_a_route_links_its_own_tables(tables: TableBus) -> None:
     assert link not in await read(tables, "/ui/routes/notes", "vera")
 
 
-@pytest.mark.long
 async def test_effects_without_a_target_are_sentences_too(tables: TableBus) -> None:
     await tables.order(1, partner="b")
     await tables.order(2, code="X")
@@ -56,7 +55,6 @@ async def test_effects_without_a_target_are_sentences_too(tables: TableBus) -> N
         await tables.act("/apply", draft)
 
 
-@pytest.mark.long
 async def test_the_page_after_a_change_leads_to_dropped_messages(tables: TableBus) -> None:
     await tables.change("partners.csv", key="b", to="", drop="closed")
     await tables.order(4712, partner="b")
@@ -72,7 +70,6 @@ async def test_the_advice_for_one_held_message_is_in_the_singular(tables: TableB
 
 
 @pytest.mark.parametrize(("refusals", "end"), [(2, "The replay has sent 2"), (3, "The replay has stopped early")])
-@pytest.mark.long
 async def test_an_editor_sees_how_the_replay_of_a_change_ends(tables: TableBus, refusals: int, end: str) -> None:
     tables.harness.targets["erp"].answer(*[Rejected("plant")] * refusals)
     for number in (1, 2):

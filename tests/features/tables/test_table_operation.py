@@ -36,7 +36,6 @@ async def test_an_undo_takes_a_change_that_was_rolled_back_out_of_the_file(tmp_p
         assert (rejection_reason(tmp_path / "routes.toml"), tables.bus.parts[ChangeState].files_notice.text) == ("", "")
 
 
-@pytest.mark.long
 async def test_a_canary_holds_changes_up_and_is_not_revived_by_them(tmp_path):
     text = CONFIG.replace("[defaults]", 'canary = { config = "next.toml", share = "50%" }\n[defaults]')
     async with open_table_bus(tmp_path, text, {"next.toml": CONFIG.replace('"body.no"', '"1"').encode()}) as tables:
@@ -51,7 +50,7 @@ async def test_a_canary_holds_changes_up_and_is_not_revived_by_them(tmp_path):
         assert tables.bus.parts[CanarySlot].trial.state == "undone"
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("at_once", [True, False])
 async def test_an_editor_does_not_update_the_deliveries_of_other_routes(tmp_path, at_once):
     async with open_table_bus(tmp_path) as tables:

@@ -55,7 +55,7 @@ async def send(tables, rows, path="in/day.csv"):
     await tables.harness.settled()
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("text", [CONFIG, WHOLE, HANDED_OVER, STREAMED], ids=["split", "whole", "handed", "streamed"])
 async def test_a_corrected_file_stays_held_and_its_release_warns(tmp_path, text):
     async with open_table_bus(tmp_path, text) as tables:
@@ -165,7 +165,7 @@ async def test_a_later_file_that_cannot_be_compared_is_named_and_holds_with_stri
         assert len(tables.sent()) == rows
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize(
     "text", [WHOLE, STREAMED, STREAMED.replace(', max_bad = "any"', "")], ids=["whole", "streamed", "row"]
 )
@@ -190,7 +190,6 @@ cases = [{ when = "body.code == 'B'", to = ["erp"] }]
 """
 
 
-@pytest.mark.soak
 def test_the_diff_of_a_replay_warns_of_a_corrected_document(tmp_path):
     (tmp_path / "in").mkdir()
     for number, code in enumerate("XB"):

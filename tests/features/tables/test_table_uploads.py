@@ -92,7 +92,7 @@ async def test_a_second_upload_can_replace_the_first(tmp_path):
     ],
     ids=range(7),
 )
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_number_keeps_its_value_or_is_refused(tmp_path, own, option, data, price):
     async with open_table_bus(tmp_path, PRICES + option, {"lookups/prices.csv": own}) as tables:
         if price is None:
@@ -163,7 +163,6 @@ async def test_reading_stops_at_the_limit(tmp_path, monkeypatch, is_workbook):
         ({"column": "plant"}, [("changed", "K", "3900", "5")]),
     ],
 )
-@pytest.mark.long
 async def test_a_part_of_a_change_can_be_undone(tmp_path, part, undone):
     async with open_plants(tmp_path) as tables:
         await apply(tables, "r", {"code": "K", "plant": "3000", "size": "5"}, {"code": "M", "plant": "1", "size": "1"})

@@ -23,7 +23,6 @@ kind = { text = "bill" }  # GUESS kind: a constant
 """
 
 
-@pytest.mark.long
 async def test_buttons_mend_all_errors_and_guesses_and_can_be_undone(browser: Browser, tmp_path: Path) -> None:
     (file := tmp_path / "routes.toml").write_text(CONFIG.replace("[map.invoice]\n", LINES).replace("memory", "file"))
     async with serve_folder(file) as links, open_tab(browser, links.page_url) as tab:

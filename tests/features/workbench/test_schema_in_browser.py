@@ -23,7 +23,6 @@ FILES = {
 }
 
 
-@pytest.mark.long
 async def test_a_schema_gets_its_folder_and_its_root_and_becomes_the_contract(browser: Browser, tmp_path: Path) -> None:
     for name, content in FILES.items():
         (tmp_path / "xsd" / name).parent.mkdir(parents=True)

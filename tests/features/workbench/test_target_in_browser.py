@@ -44,7 +44,6 @@ async def take_next_missing(tab: Page, name: str, offer: str) -> None:
     await tab.locator("#choice").get_by_role("button", name=offer).first.click()
 
 
-@pytest.mark.long
 async def test_a_valid_result_is_made_by_clicks_and_keys_from_a_schema(browser: Browser, tmp_path: Path) -> None:
     (file := tmp_path / "routes.toml").write_text(HEAD + NOTE_ROUTE)
     write_note_contract(tmp_path)
@@ -107,7 +106,6 @@ async def test_a_line_goes_to_the_section_and_the_place_of_its_field(browser: Br
     assert written == [wanted for *_, wanted in cases]
 
 
-@pytest.mark.long
 async def test_a_choice_an_unmet_schema_and_long_marks_are_plain(browser: Browser, tmp_path: Path) -> None:
     marks = f"# GAP Note.Buyer.Name: required, or Code{', and so on' * 20}\n# GAP Note.Line[]"
     (file := tmp_path / "routes.toml").write_text(HEAD + NOTE_ROUTE.replace("# GAP Note.Line[]", marks))
@@ -140,7 +138,6 @@ async def test_a_choice_an_unmet_schema_and_long_marks_are_plain(browser: Browse
         assert "urn:c" in await unmet.inner_text()
 
 
-@pytest.mark.long
 async def test_columns_are_counted_and_a_rule_that_fails_has_no_tick(browser: Browser, tmp_path: Path) -> None:
     async with serve_folder(tmp_path / "routes.toml", "rows") as links, open_tab(browser, links.page_url) as tab:
         await tab.goto(links.issue("me"))

@@ -40,7 +40,6 @@ expect = { delivered = { erp = 1 } }
 SCHEMA = '{"properties": {"id": {"type": "integer"}, "mail": {"type": "string"}, "note": {"type": "string"}}}'
 
 
-@pytest.mark.long
 async def test_one_refusal_is_kept_and_the_others_are_made_optional(browser: Browser, tmp_path: Path) -> None:
     (file := tmp_path / "routes.toml").write_text(CONFIG)
     (tmp_path / "contracts").mkdir()
@@ -66,7 +65,6 @@ async def test_one_refusal_is_kept_and_the_others_are_made_optional(browser: Bro
     assert [(result.name, result.failures) for result in results] == [("usual", ()), ("orders-id-is-absent", ())]
 
 
-@pytest.mark.long
 async def test_the_list_asks_for_a_schema_and_a_kept_refusal_is_no_error(browser: Browser, tmp_path: Path) -> None:
     refusal = """[[test]]\nname = "no id"\nroute = "orders"\ngiven = { text = '{"mail": "a", "note": "b"}' }
 expect = { state = "quarantined" }\n[[test]]"""

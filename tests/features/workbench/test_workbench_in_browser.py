@@ -82,7 +82,6 @@ async def click_fields_of_xml_with_namespaces(tab: Page) -> None:
     await settle(tab, "namespaces")
 
 
-@pytest.mark.long
 async def test_two_samples_become_a_route_that_delivers_with_its_lookup(browser: Browser, tmp_path: Path) -> None:
     file = tmp_path / "routes.toml"
     (tmp_path / "lookups").mkdir()
@@ -197,7 +196,6 @@ async def test_a_map_is_built_by_clicks_and_keys_on_a_dead_letter_and_applied(br
         await expect(tab.locator("#save-state")).to_have_text("routes.toml")
 
 
-@pytest.mark.long
 async def test_the_order_of_lines_is_a_change_in_the_editor_and_on_disk(browser: Browser, tmp_path: Path) -> None:
     file, lines = tmp_path / "routes.toml", ("a = '1'\n", "b = '2'\n")
     first, swapped = "".join(lines), "".join(reversed(lines))

@@ -291,7 +291,6 @@ class TestInOneProcess:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_the_bus_delivers_while_an_expression_computes_until_it_is_stopped(
     bus: PageBus, monkeypatch: pytest.MonkeyPatch
 ) -> None:

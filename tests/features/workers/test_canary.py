@@ -102,7 +102,6 @@ async def test_a_message_that_goes_to_another_worker_by_its_once_key_is_compared
         assert trial(one).evidence.compared + trial(two).evidence.compared == 5
 
 
-@pytest.mark.long
 async def test_a_worker_that_was_away_learns_of_the_start_and_the_end_of_a_canary_r27(tmp_path: Path) -> None:
     write_config(tmp_path, HEAD % (CANARY, "ONE"), {"next.toml": HEAD % ("", "TWO")})
     async with worker(tmp_path, 1, Double("erp")) as one:
@@ -134,7 +133,6 @@ async def test_a_worker_that_missed_a_promotion_catches_up_r27(tmp_path: Path) -
         assert two.config.hash == one.config.hash
 
 
-@pytest.mark.long
 async def test_a_canary_is_promoted_in_all_workers_only_when_it_has_enough_evidence_r27(tmp_path: Path) -> None:
     auto = CANARY.replace("undo_if", 'for = "1ms", promote = "auto", undo_if').replace("5%", "100%")
     write_config(tmp_path, HEAD % (auto, "ONE"), {"next.toml": HEAD % ("", "TWO")})

@@ -25,7 +25,6 @@ to = ["out"]
 """
 
 
-@pytest.mark.long
 def test_history_and_rollback_reach_back_before_the_workers(tmp_path: Path) -> None:
     bus = CommandBus(tmp_path, CONFIG % "first" + SECTIONS["ada"])
     with bus.running():

@@ -83,7 +83,6 @@ async def test_new_workers_keep_the_order_behind_a_topic(tmp_path: Path) -> None
     assert joins_all_routes(tmp_path / "var")
 
 
-@pytest.mark.long
 async def test_older_workers_lose_nothing_repeat_nothing_and_warn(tmp_path: Path) -> None:
     """A store that exists before the first start stands for those of 0.7."""
     books = Peer()

@@ -65,7 +65,6 @@ async def waive_and_crash(folder: Path) -> None:
         send_signal(folder, 2, signal.SIGCONT)
 
 
-@pytest.mark.long
 async def test_a_message_that_is_held_at_another_worker_is_sent_once_despite_a_crash(tmp_path: Path) -> None:
     erp, port, file = Peer(), free_port(), tmp_path / "routes.toml"
     file.write_text(encrypting(CONFIG.replace("PORT", str(port)).replace("PEER", erp.address), tmp_path))

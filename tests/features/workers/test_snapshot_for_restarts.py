@@ -57,7 +57,6 @@ sys.addaudithook(fail_in_a_change)
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_killed_worker_waits_for_a_slow_rollback_of_the_other(tmp_path):
     write_config(tmp_path, CONFIG, {"local/faults.py": FAULTS})
     client = workers_api.WorkersClient({name: tmp_path / "var/workers" / name / "admin.sock" for name in "12"})

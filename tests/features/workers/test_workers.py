@@ -196,7 +196,6 @@ def accepted(place: Path, route: str) -> int:
         return found
 
 
-@pytest.mark.long
 async def test_keys_of_format_1_stop_their_repeats_at_each_worker_after_a_start_in_format_2(tmp_path: Path) -> None:
     for format, keys in ((1, [float(n) for n in range(12)]), (2, [*map(float, range(18)), *range(12, 18)])):
         crew = Crew(tmp_path, 2)
@@ -261,7 +260,6 @@ async def test_a_key_has_one_owner_and_its_messages_keep_their_order_r27(tmp_pat
             assert len(numbers) == 50
 
 
-@pytest.mark.soak
 async def test_keys_keep_their_order_when_two_routes_feed_their_target_r27(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running() as session:
@@ -272,7 +270,6 @@ async def test_keys_keep_their_order_when_two_routes_feed_their_target_r27(tmp_p
         assert [body["n"] for body in arrived(crew.line)] == list(range(100))
 
 
-@pytest.mark.soak
 async def test_a_targets_concurrency_counts_for_all_workers_together_r27(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running() as session:
@@ -304,7 +301,6 @@ async def test_a_target_that_one_worker_pauses_is_paused_for_all_and_a_probe_res
         assert len(crew.locked.bodies) == 4
 
 
-@pytest.mark.soak
 async def test_a_worker_that_was_away_learns_what_was_paused_meanwhile_r27(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running():
@@ -323,7 +319,6 @@ async def _all_are(wanted: bool, states: Any) -> bool:
     return set(await states()) == {wanted}
 
 
-@pytest.mark.long
 async def test_any_worker_tells_a_sender_the_state_of_its_message_r6(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running() as session:
@@ -334,7 +329,6 @@ async def test_any_worker_tells_a_sender_the_state_of_its_message_r6(tmp_path: P
                 assert (await answer.json())["id"] == message["id"]
 
 
-@pytest.mark.long
 async def test_a_large_body_goes_to_its_owner_as_a_file_that_is_gone_afterwards_r7(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2, is_encrypted=True)
     async with crew.running() as session:
@@ -385,7 +379,6 @@ async def test_a_dead_worker_is_started_again_and_nothing_is_lost_whatever_the_c
         assert await crew.running_bus.balanced()
 
 
-@pytest.mark.soak
 async def test_one_worker_polls_a_folder_and_another_takes_over_r28(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running():
@@ -408,7 +401,6 @@ async def test_one_worker_polls_a_folder_and_another_takes_over_r28(tmp_path: Pa
         assert len({body["id"] for body in arrived(crew.one)}) == 150
 
 
-@pytest.mark.long
 async def test_workers_share_one_folder_and_each_file_is_one_message_through_kills_r2(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     papers = tmp_path / "papers"
@@ -452,7 +444,6 @@ async def test_the_store_of_a_removed_worker_is_drained(tmp_path: Path) -> None:
         assert await crew.running_bus.balanced()
 
 
-@pytest.mark.long
 async def test_a_group_is_gathered_in_one_worker_and_sent_when_that_worker_is_removed_r21_r27(
     tmp_path: Path,
 ) -> None:
@@ -478,7 +469,6 @@ async def test_a_group_is_gathered_in_one_worker_and_sent_when_that_worker_is_re
         assert await crew.running_bus.balanced()
 
 
-@pytest.mark.long
 async def test_a_worker_that_does_not_answer_is_reported(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running():
@@ -494,7 +484,6 @@ async def test_a_worker_that_does_not_answer_is_reported(tmp_path: Path) -> None
         await until(crew.whole)
 
 
-@pytest.mark.long
 async def test_workers_end_with_their_supervisor_and_the_next_one_starts_its_own(tmp_path: Path) -> None:
     crew = Crew(tmp_path, 2)
     async with crew.running() as session:
@@ -514,7 +503,6 @@ async def test_workers_end_with_their_supervisor_and_the_next_one_starts_its_own
         await crew.settled()
 
 
-@pytest.mark.long
 async def test_workers_beside_a_running_bus_are_refused_and_not_started_for_ever(tmp_path: Path) -> None:
     config = 'esb = 1\n[bus]\ndrain = "1s"\n[defaults]\nowner = "a"\n[target.out]\nfile = "out"\nname = "x"\n'
     (tmp_path / "routes.toml").write_text(config + '[route.r]\nfrom = { timer = "t", every = "1h" }\nto = ["out"]\n')
@@ -533,7 +521,6 @@ async def test_workers_beside_a_running_bus_are_refused_and_not_started_for_ever
         plain.kill()
 
 
-@pytest.mark.soak
 async def test_the_stores_of_all_workers_are_backed_up_under_load_and_restored_paused_with_a_list_of_possible_repeats_r29(
     tmp_path: Path,
 ) -> None:

@@ -336,7 +336,6 @@ async def test_a_user_that_a_new_configuration_removes_is_refused_at_once(tmp_pa
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_claims_are_the_same_after_a_restart_in_a_replay_and_in_a_plan(
     provider: IdentityProvider, tmp_path: Path
 ) -> None:

@@ -245,7 +245,6 @@ async def kill_at_random(running_bus, systems, kills):
 
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("kills", [6, pytest.param(20, marks=pytest.mark.soak)])
-@pytest.mark.long
 async def test_kills_lose_nothing_between_mllp_sftp_smb_sql_and_mail_and_keep_the_ids(tmp_path, kills):
     with ExitStack() as stack:
         systems = Systems(stack)

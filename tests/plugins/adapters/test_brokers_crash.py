@@ -221,7 +221,6 @@ def check_arrivals(place, arrived, expected):
     ("kills", "absent"),
     [pytest.param(4, ("mqtt", "sqs"), id="4"), pytest.param(20, BROKERS, id="20", marks=pytest.mark.soak)],
 )
-@pytest.mark.long
 async def test_kills_and_an_outage_of_each_broker_lose_nothing_and_keep_the_ids(
     kafka, mosquitto, artemis, moto, tmp_path, kills, absent
 ):

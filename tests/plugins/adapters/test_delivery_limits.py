@@ -170,7 +170,6 @@ async def test_stops_of_a_source_with_a_limit_do_not_use_up_the_deliveries(artem
 
 
 @pytest.mark.parametrize(("max_receives", "returns"), [(1, 0), (2, 1)])
-@pytest.mark.long
 async def test_a_notification_at_its_last_receive_is_stored_although_the_backlog_is_full(
     moto, tmp_path, max_receives, returns
 ):
@@ -195,7 +194,6 @@ async def test_a_notification_at_its_last_receive_is_stored_although_the_backlog
     await all_arrive(broker, source, tmp_path)
 
 
-@pytest.mark.long
 async def test_notifications_stay_with_the_source_while_their_bucket_fails(moto, tmp_path, monkeypatch):
     broker, faults = S3(moto, tmp_path), [Unavailable("the bucket is busy")] * 6
     broker.max_receives, head, first_key = 1, Objects.head, Objects.first_key

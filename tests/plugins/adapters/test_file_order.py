@@ -94,7 +94,7 @@ async def arrived(accept: FakeAccept) -> str:
     return b"".join(item.body for item in accept.taken).decode()
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", SOURCES)
 @pytest.mark.parametrize("order", ORDERS)
@@ -192,7 +192,6 @@ class ShownProblems(SourceProblems):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", SOURCES)
-@pytest.mark.long
 async def test_with_strict_a_file_that_ends_within_a_line_settles_longer_and_keeps_its_turn(
     tmp_path: Path, kind: str
 ) -> None:

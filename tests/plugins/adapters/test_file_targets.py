@@ -92,7 +92,6 @@ def count_markers(place: Place) -> int:
 
 @pytest.mark.slow
 @every_target
-@pytest.mark.long
 async def test_a_tree_is_written_as_a_tree_of_packed_files_with_markers(kind: str, tmp_path: Path) -> None:
     files = {"a": b"", "DE/a": b"1", "DE/50%2F ü/a": random.Random(1).randbytes(1_100_000)}
     drop(tmp_path, files)
@@ -142,7 +141,6 @@ async def test_a_number_goes_into_the_name_and_not_into_the_subfolder(kind: str,
 
 @pytest.mark.slow
 @every_target
-@pytest.mark.long
 async def test_many_files_of_one_name_are_numbered_in_turn_and_a_repeat_adds_none(kind: str, tmp_path: Path) -> None:
     deliveries = [delivery_of("a", b"x" * number, str(number)) for number in range(1, 12)]
     async with place_of(kind, tmp_path) as place, place.open(exists="number") as target:

@@ -79,7 +79,7 @@ def test_every_target_of_a_broker_passes_headers_and_is_tested_here():
     assert passing - {"http", "soap"} == FIXTURES.keys()
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("kind", BROKERS)
 async def test_headers_come_back_from_a_broker_and_one_that_it_cannot_carry_is_named(
     kind, server, format_2, tmp_path, caplog

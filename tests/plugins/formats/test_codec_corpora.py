@@ -165,7 +165,6 @@ def test_business_documents_cross_into_json_and_back(corpus: str) -> None:
 
 @pytest.mark.parametrize("corpus", ["ubl", "iso20022", "camt"])
 @pytest.mark.slow
-@pytest.mark.long
 def test_business_documents_in_jsonml_lose_nothing_but_what_the_step_allows(corpus: str) -> None:
     for case in cases(corpus):
         codec = xml_codec(mode="jsonml", lossy=["comments", "pi"])

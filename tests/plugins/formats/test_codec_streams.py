@@ -25,23 +25,14 @@ def split(kind: str, megabytes: int, chunk: int = 262_144) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("kind", ["csv", "xml", "json"])
-@pytest.mark.long
-def test_sixty_four_megabytes_with_ten_thousand_parts_cost_no_memory(kind: str) -> None:
-    output = split(kind, 64)
+@pytest.mark.parametrize("megabytes", [64, pytest.param(300, marks=pytest.mark.soak)])
+def test_a_large_file_with_ten_thousand_parts_costs_no_memory(kind: str, megabytes: int) -> None:
+    output = split(kind, megabytes)
     assert output["parts"] == 10_000
-    assert output["bytes"] > 60_000_000
+    assert output["bytes"] > megabytes * 940_000
     assert output["kilobytes"] < ALLOWED
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("kind", ["xml", "json", "csv"])
-def test_three_hundred_megabytes_cost_no_memory(kind: str) -> None:
-    output = split(kind, 300)
-    assert output["parts"] == 10_000
-    assert output["kilobytes"] < ALLOWED
-
-
-@pytest.mark.soak
 @pytest.mark.parametrize("kind", ["xml", "json", "csv"])
 def test_the_parts_are_the_same_whatever_the_chunks(kind: str) -> None:
     assert split(kind, 4, 1_000_000)["digest"] == split(kind, 4, 777)["digest"]

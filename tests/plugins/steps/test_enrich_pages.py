@@ -241,7 +241,7 @@ PARTS = [
 ]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("user", USERS)
 @pytest.mark.parametrize("response", PARTS)
@@ -255,7 +255,7 @@ async def test_one_page_is_not_taken_for_the_whole(user, response, caplog):
         assert "further page" in reason
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("user", USERS)
 @pytest.mark.parametrize(("more", "warns"), [({"format": 1}, True), ({"target": "partial = true"}, False)])

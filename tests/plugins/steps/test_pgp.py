@@ -196,7 +196,6 @@ async def test_rejected_rows_are_not_written_unencrypted_beside_their_file(peer:
     assert ("esb quarantine export" in note, "private" in note) == (True, False), note
 
 
-@pytest.mark.long
 async def test_a_split_reads_a_large_content_in_bounded_memory(peer: GnuPG) -> None:
     body = peer.wrap(b"id,text\n" + (b"1," + b"x" * 60_000 + b"\n") * 600, "-z1")
     async with running(
@@ -326,7 +325,6 @@ def test_a_test_of_the_configuration_sees_the_content_and_needs_no_key(tmp_path:
     assert (code, "1 passed" in output) == (0, True), output
 
 
-@pytest.mark.long
 def test_a_plan_compares_the_content_and_a_replay_sends_it_encrypted(peer: GnuPG, tmp_path: Path) -> None:
     text = CONFIG.format(do='{ read = "json" }, { write = "json" }', at_target=ENCRYPT, more="")
     text = text.replace('memory = "out"', 'file = "out"').replace('memory = "files"', 'http = "POST /files"')
@@ -378,7 +376,7 @@ HIDING = '[bus]\nhide = ["name"]\n[map.renamed]\nwho = "body.name"\n'
 RENAME = '{ read = "yaml" }, { map = "renamed" }, { write = "json" }'
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("form", [(), ("--armor",)])
 @pytest.mark.parametrize("is_at_target", [False, True])
 async def test_a_hidden_value_of_an_encrypted_body_stays_hidden_under_another_name(
@@ -407,7 +405,6 @@ def test_the_status_line_with_which_newer_gpg_repeats_its_exit_code_is_no_damage
 
 
 @pytest.mark.parametrize(("step", "to"), [(DECRYPT, "esb"), (VERIFY, "")], ids=["decrypt", "verify"])
-@pytest.mark.long
 async def test_a_body_in_text_mode_is_refused_when_gpg_would_join_its_lines(peer: GnuPG, step: str, to: str) -> None:
     lines = random.Random(1).randbytes(150_000).hex("\n", 3).encode() + b"\n"
     async with running(peer, step) as bus:

@@ -88,7 +88,7 @@ def test_each_format_is_tried() -> None:
     assert {*FORMATS, *WITHOUT_NAMED_VALUES} == set(CODECS)
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", FORMATS)
 @pytest.mark.parametrize("way", ["types", "shape"])

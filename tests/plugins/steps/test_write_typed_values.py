@@ -101,7 +101,7 @@ def test_each_format_writes_a_declared_day_in_its_own_spelling(name, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize(
     "steps",
     [
@@ -164,7 +164,7 @@ def test_explain_hears_of_each_column_whose_texts_are_respelled_or_lack_a_type()
     assert sorted(guess.place for guess in guesses) == ["column due", "column net", "column odd"]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "rule",
@@ -206,7 +206,7 @@ account = 'lookup("p", "A").account'\nprice = 'lookup("p", "A").price'"""
     assert row == {"own": "1", "other": Decimal(other), "account": "4711", "price": Decimal("1.25")}
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("steps", ["", '{ split = "rows" }, ', '{ map = "m", each = "body.rows" }, '])
 @pytest.mark.parametrize("version", [1, 2])

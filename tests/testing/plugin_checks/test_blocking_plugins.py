@@ -69,7 +69,6 @@ def test_a_source_that_waits_for_the_flag_passes(tmp_path: Path) -> None:
     assert "it runs until it is cancelled" in findings and not any(findings.values()), findings
 
 
-@pytest.mark.long
 def test_a_source_whose_call_never_returns_fails_with_a_hint_at_the_flag(tmp_path: Path) -> None:
     assert (
         "context.stopping" in check(tmp_path, SOURCE.format(event="threading.Event()"))["it ends when it is cancelled"]

@@ -125,7 +125,6 @@ def test_a_plugin_that_stops_the_loop_for_ever_is_killed(tmp_path: Path, monkeyp
     assert not findings[-1].tried
 
 
-@pytest.mark.long
 def test_a_silent_system_is_no_fault_of_the_target(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         address = ("'lab = \"127.0.0.1:2575", f"'lab = \"127.0.0.1:{silent.getsockname()[1]}")

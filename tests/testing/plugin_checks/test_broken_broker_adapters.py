@@ -113,7 +113,6 @@ def checks(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 
 
 @pytest.mark.parametrize("name", CASES)
-@pytest.mark.long
 def test_a_broken_adapter_is_noticed(checks: Checks, name: str) -> None:
     broken = "\n".join(f"{item.rule}: {item.detail}" for item in checks[name].result() if not item.passed)
     assert [part for part in BROKEN[name][1:] if part not in broken] == [], broken

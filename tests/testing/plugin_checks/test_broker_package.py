@@ -42,7 +42,6 @@ def test_it_has_no_dependency(project: Path) -> None:
     assert tomllib.loads((project / "pyproject.toml").read_text())["project"]["dependencies"] == []
 
 
-@pytest.mark.long
 def test_its_files_keep_every_rule_although_it_is_installed_too(project: Path, site: Path) -> None:
     """Its own test requires that every rule is tried."""
     result = run(site, project, "pytest", "-q", "tests")

@@ -50,7 +50,6 @@ def test_a_new_plugin_keeps_every_rule(tmp_path: Path, kind: str, monkeypatch: p
     assert [item["said"] for item in findings if not item["tried"]] == expected.get(kind, [])
 
 
-@pytest.mark.long
 def test_the_tests_of_new_plugins_pass(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The test of the source rotates and replaces its file."""
     monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
@@ -76,7 +75,7 @@ def test_nothing_is_written_when_one_of_the_files_exists(tmp_path: Path) -> None
         (('{ mine = "stamp" }', "{ mine = 7 }"), "its example is accepted", "7"),
     ],
 )
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 def test_a_rule_that_a_step_breaks_is_named(tmp_path: Path, change: tuple[str, str], rule: str, printed: str) -> None:
     code, findings = checked(tmp_path, "step", change)
     assert code == 1

@@ -253,7 +253,6 @@ async def test_messages_wait_visibly_for_a_home_that_is_away_and_go_first_when_i
     assert all([await home.state(answer["id"]) for _, answer in answers])
 
 
-@pytest.mark.long
 async def test_the_count_for_a_frozen_home_has_each_accepted_message_once(
     group: Group, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -274,7 +273,6 @@ async def test_the_count_for_a_frozen_home_has_each_accepted_message_once(
         assert (await group.call("b", "questions", {"id": 1}))[0] == 503
 
 
-@pytest.mark.long
 async def test_each_body_of_a_reused_key_has_its_own_state(group: Group) -> None:
     async def post(key: str, body: str) -> str:
         url = f"http://127.0.0.1:{group.ports['b', 'HTTP']}/prices"
@@ -306,7 +304,6 @@ async def test_each_body_of_a_reused_key_has_its_own_state(group: Group) -> None
     assert inbox["waiting"] == 4
 
 
-@pytest.mark.long
 async def test_a_home_that_hung_stores_each_message_once_and_carries_out_no_refused_request(
     group: Group, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -337,7 +334,6 @@ async def test_a_home_that_hung_stores_each_message_once_and_carries_out_no_refu
 
 
 @pytest.mark.parametrize("fault", ["cut", "silence"])
-@pytest.mark.long
 async def test_a_key_that_both_nodes_accepted_is_held_after_the_home_was_cut_off(
     fault: str, group: Group, broker: Rabbit, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -381,7 +377,6 @@ async def test_a_new_connection_counts_more_than_a_failed_login() -> None:
     assert await probe.is_worth_waiting()
 
 
-@pytest.mark.long
 async def test_a_home_that_reaches_the_broker_again_empties_its_inbox_first(
     group: Group, broker: Rabbit, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -435,7 +430,6 @@ async def test_an_older_value_is_also_held_behind_a_topic(
         assert (message.problem is not None) == is_held
 
 
-@pytest.mark.long
 async def test_an_offer_whose_caller_got_503_is_not_stored_later(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
     _, other = await group.start_both()
     await group.stop("a")
@@ -509,7 +503,7 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("change", CHANGES)
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 async def test_no_change_strands_the_messages_of_an_inbox(group: Group, change: str) -> None:
     _, other = await group.start_both()
     await group.stop("a")
@@ -531,7 +525,6 @@ async def test_no_change_strands_the_messages_of_an_inbox(group: Group, change: 
     assert await other.balanced()
 
 
-@pytest.mark.long
 async def test_messages_follow_a_route_that_leaves_its_group_for_another_home(group: Group) -> None:
     _, other = await group.start_both()
     await group.stop("a")
@@ -543,7 +536,6 @@ async def test_messages_follow_a_route_that_leaves_its_group_for_another_home(gr
     assert (await group.delivered(1), await home.accepted(), await other.accepted()) == ([1], 0, 1)
 
 
-@pytest.mark.long
 async def test_frames_are_sealed_and_wait_for_a_home_that_lacks_their_key(group: Group) -> None:
     await group.start("a", encrypting(CONFIG, group.folder / "a", OLD_KEY))
     other = await group.start("b", encrypting(CONFIG, group.folder / "b", NEW_KEY, OLD_KEY))
@@ -568,7 +560,7 @@ async def until_settled(node: Node) -> None:
     await until(lambda: not node.bus.parts[Inboxes].ledger.waiting.total())
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("fault", ["purge", "delete"])
 async def test_a_lost_inbox_is_a_problem_until_it_is_acknowledged(group: Group, fault: str) -> None:
     """The stores are encrypted, and the accepting node is down during the loss. A later message is not counted."""
@@ -601,7 +593,6 @@ async def test_a_lost_inbox_is_a_problem_until_it_is_acknowledged(group: Group, 
     assert await losses(home) == []
 
 
-@pytest.mark.long
 async def test_an_inbox_that_was_emptied_while_its_sender_was_down_is_no_loss(
     group: Group, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -625,7 +616,6 @@ async def test_an_inbox_that_was_emptied_while_its_sender_was_down_is_no_loss(
 
 
 @pytest.mark.parametrize("is_upgraded", [True, False])
-@pytest.mark.long
 async def test_a_stored_message_replaces_its_ticket_only_at_a_home_that_was_upgraded_since(
     group: Group, is_upgraded: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -640,7 +630,6 @@ async def test_a_stored_message_replaces_its_ticket_only_at_a_home_that_was_upgr
     assert len(await losses(other)) == (0 if is_upgraded else 1)
 
 
-@pytest.mark.long
 async def test_a_waiting_message_has_a_status_fills_the_backlog_and_keeps_an_erasure_open(group: Group) -> None:
     text = CONFIG.replace("partitions = 1", "partitions = 1\nbacklog = { rows = 2 }")
     text = text.replace('"POST /orders" }', '"POST /orders", node = "a" }\nkeys = { customer = "{body.n}" }')
@@ -674,7 +663,6 @@ async def test_a_waiting_message_has_a_status_fills_the_backlog_and_keeps_an_era
 
 
 @pytest.mark.parametrize("cause", ["order unknown", "no route"])
-@pytest.mark.long
 async def test_a_held_message_has_the_id_that_its_sender_got(group: Group, cause: str) -> None:
     home, other = await group.start_both()
     await home.bus.drain()

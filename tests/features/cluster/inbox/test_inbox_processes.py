@@ -21,7 +21,7 @@ from support.releases import unpack_source
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
-pytestmark = [pytest.mark.soak, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 OLD_COMMIT = "643adb00"
 OLD_MAIN = "import os, esb.cli; assert esb.cli.__file__.startswith(os.environ['PYTHONPATH']); esb.cli.main()"

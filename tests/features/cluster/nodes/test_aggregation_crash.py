@@ -17,7 +17,6 @@ from support.waiting import delay_fault, until
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.soak
 async def test_groups_are_made_once_and_whole_on_two_nodes_that_both_get_lines_of_every_group_r27(
     broker: Rabbit, tmp_path: Path
 ) -> None:

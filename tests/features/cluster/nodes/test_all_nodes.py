@@ -153,7 +153,6 @@ async def test_no_node_changes_unless_all_can_and_a_half_change_can_be_completed
     await group.expect("apply --yes --without b", 0, "applied", "left out")
 
 
-@pytest.mark.long
 async def test_a_signed_change_reaches_every_worker_and_every_history(
     group: Group, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -182,7 +181,6 @@ async def test_a_signed_change_reaches_every_worker_and_every_history(
     assert await group.last_changes() == ["apply", "apply"]
 
 
-@pytest.mark.long
 async def test_nodes_that_differ_in_their_address_change_together(group: Group) -> None:
     group.own_settings = {"b": 'http = "127.0.0.1:0"\n'}
     group.start("a")
@@ -206,7 +204,6 @@ def test_only_the_addresses_and_the_data_folder_of_nodes_may_differ(tmp_path: Pa
         assert shared_hash(text % 1) != shared_hash(text % 2)
 
 
-@pytest.mark.soak
 async def test_an_older_or_dead_node_holds_up_a_change_until_it_is_left_out(
     group: Group, tmp_path_factory: pytest.TempPathFactory
 ) -> None:

@@ -84,7 +84,6 @@ async def test_only_deliveries_with_an_order_or_a_limit_wait(proxy: Proxy, name:
         assert await one.balanced()
 
 
-@pytest.mark.long
 async def test_a_home_keeps_an_order_without_the_broker(proxy: Proxy, name: str, tmp_path: Path) -> None:
     free = {"ordered": [ORDERED], "both": [f"{ORDERED}\nconcurrency = 1"], "turns": ["", ORDERED]}
     text = WITH_HOMES + RETRY + "".join(route_to(target, *keys) for target, keys in free.items())
@@ -104,7 +103,6 @@ async def test_a_home_keeps_an_order_without_the_broker(proxy: Proxy, name: str,
         await until(lambda: one.targets["shared"].bodies == one.targets["shop"].bodies == [b"1", b"2", b"3"])
 
 
-@pytest.mark.long
 async def test_a_window_of_waiting_deliveries_blocks_no_lookup(proxy: Proxy, name: str, tmp_path: Path) -> None:
     proxy.refuse(True)
     text = BEGIN + route_to("narrow", "concurrency = 2") + route_to("asks", "", LOOKUP)
@@ -118,7 +116,6 @@ async def test_a_window_of_waiting_deliveries_blocks_no_lookup(proxy: Proxy, nam
 
 @pytest.mark.parametrize("keys", [[ORDERED], ["", ORDERED]], ids=["target", "route"])
 @pytest.mark.parametrize("has_homes", [False, True])
-@pytest.mark.long
 async def test_only_without_homes_an_old_frame_can_follow_its_successor(
     has_homes: bool, keys: list[str], name: str, broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -219,7 +216,6 @@ async def test_a_node_stays_ready_when_its_source_reads_from_the_absent_broker(
                 await one.ask("/ready")
 
 
-@pytest.mark.long
 async def test_a_node_that_is_cut_off_leaves_an_ordered_queue_to_the_other_and_stays_ready(
     proxy: Proxy, name: str, broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -35,7 +35,6 @@ async def settled(node: Node, uid: str, state: str = "done") -> None:
     await until(ended)
 
 
-@pytest.mark.soak
 async def test_one_node_delivers_over_the_broker_and_settles_r23(broker: Rabbit, tmp_path: Path) -> None:
     async with node(tmp_path, broker.url, PLAIN, group()) as one:
         sent = [await one.send(f'{{"n": {n}}}') for n in range(100)]
@@ -115,7 +114,6 @@ async def test_the_order_of_a_key_is_kept_over_two_nodes_r25(broker: Rabbit, tmp
             assert places == sorted(places)
 
 
-@pytest.mark.long
 async def test_the_keys_of_a_target_are_dealt_to_partitions_with_one_consumer_each_r25(
     broker: Rabbit, tmp_path: Path
 ) -> None:
@@ -140,7 +138,6 @@ async def test_the_keys_of_a_target_are_dealt_to_partitions_with_one_consumer_ea
 
 @pytest.mark.parametrize("order", ["", 'order_by = "{{body.k}}"'])
 @pytest.mark.parametrize("count", [200, pytest.param(1000, marks=pytest.mark.soak)])
-@pytest.mark.long
 async def test_a_node_that_stops_leaves_nothing_half_done_to_the_others(
     order: str, count: int, broker: Rabbit, tmp_path: Path
 ) -> None:
@@ -184,7 +181,6 @@ async def test_a_second_node_with_a_copy_of_the_store_does_not_start_r29(
 
 
 @pytest.mark.parametrize("limit", ['limit = "500/s"', "concurrency = 4"])
-@pytest.mark.long
 async def test_a_target_with_a_limit_or_a_breaker_is_delivered_by_one_node_at_a_time_r27(
     limit: str, broker: Rabbit, tmp_path: Path
 ) -> None:
@@ -242,7 +238,6 @@ async def test_a_source_runs_at_the_node_that_the_configuration_names_r28(
         assert await nodes[1].accepted() == 0
 
 
-@pytest.mark.long
 async def test_a_route_with_a_once_key_keeps_the_order_of_its_target_r14(broker: Rabbit, tmp_path: Path) -> None:
     name = group()
     text = PLAIN.replace('memory = "erp"', 'memory = "erp"\norder_by = "{{body.k}}"', 1)
@@ -297,7 +292,6 @@ async def test_a_large_delivery_goes_to_no_broker_r24(broker: Rabbit, tmp_path: 
 
 
 @pytest.mark.rabbitmq
-@pytest.mark.soak
 async def test_sources_are_accepted_while_the_broker_is_away(tmp_path: Path) -> None:
     with closing(Rabbit(tmp_path / "rabbit")) as own:
         async with node(tmp_path, own.url, PLAIN, group()) as one:
@@ -312,7 +306,6 @@ async def test_sources_are_accepted_while_the_broker_is_away(tmp_path: Path) -> 
             assert await one.balanced()
 
 
-@pytest.mark.soak
 async def test_a_deleted_queue_is_declared_again_and_its_deliveries_are_resent(broker: Rabbit, tmp_path: Path) -> None:
     name = group()
     async with node(tmp_path, broker.url, PLAIN, name) as one:
@@ -369,7 +362,6 @@ async def test_a_delivery_forwarded_before_a_restart_is_settled_after_it_r23(bro
         assert await again.balanced()
 
 
-@pytest.mark.long
 async def test_forwarded_deliveries_are_resent_without_a_broker_and_parked_without_a_target_r23(
     broker: Rabbit, tmp_path: Path
 ) -> None:

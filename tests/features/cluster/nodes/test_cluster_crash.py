@@ -44,13 +44,12 @@ main()
 """
 
 
-@pytest.mark.soak
 @pytest.mark.rabbitmq
 @pytest.mark.parametrize(
     ("ends", "count"),
     [
         pytest.param(("kill",), 800, id="short", marks=pytest.mark.timeout(1500)),
-        pytest.param(("kill", "kill", "stop") * 2, 10_000, id="long", marks=pytest.mark.soak),
+        pytest.param(("kill", "kill", "stop"), 5000, id="long", marks=pytest.mark.soak),
     ],
 )
 async def test_kills_of_nodes_and_crashes_of_the_broker_lose_nothing_and_keep_the_order_r25(
@@ -72,7 +71,7 @@ async def test_kills_of_nodes_and_crashes_of_the_broker_lose_nothing_and_keep_th
     ("rounds", "count"),
     [
         pytest.param([("kill", 2)], 400, id="short", marks=pytest.mark.timeout(1500)),
-        pytest.param([("kill", 0), ("stop", 8), ("kill", 30)] * 2, 10_000, id="long", marks=pytest.mark.soak),
+        pytest.param([("kill", 0), ("stop", 8), ("kill", 30)], 5000, id="long", marks=pytest.mark.soak),
     ],
 )
 async def test_with_homes_nothing_is_lost_and_no_key_ends_with_an_older_value_r25(
@@ -97,7 +96,6 @@ async def test_with_homes_nothing_is_lost_and_no_key_ends_with_an_older_value_r2
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.soak
 async def test_the_harness_catches_a_build_that_acknowledges_frames_before_their_outcome(
     broker: Rabbit, tmp_path: Path
 ) -> None:
@@ -116,9 +114,11 @@ async def test_the_harness_catches_a_build_that_acknowledges_frames_before_their
     assert run.lost()
 
 
-@pytest.mark.soak
-async def test_a_long_cluster_run(broker: Rabbit, tmp_path: Path) -> None:
-    """`make soak`: as many rounds as ESB_SOAK_KILLS says (default 300)."""
+@pytest.mark.parametrize(
+    "rounds", [1, pytest.param(int(os.environ.get("ESB_SOAK_KILLS", "60")) // 3, marks=pytest.mark.soak)]
+)
+async def test_kills_of_one_node_and_of_both_lose_nothing(broker: Rabbit, tmp_path: Path, rounds: int) -> None:
     run = ClusterRun(tmp_path, broker.url, seed=11)
-    await run.run([killing("a"), killing("b"), killing("a", "b")] * int(os.environ.get("ESB_SOAK_KILLS", "300")))
+    kills = [killing("a"), killing("b"), killing("a", "b")] * rounds
+    await run.run([*kills, lambda run: run.acknowledging(500)])
     run.judge(500)

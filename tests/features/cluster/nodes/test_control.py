@@ -9,7 +9,6 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from uuid import uuid4
 
-import pytest
 from support.fault_proxy import Proxy
 from support.nodes import PLAIN, Node, controlled, group
 from support.servers.rabbit import Rabbit
@@ -131,7 +130,6 @@ async def _is_dead(node: Node, uid: str) -> bool:
     return await node.state(uid) == "dead"
 
 
-@pytest.mark.soak
 async def test_a_silent_node_is_named_until_it_is_removed(broker: Rabbit, tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
         one, two = await group(stack, tmp_path, broker.url, "a", "b")
@@ -177,7 +175,6 @@ async def test_a_node_remembers_missing_members_and_catches_up_on_their_notices_
             assert reason(one) == reason(two) == ""
 
 
-@pytest.mark.long
 async def test_a_login_refused_at_one_node_pauses_the_target_for_all_and_a_success_resumes_it_r27(
     broker: Rabbit, tmp_path: Path
 ) -> None:
@@ -193,7 +190,6 @@ async def test_a_login_refused_at_one_node_pauses_the_target_for_all_and_a_succe
         await until(lambda: reason(one) == reason(two) == "")
 
 
-@pytest.mark.long
 async def test_a_connection_is_paused_under_traffic_at_all_nodes(broker: Rabbit, tmp_path: Path) -> None:
     text = PLAIN.replace('memory = "erp"', 'connection = "erp"\nmethod = "POST"\nlimit = "10/s"')
     text += '[connection.erp]\nhttp = "http://127.0.0.1:9"\n'
@@ -208,7 +204,6 @@ async def test_a_connection_is_paused_under_traffic_at_all_nodes(broker: Rabbit,
         await until(lambda: sorted(body for node in nodes for body in node.targets["erp"].bodies) == bodies)
 
 
-@pytest.mark.long
 async def test_a_held_item_is_found_at_the_node_that_stores_it(broker: Rabbit, tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
         one, two = await group(stack, tmp_path, broker.url, "a", "b")
@@ -259,7 +254,6 @@ async def test_without_its_broker_a_node_answers_for_itself_and_says_so(broker: 
         await until(whole)
 
 
-@pytest.mark.soak
 async def test_a_node_that_is_stopped_while_it_connects_ends(broker: Rabbit, tmp_path: Path) -> None:
     """aio-pika swallows a cancellation here and there: no moment of it may keep the bus from ending."""
     name = f"g{uuid4().hex[:8]}"

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
-import pytest
 from click.testing import CliRunner, Result
 from support.bus_process import ESB, BusProcess
 from support.servers.rabbit import Rabbit
@@ -53,7 +52,6 @@ async def repeat_command(at: BusProcess, true: Any, *words: str) -> Result:
     return await until(matching, " ".join(words), pause=0.1)
 
 
-@pytest.mark.soak
 async def test_workers_and_nodes_each_answer_once_whichever_is_asked_r19_r27(broker: Rabbit, tmp_path: Path) -> None:
     group = f"g{uuid4().hex[:8]}"
     left, right = (

@@ -118,7 +118,6 @@ async def test_a_home_stays_through_restarts_an_outage_and_an_empty_broker(group
 
 
 @pytest.mark.parametrize("way", ["apply", "forget"])
-@pytest.mark.long
 async def test_a_home_that_returns_with_its_old_files_overwrites_no_newer_value(group: Group, way: str) -> None:
     old = prices("a" if way == "apply" else "")
     a, b = await group.start_both(old)
@@ -158,7 +157,6 @@ async def test_a_home_that_returns_with_its_old_files_overwrites_no_newer_value(
     assert await a.balanced()
 
 
-@pytest.mark.long
 async def test_a_running_home_moves_away_and_back(group: Group) -> None:
     a, b = await group.start_both(prices())
     for price, (name, new, former) in enumerate([("b", b, a), ("a", a, b)]):
@@ -185,7 +183,7 @@ async def test_routes_with_different_homes_are_joined_only_when_node_chooses(gro
     await until(lambda: home(a, "orders") == home(b, "orders") == "a")
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("in_parts", [False, True])
 async def test_a_home_knows_the_once_keys_that_another_node_accepted_before(group: Group, in_parts: bool) -> None:
     once = 'once = "{{body.id}}"'
@@ -209,7 +207,6 @@ async def test_a_home_knows_the_once_keys_that_another_node_accepted_before(grou
     assert await a._count("delivery") == 1
 
 
-@pytest.mark.long
 async def test_the_home_gathers_all_keys_while_the_other_node_is_down(group: Group) -> None:
     text = file(
         route("lines", "erp", steps=', {{ gather = "{{body.id}}", until = {{ count = "2", max_age = "1h" }} }}')

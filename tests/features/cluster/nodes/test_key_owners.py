@@ -97,7 +97,6 @@ async def test_messages_of_one_key_meet_whichever_node_accepted_them_r27(
         assert await two.balanced()
 
 
-@pytest.mark.long
 async def test_groups_of_format_1_and_new_ones_complete_at_their_nodes_in_format_2_r27(
     broker: Rabbit, tmp_path: Path, together: Together
 ) -> None:
@@ -127,7 +126,6 @@ async def test_groups_of_format_1_and_new_ones_complete_at_their_nodes_in_format
         assert sorted([item["order"] for item in group] for group in bodies(one)) == [[n] * 4 for n in range(24)]
 
 
-@pytest.mark.long
 async def test_the_keys_of_a_node_wait_for_it_until_it_is_removed_r27(
     broker: Rabbit, tmp_path: Path, together: Together
 ) -> None:
@@ -177,7 +175,6 @@ async def test_without_the_broker_forwarded_messages_still_join_their_group_r27(
         assert await one.balanced()
 
 
-@pytest.mark.long
 async def test_a_node_that_joins_later_gets_its_part_of_the_keys_but_no_open_group_r27(
     broker: Rabbit, tmp_path: Path, together: Together, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -199,7 +196,6 @@ async def test_a_node_that_joins_later_gets_its_part_of_the_keys_but_no_open_gro
         await until(lambda: kept(two))
 
 
-@pytest.mark.long
 async def test_a_message_forwarded_to_a_step_goes_on_when_the_step_is_removed_r21(
     broker: Rabbit, tmp_path: Path
 ) -> None:

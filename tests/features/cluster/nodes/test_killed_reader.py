@@ -7,7 +7,6 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from uuid import uuid4
 
-import pytest
 from support.bus_process import BusProcess, Peer
 from support.servers.rabbit import Rabbit
 from support.waiting import until
@@ -67,7 +66,6 @@ def read_rows(node: BusProcess) -> list[int]:
     return [int(row) for row in (node.folder / "rows.log").read_text().split()]
 
 
-@pytest.mark.soak
 async def test_a_kill_repeats_about_a_second_and_a_stop_nothing(broker: Rabbit, tmp_path: Path) -> None:
     one, two = nodes = [BusProcess(tmp_path / name, env={"ESB_NODE": name}) for name in ("one", "two")]
     async with Peer().serving() as target, AsyncExitStack() as stack:

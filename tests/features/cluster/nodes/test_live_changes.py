@@ -45,7 +45,6 @@ async def test_steps_and_new_and_changed_targets_are_taken_by_a_running_node_r11
         assert await one.balanced()
 
 
-@pytest.mark.soak
 async def test_deliveries_of_a_paused_target_go_to_the_changed_target_once_r11(broker: Rabbit, tmp_path: Path) -> None:
     group = f"g{uuid4().hex[:8]}"
     text = PLAIN.format(group=group)
@@ -138,7 +137,6 @@ async def group(folder: Path, broker: Rabbit, text: str, *targets: str) -> Async
 
 
 @pytest.mark.parametrize("order", [pytest.param("", marks=pytest.mark.soak), ORDER], ids=["any order", "order"])
-@pytest.mark.long
 async def test_deliveries_of_a_removed_target_move_as_the_change_of_each_node_says_r11_r14(
     order: str, broker: Rabbit, tmp_path: Path
 ) -> None:
@@ -160,7 +158,6 @@ async def test_deliveries_of_a_removed_target_move_as_the_change_of_each_node_sa
         assert set(queues) == {"wms"}, "nobody looks after what is empty"
 
 
-@pytest.mark.long
 async def test_a_key_keeps_its_order_when_its_target_gets_other_partitions_r25(broker: Rabbit, tmp_path: Path) -> None:
     erp = PLAIN.replace('memory = "erp"', f'memory = "erp"\n{ORDER}', 1)
     async with group(tmp_path, broker, erp, "erp") as (both, text):
@@ -174,7 +171,6 @@ async def test_a_key_keeps_its_order_when_its_target_gets_other_partitions_r25(b
         assert both.in_order()
 
 
-@pytest.mark.long
 async def test_deliveries_in_queues_that_the_configuration_no_longer_has_return_to_their_origin_r11(
     broker: Rabbit, tmp_path: Path
 ) -> None:

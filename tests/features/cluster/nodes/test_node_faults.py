@@ -17,14 +17,12 @@ from support.waiting import until
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.soak
 async def test_a_target_that_dedupes_batches_sees_each_message_once_on_rabbitmq_r13(
     tmp_path: Path, broker: Rabbit
 ) -> None:
     seen_once(*await killed_again_and_again(tmp_path, broker.url))
 
 
-@pytest.mark.soak
 async def test_a_delivery_from_the_broker_that_kills_the_process_is_parked_after_three_crashes_r15(
     broker: Rabbit, tmp_path: Path
 ) -> None:
@@ -54,6 +52,5 @@ async def test_a_delivery_from_the_broker_that_kills_the_process_is_parked_after
         assert await running_bus.balanced()
 
 
-@pytest.mark.long
 async def test_a_full_disk_of_a_node_refuses_and_resumes_by_itself(broker: Rabbit, tmp_path: Path) -> None:
     await check_full_disk(tmp_path, f"amqp://127.0.0.1:{broker.port}/")

@@ -204,7 +204,6 @@ async def test_a_frame_that_the_broker_gave_up_becomes_dead_letters_also_when_th
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_delivery_settled_before_its_resend_is_not_forwarded_again_r23(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -227,7 +226,6 @@ async def test_a_delivery_settled_before_its_resend_is_not_forwarded_again_r23(
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_routing_slip_goes_on_from_the_stop_that_another_node_delivered_r23(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -197,7 +197,6 @@ def _refused(*_: Any) -> asyncio.Future[Any]:
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("stuck", ["", "block", "skip", "park-key"])
-@pytest.mark.long
 async def test_nothing_is_lost_when_nodes_die_and_a_target_refuses(
     stuck: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -248,7 +247,6 @@ KINDS = (
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.long
 async def test_nothing_is_lost_when_target_and_broker_change_with_each_start(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -288,7 +286,6 @@ async def test_nothing_is_lost_when_target_and_broker_change_with_each_start(
         await pair.end(name)
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("order", ["any order", "order"])
 async def test_nothing_is_lost_when_a_running_group_changes_its_queues(
@@ -342,7 +339,6 @@ def led_to(target: str, kind: str) -> str:
     return PLAIN.replace("erp", target).replace(f'memory = "{target}"', f'memory = "{target}"\n{kind}', 1) + FAST
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("kind", ["", 'order_by = "{{body.k}}"\npartitions = 2'], ids=["any order", "order"])
 async def test_nothing_is_lost_when_a_running_group_adds_and_removes_targets_r11(
@@ -431,7 +427,7 @@ MEMBERS = (
 )
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize(
     ("text", "kind"), [(PARKS, ""), (MEMBERS, 'order_by = "{{body.k}}"\npartitions = 2')], ids=["parks", "any of"]
@@ -497,7 +493,6 @@ async def test_a_delivery_that_may_have_arrived_is_repeated_only_by_an_operator_
 
 
 @pytest.mark.parametrize("text", [PARKS, MEMBERS], ids=["parks", "any of"])
-@pytest.mark.long
 async def test_nodes_that_are_stopped_and_started_park_nothing_r16(
     text: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -7,7 +7,6 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from uuid import uuid4
 
-import pytest
 from support import held_items
 from support.nodes import PLAIN, Node, node
 from support.servers.rabbit import Rabbit
@@ -68,7 +67,6 @@ async def test_a_release_and_a_correction_at_two_nodes_know_each_other(broker: R
         assert len(one.targets["erp"].taken) == 3
 
 
-@pytest.mark.long
 async def test_a_message_at_the_owner_of_its_group_does_not_repeat_itself(broker: Rabbit, tmp_path: Path) -> None:
     sort = '{{ resequence = "{{body.no}}", gap = "100ms" }}, '
     async with two_nodes(broker, tmp_path, sort + SHARE) as both:

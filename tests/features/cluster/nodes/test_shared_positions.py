@@ -110,7 +110,7 @@ async def test_a_clean_stop_repeats_nothing(shop: Shop, monkeypatch: pytest.Monk
     assert shop.delivered == [1, 2, 3, 4]
 
 
-@pytest.mark.long
+@pytest.mark.slow
 async def test_a_stop_in_the_middle_of_a_table_repeats_and_skips_nothing(shop: Shop) -> None:
     shop.source += "\npage = 7"
     shop.execute("INSERT INTO orders VALUES " + ",".join(f"({row})" for row in range(1, 600)))
@@ -222,7 +222,7 @@ def ring_up(shop: Shop, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixture
         ({"rereads": lambda options: False}, b"tea", b"tea", False),
     ],
 )
-@pytest.mark.long
+@pytest.mark.slow
 async def test_after_a_missed_position_only_the_same_message_has_the_same_id(
     declared: Any, first: bytes, second: bytes, is_same: bool, shop: Shop, cluster: Cluster, monkeypatch: Any
 ) -> None:
@@ -291,7 +291,6 @@ async def test_ids_that_all_nodes_share_without_a_checkpoint_are_a_notice(
     ("declared", "strict", "count"),
     [({"rereads": lambda options: False}, "false", 2), ({}, "true", 2), ({"rereads": lambda options: True}, "true", 1)],
 )
-@pytest.mark.long
 async def test_a_home_keeps_the_counters_of_its_nodes_apart(
     declared: Any, strict: str, count: int, broker: Rabbit, tmp_path: Path, monkeypatch: Any
 ) -> None:
@@ -345,7 +344,7 @@ async def test_without_the_broker_a_plugins_source_moves_only_if_it_has_no_check
 
 
 @pytest.mark.parametrize("cause", ["missed position", "restore"])
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_plugins_counter_that_goes_back_loses_nothing(
     cause: str, shop: Shop, cluster: Cluster, ring_up: Callable[[], Awaitable[None]], tmp_path: Path
 ) -> None:

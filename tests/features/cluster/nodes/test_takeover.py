@@ -86,7 +86,7 @@ async def _figure(running_bus: BusProcess, name: str) -> int:
     return sum(item[name] for item in status["targets"])
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 @pytest.mark.parametrize("text", [PARKS, MEMBERS])
 @pytest.mark.parametrize("dies", ["a", "b"])
 async def test_the_deliveries_that_a_dead_node_had_under_way_are_parked_and_all_others_arrive_once_r16(
@@ -128,7 +128,6 @@ async def test_the_deliveries_that_a_dead_node_had_under_way_are_parked_and_all_
         assert await buses["a"].balanced()
 
 
-@pytest.mark.long
 async def test_the_outcome_of_a_node_that_only_lost_its_connection_prevails_r16(broker: Rabbit, tmp_path: Path) -> None:
     """The other one gets what is under way here, and does not send it."""
     text = PLAIN + '[retry.patient]\nunknown = {{ as = "park" }}\n'

@@ -13,7 +13,6 @@ from support.waiting import prolong_fault
 
 @pytest.mark.timeout(600)
 @pytest.mark.rabbitmq
-@pytest.mark.soak
 async def test_nothing_is_lost_when_a_leader_freezes_and_one_and_two_of_three_brokers_die(tmp_path: Path) -> None:
     with cluster(tmp_path / "brokers") as brokers:
         hosts = ",".join(f"127.0.0.1:{node.port}" for node in brokers)

@@ -83,7 +83,6 @@ async def test_the_queue_of_a_subscription_is_a_quorum_queue_that_loses_nothing_
         await channel.declare_queue(f"{books}.subscription.books", durable=True, arguments=arguments)
 
 
-@pytest.mark.long
 async def test_events_that_the_broker_could_not_take_go_out_when_it_is_back(broker: Rabbit, tmp_path: Path) -> None:
     shop = f"s{uuid4().hex[:8]}"
     proxy = Proxy(broker.port)

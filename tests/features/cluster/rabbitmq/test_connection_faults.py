@@ -39,7 +39,6 @@ async def connected(one: Node) -> None:
     await one.is_up()
 
 
-@pytest.mark.soak
 async def test_a_connection_cut_at_every_frame_loses_nothing(broker: Rabbit, tmp_path: Path) -> None:
     proxy = Proxy(broker.port)
     async with proxy.serving(), node(tmp_path, proxy.url, PLAIN, group()) as one:
@@ -55,7 +54,6 @@ async def test_a_connection_cut_at_every_frame_loses_nothing(broker: Rabbit, tmp
         assert await one.balanced()
 
 
-@pytest.mark.long
 async def test_a_network_that_swallows_everything_is_noticed_by_the_heartbeat(
     broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -78,7 +76,6 @@ async def test_a_network_that_swallows_everything_is_noticed_by_the_heartbeat(
         assert await one.balanced()
 
 
-@pytest.mark.soak
 async def test_a_connection_that_is_half_open_is_noticed_too(broker: Rabbit, tmp_path: Path) -> None:
     proxy = Proxy(broker.port)
     async with proxy.serving(), node(tmp_path, f"{proxy.url}?heartbeat=1", PLAIN, group()) as one:
@@ -94,7 +91,6 @@ async def test_a_connection_that_is_half_open_is_noticed_too(broker: Rabbit, tmp
         assert arrived(one) == {f"{uid}.erp" for uid in sent}
 
 
-@pytest.mark.long
 async def test_a_blocked_broker_is_reported_and_its_queued_deliveries_arrive_once(
     broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -189,7 +185,6 @@ async def test_a_refused_second_connection_does_not_leave_the_first_open(broker,
         assert [connection.is_closed for connection in publishing] == [True, False]
 
 
-@pytest.mark.soak
 async def test_a_slow_network_only_takes_longer(broker: Rabbit, tmp_path: Path) -> None:
     proxy = Proxy(broker.port)
     proxy.delay = 0.02

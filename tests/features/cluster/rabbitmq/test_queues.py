@@ -69,7 +69,6 @@ async def test_deliveries_that_a_full_queue_refuses_wait_in_the_outbox(
     await asyncio.to_thread(broker.clear_policy, name)
 
 
-@pytest.mark.long
 async def test_ready_deliveries_share_a_frame_up_to_256_or_a_mebibyte_r24(broker: Rabbit, tmp_path: Path) -> None:
     proxy = Proxy(broker.port)
     proxy.refuse(True)
@@ -94,7 +93,6 @@ async def test_ready_deliveries_share_a_frame_up_to_256_or_a_mebibyte_r24(broker
         assert sum(len(frame) for frame in frames) == 606
 
 
-@pytest.mark.long
 async def test_an_existing_queue_with_other_arguments_stops_only_its_own_target(broker: Rabbit, tmp_path: Path) -> None:
     """Deleted by hand, it is made as it should be, and what waited for it goes out."""
     name = group()
@@ -182,7 +180,6 @@ async def test_a_consumer_that_is_cancelled_while_it_starts_ends(
         await until(has_no_consumer)
 
 
-@pytest.mark.long
 async def test_deliveries_that_wait_long_behind_a_slow_one_return_and_go_to_another_node_r24(
     broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

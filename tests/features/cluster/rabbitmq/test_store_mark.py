@@ -118,7 +118,6 @@ async def test_a_node_that_wakes_beside_its_standby_ends_and_the_standby_goes_on
 
 
 @pytest.mark.parametrize("arrives", [False, True], ids=["the mark is not published", "the confirm is lost"])
-@pytest.mark.long
 async def test_a_mark_without_a_confirm_raises_no_alarm_and_its_number_stays(
     arrives: bool, broker: Rabbit, tmp_path: Path, group: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

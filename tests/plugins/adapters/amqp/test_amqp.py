@@ -105,7 +105,6 @@ async def test_a_queue_is_declared_and_bound_only_where_that_is_asked_for(
         await until(lambda: doubles["erp"].bodies == [b"bound"])
 
 
-@pytest.mark.soak
 @pytest.mark.rabbitmq
 async def test_a_broker_that_dies_in_between_loses_nothing(queue: str, tmp_path: Path) -> None:
     with rabbit(tmp_path) as own:

@@ -109,7 +109,6 @@ class Run:
 @pytest.mark.parametrize(
     "alarms", [["memory"], pytest.param(["memory", "disk", ""] * 8, marks=pytest.mark.soak)], ids=["short", "long"]
 )
-@pytest.mark.long
 async def test_kills_alarms_and_restarts_of_a_full_bus_lose_nothing_and_keep_the_ids(
     broker: Rabbit, tmp_path: Path, alarms: list[str]
 ) -> None:

@@ -131,7 +131,6 @@ async def test_a_declared_queue_drops_nothing_that_comes_back_thirty_times_r22(
         await until(lambda: doubles["erp"].bodies == [b"patient"])
 
 
-@pytest.mark.long
 async def test_a_connection_cut_at_every_frame_loses_nothing(broker: Rabbit, queue: str, tmp_path: Path) -> None:
     """Through both: published by the target, taken by the source."""
     proxy = Proxy(broker.port)
@@ -151,7 +150,6 @@ async def test_a_connection_cut_at_every_frame_loses_nothing(broker: Rabbit, que
             assert (await bus.store.query(check_accounting_now)).balanced
 
 
-@pytest.mark.long
 async def test_a_network_that_swallows_everything_is_noticed_by_the_heartbeat(
     broker: Rabbit, queue: str, tmp_path: Path
 ) -> None:
@@ -205,7 +203,7 @@ async def _all(queue):  # type: ignore[no-untyped-def]
 
 
 @pytest.mark.parametrize("stall_s", [0, 2])
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_a_delivery_that_was_never_sent_has_no_unknown_outcome(tmp_path: Path, stall_s: float) -> None:
     """Many deliveries wait for one connection that nobody answers. After a stall of the process the target's timeout
     is over together with that of connecting."""
@@ -270,7 +268,6 @@ async def test_a_message_that_amqp_cannot_carry_is_refused_before_it_is_sent(
         assert len(await codes(bus, good)) <= 1
 
 
-@pytest.mark.long
 async def test_a_blocked_broker_is_named_and_gets_everything_once_when_it_takes_again(
     broker: Rabbit, queue: str, tmp_path: Path
 ) -> None:

@@ -38,7 +38,7 @@ def queue() -> str:
 
 
 @pytest.mark.parametrize("case", FOREIGN)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_message_that_breaks_the_rules_is_taken_and_holds_up_nobody(
     case: str, broker: Rabbit, queue: str, tmp_path: Path
 ) -> None:

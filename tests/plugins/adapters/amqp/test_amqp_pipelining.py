@@ -136,7 +136,6 @@ async def test_a_target_with_a_rate_limit_gets_its_deliveries_one_by_one(
     assert not groups
 
 
-@pytest.mark.long
 async def test_a_timeout_is_the_outcome_only_of_the_deliveries_that_have_none(
     broker: Rabbit, queue: str, groups: list[int], tmp_path: Path
 ) -> None:

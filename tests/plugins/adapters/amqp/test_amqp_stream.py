@@ -144,7 +144,7 @@ def test_start_has_the_words_of_kafka():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("more", ["", ', keep = "undelivered"', ", prefetch = 1"])
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_messages_that_come_while_the_bus_is_stopped_arrive_once(broker, tmp_path, more):
     async with stream_at(broker) as stream:
         await stream.publish("old")
@@ -228,7 +228,7 @@ async def test_an_invalid_message_is_quarantined_because_a_stream_takes_no_rejec
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bodies", [["1"], ["a", "b", "c", "d"], ["1", "2", "x"], ["1", "2x", "3"]])
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 async def test_a_stream_that_was_made_again_is_read_from_its_first_message(broker, tmp_path, bodies):
     async with stream_at(broker) as stream:
         await stream.publish(1, 2, 3)
@@ -243,7 +243,7 @@ async def test_a_stream_that_was_made_again_is_read_from_its_first_message(broke
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("start", "expected"), [("2", "34"), ("earliest", "1234"), ("2020-01-01T00:00:00Z", "1234")])
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_stream_without_its_tail_stops_until_an_operator_says_where_to_go_on(broker, tmp_path, start, expected):
     async with stream_at(broker) as stream:
         await stream.publish(1, 2, 3)
@@ -327,7 +327,6 @@ async def test_the_checkpoint_of_version_0_5_goes_on_and_gets_more_witnesses(bro
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_stream_that_is_made_again_under_its_consumer_is_waited_for(broker, tmp_path):
     async with stream_at(broker) as stream, stream.bus(tmp_path, EARLIEST) as (bus, doubles):
         await stream.publish(1, 2)
@@ -340,7 +339,6 @@ async def test_a_stream_that_is_made_again_under_its_consumer_is_waited_for(brok
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_messages_that_retention_has_deleted_are_named_and_do_not_count_as_lag(broker, tmp_path):
     limits = {"x-max-length-bytes": 3000, "x-stream-max-segment-size-bytes": 1000}
     async with stream_at(broker, **limits) as stream:
@@ -371,7 +369,6 @@ async def test_offsets_that_the_broker_takes_for_itself_are_no_gap(broker, tmp_p
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_two_workers_and_a_kill_accept_each_message_once(broker, tmp_path):
     async with stream_at(broker) as stream:
         route = amqp_bus.source(broker, stream.name, EARLIEST).replace('memory = "erp"', 'file = "out"')

@@ -75,7 +75,6 @@ async def test_a_delivery_that_was_sent_twice_is_stored_once(moto: Moto, tmp_pat
     assert sorted(doubles["erp"].bodies) == [b"last", b"same", b"same", *[b"x"] * 40]
 
 
-@pytest.mark.long
 async def test_no_other_receiver_gets_a_message_that_waits_for_longer_than_the_visibility_timeout(moto: Moto) -> None:
     queue, accept = await moto.new_queue(visibility_s=3), FakeAccept()
     accept.hold = asyncio.Event()
@@ -137,7 +136,7 @@ async def test_a_repeat_finds_its_object_and_another_delivery_replaces_it_only_o
     assert last.id in found["Metadata"].values()
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_a_large_object_is_written_in_parts_and_read_as_a_file_and_no_parts_are_left(store: AwsServer) -> None:
     bucket, content, accept = await store.new_bucket(), random.Random(1).randbytes(9 << 20), FakeAccept()
     async with store.client("s3") as s3, opened(S3_TARGET, store.endpoint, url=f"s3://{bucket}") as sender:
@@ -153,7 +152,7 @@ async def test_a_large_object_is_written_in_parts_and_read_as_a_file_and_no_part
     assert taken.incoming.headers["esb-hops"] == "1"
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_objects_move_to_done_or_with_their_reason_to_bad(store: AwsServer, tmp_path: Path) -> None:
     bucket, packed = await store.new_bucket(), io.BytesIO()
     with zipfile.ZipFile(packed, "w") as archive:
@@ -203,7 +202,6 @@ async def test_an_announced_object_is_read_once_by_its_decoded_key(moto: Moto, t
 
 
 @pytest.mark.parametrize("objects", [20, pytest.param(60, marks=pytest.mark.soak)])
-@pytest.mark.long
 async def test_each_object_arrives_once_although_the_bus_is_killed(
     seaweedfs: AwsServer, tmp_path: Path, objects: int
 ) -> None:

@@ -286,7 +286,6 @@ async def test_an_upload_in_parts_is_aborted_after_an_error_and_at_a_timeout() -
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_large_object_is_written_in_bounded_memory() -> None:
     async with bucket_with() as bucket, opened(S3_TARGET, bucket.endpoint, url=URL) as target:
         tracemalloc.start()

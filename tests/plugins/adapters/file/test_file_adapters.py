@@ -86,7 +86,7 @@ to = ["out"]
 
 @pytest.mark.parametrize("match", ["*.xml", "*"])
 @pytest.mark.slow
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_several_routes_share_a_folder_and_each_file_is_taken_by_one_of_them(tmp_path: Path, match: str) -> None:
     """A file that one route has claimed and not moved yet is no leftover for the others."""
     names = [f"{number}.csv" for number in range(5)]
@@ -343,7 +343,6 @@ async def test_files_are_accepted_in_the_order_of_their_names(tmp_path: Path) ->
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_busy_folder_is_looked_at_once_a_round(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     looks, look = 0, claimed_files.scan_folder
 

@@ -163,7 +163,6 @@ async def test_files_that_vanish_and_folders_that_come_again_stop_nothing(tmp_pa
 
 @pytest.mark.parametrize("many", [15_000, pytest.param(100_000, marks=pytest.mark.soak)])
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_folder_of_very_many_files_costs_little_memory_and_does_not_hold_the_loop(
     tmp_path: Path, many: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -193,7 +193,7 @@ THREE = [
 ]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("is_moved", [False, True])
 @pytest.mark.parametrize("file", [NOTES, "all.jsonl"])

@@ -245,7 +245,6 @@ for number in range(int(sys.argv[2]), 100_000):
 
 @pytest.mark.parametrize("kills", [3, pytest.param(8, marks=pytest.mark.soak)])
 @pytest.mark.slow
-@pytest.mark.long
 def test_a_writer_that_is_killed_again_and_again_writes_each_line_once_across_its_files(
     tmp_path: Path, kills: int
 ) -> None:

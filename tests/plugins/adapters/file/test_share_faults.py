@@ -133,7 +133,6 @@ async def test_a_file_that_another_program_locks_holds_nobody_up(tmp_path: Path)
 
 @pytest.mark.parametrize("size", [100_000_000, pytest.param(4_300_000_000, marks=pytest.mark.soak)])
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_very_large_file_goes_through_in_constant_memory(tmp_path: Path, size: int) -> None:
     with (tmp_path / "large").open("wb") as file:
         file.truncate(size)

@@ -166,7 +166,6 @@ def before_call(context, case, kwargs):
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_request_that_the_document_allows_is_accepted_and_answered_as_documented(
     tmp_path: Path, registry: Registry
 ) -> None:

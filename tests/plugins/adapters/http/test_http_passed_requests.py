@@ -499,7 +499,6 @@ async def test_a_late_post_outlives_its_caller_and_a_response_that_asks_for_a_re
         assert (await ask(port, "POST /old/x", idempotency_key="k"))[0] == 201
 
 
-@pytest.mark.long
 async def test_an_unsent_post_ends_at_the_worker_that_owns_its_key(gateway: Gateway) -> None:
     gateway.load(free_port(), reply=PATIENT, target='paused = "maintenance"')
     bus = BusProcess(gateway.folder, [*ESB, "run", "--workers", "2"])

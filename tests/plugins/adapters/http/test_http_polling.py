@@ -151,7 +151,7 @@ def by_offset(request: web.Request) -> web.Response:
         (by_offset, "/orders?limit=3", PAGES.replace('"page"', '"from"') + 'step = "items"'),
     ],
 )
-@pytest.mark.sampled(5)
+@pytest.mark.soak(ci_step=5)
 async def test_each_page_is_asked_for_once_wherever_the_api_begins_to_count(
     habit: Habit, path: str, more: str, tmp_path: Path
 ) -> None:
@@ -431,7 +431,7 @@ async def test_a_state_that_goes_back_is_reported(tmp_path: Path, caplog: pytest
 
 
 @pytest.mark.parametrize("workers", ["1", "2"])
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_an_operator_sees_and_resets_where_a_source_stands(workers: str, tmp_path: Path) -> None:
     def operate(bus: CommandBus) -> None:
         def position() -> str:

@@ -444,7 +444,6 @@ async def test_a_response_for_which_later_is_true_is_tried_again() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_an_answer_that_stops_in_the_middle_counts_by_its_status() -> None:
     async def dribble(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 422 No\r\nContent-Length: 100\r\n\r\nwhy")

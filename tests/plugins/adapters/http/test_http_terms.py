@@ -254,7 +254,6 @@ async def test_soap_has_the_same_headers_and_a_fault_with_429():
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_workers_share_a_quota_that_has_survived_a_kill(tmp_path: Path):
     port, (key, line) = free_port(), new_key("ann")
     noon = f'time_zone = "Etc/GMT{datetime.now(UTC).hour - 12:+d}"'

@@ -93,7 +93,7 @@ SINCE = 'a "b" \\ & <c>'
     ],
 )
 @pytest.mark.parametrize("paging", ['cursor = "body.next"', 'step = "items"\nfirst = 0'])
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_each_page_of_a_post_has_the_first_state_and_its_cursor(tmp_path, body, place, media, read, paging):
     def habit(request):
         fields = read(request.body)
@@ -166,7 +166,7 @@ async def test_an_overlap_and_a_delay_give_each_item_once(tmp_path):
     assert changes.windows == [(0, 10), (0, 20), (5, 30)]
 
 
-@pytest.mark.sampled(5)
+@pytest.mark.soak(ci_step=5)
 @pytest.mark.slow
 @pytest.mark.parametrize("failure", [Response({}, 503), Response({}, 400), {"data": None, "errors": ["busy"]}])
 @pytest.mark.parametrize("page", [None, "2"])

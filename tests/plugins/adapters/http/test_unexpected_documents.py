@@ -130,7 +130,7 @@ async def test_strict_holds_each_unexpected_response_also_after_a_restart(tmp_pa
     ],
     ids=["error", "null", "xml", "page", "always pages", "omitted", "no results", "waived"],
 )
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_an_unexpected_page_moves_no_position(tmp_path, items, good, other, health):
     async with peer(good, other, other, good) as there, run(tmp_path, POLLS + items + "\n", there) as bus:
         assert [await poll(bus, there, count) for count in (1, 2, 3, 4)] == ["up", health, health, "up"]

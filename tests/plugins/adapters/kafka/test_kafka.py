@@ -205,7 +205,6 @@ async def test_an_unreadable_record_is_quarantined_and_those_around_it_are_read_
     assert sorted(doubles["erp"].bodies) == [b"1", b"3"]
 
 
-@pytest.mark.long
 async def test_a_full_bus_stays_in_its_group_and_follows_a_rebalance_and_then_every_partition_flows(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -298,7 +297,6 @@ async def test_records_that_retention_has_deleted_are_a_problem_that_outlasts_a_
             await until(lambda: sorted(doubles["erp"].bodies) == bodies and health(bus) == gap)  # noqa: B023
 
 
-@pytest.mark.long
 async def test_records_that_are_deleted_while_the_bus_is_full_are_a_gap(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -343,7 +341,6 @@ class DeafConsumer(Consumer):
         super().assign([])
 
 
-@pytest.mark.long
 async def test_a_partition_that_does_not_move_is_reported_and_read_in_a_new_membership(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -370,7 +367,6 @@ async def test_a_topic_that_is_made_again_is_read_from_its_start_with_new_ids(ka
     assert sorted(doubles["erp"].bodies) == numbered(0, 5)
 
 
-@pytest.mark.long
 async def test_expired_offsets_are_replaced_by_the_positions_of_the_store(kafka: Kafka, tmp_path: Path) -> None:
     topic = await topic_with(kafka)
     text = reader(kafka, topic, ', start = "latest"')
@@ -482,7 +478,6 @@ async def test_keys_headers_and_tombstones_pass_from_topic_to_topic_unchanged(ka
     assert [name for name, _ in records[0].headers()[-2:]] == ["delivery-id", "esb-hops"]
 
 
-@pytest.mark.long
 async def test_topics_are_mirrored_by_a_pattern_with_their_partitions(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -598,7 +593,6 @@ async def test_a_refused_record_is_not_taken_for_a_duplicate_later(kafka: Kafka,
     assert [item.value() for item in await thread(kafka.read, topic)] == [b"a", b"b"]
 
 
-@pytest.mark.long
 async def test_an_unknown_topic_is_named_and_holds_back_no_other(kafka: Kafka, tmp_path: Path) -> None:
     topic = await topic_with(kafka)
     async with running(tmp_path, writer(kafka, "{header.t}")) as (bus, _), TARGET.open(*target_of(bus)) as opened:
@@ -633,21 +627,19 @@ async def copies_with_login(kafka: Kafka, folder: Path, address: str, login: str
 
 
 @pytest.mark.parametrize("more", ["", ', mechanism = "SCRAM-SHA-256"', ', mechanism = "PLAIN"'])
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_source_and_target_log_in_with_a_password_within_tls(kafka: Kafka, tmp_path: Path, more: str) -> None:
     (tmp_path / "password").write_text(PASSWORD)
     login = f'{LOGIN}{more}, tls = {{ ca = "{kafka.authority.cert}" }}'
     await copies_with_login(kafka, tmp_path, kafka.tls_login_address, login)
 
 
-@pytest.mark.long
 async def test_source_and_target_log_in_with_a_client_certificate(kafka: Kafka, tmp_path: Path) -> None:
     pair = kafka.authority.issue("client")
     login = f'tls = {{ ca = "{kafka.authority.cert}",cert = "{pair.cert}",key = "{pair.key}" }}'
     await copies_with_login(kafka, tmp_path, kafka.cert_address, login, "")
 
 
-@pytest.mark.long
 async def test_source_and_target_log_in_with_a_token_of_oauth2(kafka: Kafka, tmp_path: Path) -> None:
     async def issue(request: web.BaseRequest) -> web.Response:
         parts = ({"alg": "none"}, {"sub": "esb", "iat": int(time.time()), "exp": int(time.time()) + 600})
@@ -674,7 +666,7 @@ async def test_source_and_target_log_in_with_a_token_of_oauth2(kafka: Kafka, tmp
 
 
 @pytest.mark.parametrize("login", [LOGIN, 'auth = "sso"'])
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_a_refused_login_is_named_without_its_secret(kafka: Kafka, tmp_path: Path, login: str) -> None:
     (tmp_path / "password").write_text("wrong-word")
     topic, sections = await topic_with(kafka), SECRETS + '[auth.sso]\nbearer = "secret:kafka"\n'
@@ -710,7 +702,6 @@ async def test_a_missing_right_to_write_is_a_refused_login(kafka: Kafka, tmp_pat
         assert f'refuses the use of topic "{topic}"' in await until(refusal)
 
 
-@pytest.mark.long
 async def test_a_missing_right_for_the_group_is_named_when_the_lag_is_asked(kafka: Kafka, tmp_path: Path) -> None:
     topic = await topic_with(kafka)
     rule = (ResourcePatternType.LITERAL, "User:*", "*", AclOperation.ALL, AclPermissionType.DENY)
@@ -769,7 +760,6 @@ def assert_in_order_by_key(records: Sequence[Any]) -> None:
         assert numbers == sorted(numbers), key
 
 
-@pytest.mark.long
 async def test_two_nodes_share_ten_partitions_and_the_order_by_key_holds_when_one_is_killed(
     kafka: Kafka, broker: Rabbit, tmp_path: Path
 ) -> None:
@@ -810,7 +800,6 @@ async def test_a_node_commits_no_offset_while_the_next_owner_could_overtake_its_
         await until_committed(kafka, topic, 3)
 
 
-@pytest.mark.long
 async def test_a_node_commits_no_offset_while_a_part_of_its_record_waits_for_an_answer(
     kafka: Kafka, broker: Rabbit, tmp_path: Path
 ) -> None:
@@ -830,7 +819,6 @@ async def test_a_node_commits_no_offset_while_a_part_of_its_record_waits_for_an_
 
 
 @pytest.mark.parametrize("order", ["", 'order_by = "none"'])
-@pytest.mark.long
 async def test_workers_share_the_partitions_and_read_them_again_after_a_reset(
     kafka: Kafka, tmp_path: Path, order: str
 ) -> None:
@@ -854,7 +842,6 @@ async def test_workers_share_the_partitions_and_read_them_again_after_a_reset(
         assert_in_order_by_key(records)
 
 
-@pytest.mark.soak
 async def test_an_outage_of_the_broker_is_shown_and_then_source_and_target_go_on_in_order(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

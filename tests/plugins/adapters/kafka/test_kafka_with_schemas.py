@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-import pytest
 from support.registry_schemas import FILES, step, write_files
 from support.scripted_registry import scripted_registry
 from support.servers.kafka import Kafka
@@ -16,7 +15,6 @@ from esb.engine.bus import open_bus
 from esb.plugin.registry import load_plugins
 
 
-@pytest.mark.soak
 async def test_records_wait_for_the_registry_in_their_order_and_a_tombstone_stays_one(
     kafka: Kafka, tmp_path: Path
 ) -> None:

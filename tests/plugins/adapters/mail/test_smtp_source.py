@@ -134,7 +134,7 @@ async def test_a_sender_outside_of_allow_is_refused() -> None:
         assert (await send(port, b"x")).startswith("421")
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("implicit", [False, True])
 @pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
 @pytest.mark.slow
@@ -188,7 +188,6 @@ async def test_a_sender_that_does_not_wait_for_354_loses_no_byte(early: int) -> 
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_an_attachment_of_25_mib_is_taken_without_an_option() -> None:
     accept, line = FakeAccept(), b"QUJD" * 19 + b"\r\n"
     count = 25 * 2**20 // 57 + 1

@@ -200,7 +200,6 @@ def test_a_quoted_text_is_one_line() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_message_and_an_answer_of_30_mb_pass_by_default() -> None:
     large = b"OBX|1|ED|PDF||" + b"QUJD" * 7_500_000 + b"\r"
     port, seen = free_port(), []

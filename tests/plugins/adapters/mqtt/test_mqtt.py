@@ -47,7 +47,7 @@ async def test_the_session_keeps_messages_while_esb_or_the_broker_is_away(
         assert health(bus) == "up"
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @VERSIONS
 async def test_deliveries_wait_on_disk_while_the_broker_is_away(
     mosquitto: Mosquitto, tmp_path: Path, version: str
@@ -140,7 +140,6 @@ async def test_buses_share_a_shared_subscription(mosquitto: Mosquitto, tmp_path:
 
 
 @VERSIONS
-@pytest.mark.long
 async def test_another_client_with_the_same_id_is_named(mosquitto: Mosquitto, tmp_path: Path, version: str) -> None:
     def displace() -> None:
         with mosquitto.client("esb", filters=["plant/#"]):
@@ -219,7 +218,7 @@ async def test_a_message_that_is_too_large_is_one_dead_letter(tmp_path: Path, ve
             assert await state(bus, sent[1]) == "dead"
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.mosquitto
 @VERSIONS
 async def test_tls_with_a_client_certificate_and_a_login(tmp_path: Path, version: str) -> None:
@@ -252,7 +251,6 @@ async def test_tls_with_a_client_certificate_and_a_login(tmp_path: Path, version
             await until(lambda: sorted(doubles["erp"].bodies) == sorted(bodies))
 
 
-@pytest.mark.long
 async def test_workers_do_not_displace_each_other_and_a_kill_sends_the_will(
     mosquitto: Mosquitto, tmp_path: Path
 ) -> None:

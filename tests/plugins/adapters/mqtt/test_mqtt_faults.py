@@ -88,7 +88,6 @@ async def test_nothing_is_acknowledged_and_the_connection_stays_while_the_bus_is
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_no_time_limit_runs_while_a_full_bus_does_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """The broker asks for a keep-alive of one second, and sends its backlog before it confirms the subscription."""
     monkeypatch.setattr(source_module, "MAX_UNREAD", 1)

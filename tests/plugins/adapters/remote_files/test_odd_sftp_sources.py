@@ -99,7 +99,7 @@ SERVERS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", SERVERS)
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_a_file_is_read_to_its_end_whatever_the_server_reports(tmp_path: Path, kind: str) -> None:
     (tmp_path / "sub").mkdir()
     (tmp_path / "a").write_bytes(REPORT)

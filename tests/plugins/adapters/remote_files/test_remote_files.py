@@ -253,7 +253,6 @@ async def test_a_refused_unreadable_or_large_file_holds_up_no_other(server: Serv
     assert tree(folder) == done | {"bad/b": b"b", "bad/b.reason.txt": b"M230 no order\n", "f.txt": b""}
 
 
-@pytest.mark.long
 async def test_a_file_whose_download_breaks_again_and_again_holds_up_no_other(
     server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

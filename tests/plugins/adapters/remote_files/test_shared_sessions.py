@@ -55,7 +55,6 @@ async def write_file(stack: AsyncExitStack, server: Server, services: FakeServic
     assert tree(folder) == {"new/a": b"a"}
 
 
-@pytest.mark.long
 async def test_thirty_sources_need_at_most_eight_logins_and_none_is_refused(sshd: Sshd) -> None:
     services = services_for(sshd)
     log = sshd.root.parent / "log"

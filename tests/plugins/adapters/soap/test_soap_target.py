@@ -189,7 +189,6 @@ async def test_the_username_token_is_the_one_that_zeep_makes(server, digest):
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_signatures_cover_attachments_in_both_directions(server, tmp_path: Path):
     ours, theirs = rsa_pair(tmp_path, "esb"), rsa_pair(tmp_path, "erp")
     scan = f"<Scan>{b64encode(SCAN).decode()}</Scan>"

@@ -134,7 +134,6 @@ etree.XMLSchema(root).assertValid(etree.Element("two"))
 
 @pytest.mark.parametrize("module", ["esb_plugins.adapters.soap.schemas", "esb.config.contracts.xsd_checker"])
 @pytest.mark.slow
-@pytest.mark.long
 def test_a_schema_gets_all_its_files_when_another_thread_ends_parsing_meanwhile(tmp_path, module):
     """In a new process, because the state of lxml is that of the process."""
     command = [sys.executable, "-c", BESIDE_A_PARSER.format(module=module)]

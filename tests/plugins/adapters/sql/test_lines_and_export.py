@@ -82,7 +82,7 @@ def order(number: str, *skus: str) -> dict[str, Any]:
     return {"number": number, "lines": [{"sku": sku} for sku in skus]}
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @on_all
 @pytest.mark.parametrize("key", [{}, {"key": ""}], ids=["foreign key", "primary key"])
 async def test_none_one_or_many_lines_get_the_id_of_their_head(db: Server, key: dict[str, str]) -> None:
@@ -94,7 +94,7 @@ async def test_none_one_or_many_lines_get_the_id_of_their_head(db: Server, key: 
     assert db.run(ALL_LINES) == ["A|x", "A|y", "B|NULL", "C|z", "D|NULL", "E|NULL", "F|w"]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @on_all
 @pytest.mark.parametrize("action", ["CASCADE", "SET NULL"])
 async def test_new_lines_do_not_change_the_rows_that_refer_to_the_old(db: Server, action: str) -> None:
@@ -130,7 +130,7 @@ async def test_two_tables_of_lines_need_only_the_right_to_read_their_keys(db: Se
     assert db.run("SELECT note FROM items") == ["8"]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @on_all
 @pytest.mark.parametrize("action", ["CASCADE", "SET NULL"])
 async def test_lines_are_refused_only_if_a_row_refers_to_them(db: Server, action: str) -> None:
@@ -180,7 +180,7 @@ async def test_a_refused_line_is_named_and_undoes_only_its_own_delivery(db: Serv
     assert db.run(ALL_LINES) == ["A|x", "D|y"]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @on_all
 @pytest.mark.parametrize(
     "once", [{"id_column": "did"}, {"id_column": "id", "id_table": "ids"}], ids=["column", "table"]
@@ -473,7 +473,7 @@ async def test_an_export_goes_to_sftp(db: Server, tmp_path: Path) -> None:
     "db", ["sqlite", *(pytest.param(it, marks=ODBC_MARKS[it]) for it in ODBC_MARKS)], indirect=True
 )
 @pytest.mark.parametrize("rows", [3, 7])
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_the_log_names_a_driver_that_holds_a_large_export_whole(db, tmp_path, monkeypatch, caplog, rows):
     monkeypatch.setattr(export, "MANY_ROWS", 4)
     fill(db, rows)
@@ -483,8 +483,8 @@ async def test_the_log_names_a_driver_that_holds_a_large_export_whole(db, tmp_pa
     assert caplog.text.count("holds the whole export") == (is_held and rows > 4)
 
 
-@pytest.mark.soak
 @on_all
+@pytest.mark.soak(ci_step=3)
 async def test_a_million_rows_are_exported_in_little_memory_in_spite_of_a_kill(db: Server, tmp_path: Path) -> None:
     fill(db, 1_000_000)
     written(tmp_path, config(db, 'query = "SELECT * FROM t", every = "5s", export = {}'))
@@ -580,7 +580,6 @@ async def test_a_procedure_stops_reading_at_its_limit(db: Server) -> None:
 
 
 @on("postgresql", "sqlite")
-@pytest.mark.long
 def test_a_lookup_holds_little_until_its_limit(db: Server, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(lookup_refresh, "MAX_ROWS", 10_000)
     monkeypatch.setattr(lookup_refresh, "PAGE_ROWS", 100)

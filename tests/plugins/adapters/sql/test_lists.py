@@ -120,7 +120,7 @@ async def open_shop(folder, db, keys, route=ROUTE, real=("db",), source='memory 
         yield Shop(harness, db)
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @EVERYWHERE
 @BOTH
 async def test_the_table_follows_each_list(tmp_path, db, keys):
@@ -133,7 +133,7 @@ async def test_the_table_follows_each_list(tmp_path, db, keys):
         assert db.run("SELECT count(note) FROM prices") == ["2" if keys == EQUAL else "0"]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @EVERYWHERE
 @SCOPED
 async def test_a_list_replaces_only_its_own_days(tmp_path, db, keys):
@@ -146,7 +146,7 @@ async def test_a_list_replaces_only_its_own_days(tmp_path, db, keys):
         assert (shop.rows(), len(await shop.reasons("dead"))) == ("A1 B2 C7 G8 H9", 1 if keys == BY_DAY else 2)
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @EVERYWHERE
 @pytest.mark.parametrize(
     ("bad", "kind"), [("Cx", "quarantine"), ("C1,1", "quarantine"), ("C-1", "dead"), ("A7", "dead")]
@@ -181,7 +181,7 @@ async def test_the_first_of_two_bad_rows_is_named_though_the_list_is_read_ahead(
         assert (shop.rows(), named in (await shop.reasons("dead"))[0]) == ("", True)
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @EVERYWHERE
 @pytest.mark.parametrize(("bad", "kind"), [("Bx", "quarantine"), ("B-1", "dead")])
 async def test_the_row_of_a_held_key_stays(tmp_path, db, bad, kind):
@@ -220,7 +220,7 @@ async def test_a_file_that_breaks_off_changes_nothing(tmp_path, db, keys):
         assert (shop.rows(), len(await shop.reasons("quarantine"))) == ("A1 B2", 1)
 
 
-@pytest.mark.sampled(5)
+@pytest.mark.soak(ci_step=5)
 @EVERYWHERE
 @BOTH
 @pytest.mark.parametrize("rows", ["", "A1 B2"])
@@ -238,7 +238,7 @@ async def test_a_short_list_deletes_nothing_until_an_operator_agrees(tmp_path, d
         assert (shop.rows(), await shop.reasons("parked")) == (rows, [])
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @BOTH
 @pytest.mark.parametrize("between", ["", '{ set = { "header.x" = "1" } }, '], ids=["streamed", "whole"])
 async def test_a_list_without_its_last_line_end_shrinks_the_table_only_by_agreement(tmp_path, db, keys, between):
@@ -276,7 +276,6 @@ async def test_a_list_that_shows_its_end_needs_no_agreement(tmp_path, db, read, 
 
 @EVERYWHERE
 @SCOPED
-@pytest.mark.long
 async def test_each_day_of_a_list_is_tested_as_if_it_had_come_alone(tmp_path, db, keys):
     async with open_shop(tmp_path, db, keys) as shop:
         await shop.send("A1 B1 C1 D1 E1 F1")
@@ -292,7 +291,6 @@ async def test_each_day_of_a_list_is_tested_as_if_it_had_come_alone(tmp_path, db
 
 @EVERYWHERE
 @SCOPED
-@pytest.mark.long
 async def test_only_a_short_day_waits_and_its_release_restores_nothing_of_the_others(tmp_path, db, keys):
     async with open_shop(tmp_path, db, keys) as shop:
         await shop.send("A1 B1 C1 tue:G1 tue:H1 tue:I1 tue:J1")
@@ -320,7 +318,7 @@ async def test_a_short_day_keeps_its_exact_values_in_an_encrypted_store(tmp_path
     assert db.run("SELECT sku, note FROM prices WHERE day = 'mon'") == ["ä|1234567890123456789.10"]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @SCOPED
 @pytest.mark.parametrize("is_split", [True, False])
 async def test_each_short_day_waits_alone_in_all_its_spellings(tmp_path, db, keys, is_split):
@@ -366,7 +364,6 @@ async def test_a_short_day_keeps_its_held_row_and_never_replaces_the_whole_table
         assert shop.rows() == "A2 B1 G2 H2"
 
 
-@pytest.mark.long
 async def test_many_short_days_share_the_last_delivery(tmp_path, db, monkeypatch):
     monkeypatch.setattr("esb_plugins.adapters.sql.short_groups.MAX_WAITING_LISTS", 2)
     async with open_shop(tmp_path, db, BY_DAY) as shop:
@@ -395,7 +392,6 @@ def order(db, skus, mode=""):
 
 @EVERYWHERE
 @pytest.mark.parametrize("keys", [EQUAL, EQUAL_BY_DAY], ids=["at once", "deferred"])
-@pytest.mark.long
 async def test_a_row_that_cannot_be_deleted_is_held_alone(tmp_path, db, keys, request, monkeypatch):
     monkeypatch.setattr("esb_plugins.adapters.sql.lists.PAGE_ROWS", 2)
     async with open_shop(tmp_path, db, keys) as shop:
@@ -468,7 +464,7 @@ async def test_a_reason_hides_a_masked_key_and_day(tmp_path, db):
     ],
     indirect=["db"],
 )
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 async def test_refused_values_pause_no_target_but_a_missing_column_does(tmp_path, db, size, keys):
     async with open_shop(tmp_path, db, f'upsert = "sku"\n{keys}', ROUTE.replace('"rows"', f'"rows"{size}')) as shop:
         bad = "Day,Sku,N\n" + "".join(f"mon,s{n},-1\n" for n in range(21))
@@ -547,7 +543,7 @@ async def test_of_two_lists_that_wait_the_later_stays(tmp_path, db, keys):
         assert shop.rows() == "A5 C6"
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("keys", [REPLACE, EQUAL, BY_DAY, EQUAL_BY_DAY])
 @pytest.mark.parametrize(("old", "kind"), [("A1", "parked"), ("A1 B1 Zx C1", "quarantine"), ("A1 B1 Z-1 C1", "dead")])
 async def test_a_held_item_does_not_bring_back_an_old_list(tmp_path, db, keys, old, kind):
@@ -568,7 +564,7 @@ async def test_a_held_item_does_not_bring_back_an_old_list(tmp_path, db, keys, o
         assert "newer value" in json.dumps(response)
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize(
     ("keys", "lists"),
     [(EQUAL, ["A1 B{} C1 B2"]), (EQUAL_BY_DAY, ["A1 B{} C1", "tue:B2"])],
@@ -623,7 +619,6 @@ async def test_a_replay_of_many_leaves_out_an_outdated_list_unless_the_operator_
     ("old", "new", "rows", "left"),
     [(REPLACE, EQUAL, "A5 B6", "A5 B6"), (EQUAL, REPLACE, "A5 Bx", "A1 B2 C3"), (REPLACE, "", "A5 B6", "A1 B2 C3")],
 )
-@pytest.mark.long
 async def test_a_waiting_list_loses_no_row_by_a_change_of_its_target(tmp_path, db, old, new, rows, left):
     async with open_shop(tmp_path, db, old) as shop:
         await shop.send("A1 B2 C3")
@@ -657,7 +652,7 @@ async def test_rows_that_go_elsewhere_or_are_dropped_are_not_in_the_list(tmp_pat
         assert (shop.rows(), await shop.account(uid)) == ("A4 D6", {"read": 3, "delivered": 2, "dropped": 1})
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @EVERYWHERE
 @BOTH
 async def test_a_message_with_rows_is_a_list_and_one_row_is_not(tmp_path, db, keys):
@@ -742,7 +737,7 @@ async def test_returned_rows_are_no_list(tmp_path, db, keys, form):
         )
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @EVERYWHERE
 @pytest.mark.parametrize("action", ["CASCADE", "SET NULL"])
 async def test_replace_does_not_change_the_rows_that_refer_to_the_table(tmp_path, db, action):

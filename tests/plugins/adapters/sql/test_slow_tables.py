@@ -140,7 +140,7 @@ def watch_commits(monkeypatch, first_delay_s=0):
     return cut_off
 
 
-@pytest.mark.sampled(5)
+@pytest.mark.soak(ci_step=5)
 @on(*MARKS)
 @pytest.mark.parametrize("way", WAYS)
 async def test_a_slow_table_gets_each_row_once(db, way, monkeypatch):
@@ -156,7 +156,7 @@ async def test_a_slow_table_gets_each_row_once(db, way, monkeypatch):
 
 @on("sqlite")
 @pytest.mark.parametrize("keys", ["", 'id_column = "id"'])
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_the_row_of_a_late_commit_is_sent_again(db, keys, monkeypatch, caplog):
     make_slow_table(db)
     caplog.set_level("INFO", attempts_log.name)
@@ -167,7 +167,7 @@ async def test_the_row_of_a_late_commit_is_sent_again(db, keys, monkeypatch, cap
     assert (distinct, count > ROWS, bool(cut_off), "D451" in caplog.text) == (ROWS, not keys, True, True)
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @on("postgresql", "mariadb")
 @pytest.mark.parametrize("keys", ["", 'id_column = "id"'])
 async def test_a_table_that_refers_to_itself_gets_the_parts_of_a_file_in_their_order(db, keys):
@@ -184,7 +184,6 @@ async def test_a_table_that_refers_to_itself_gets_the_parts_of_a_file_in_their_o
 
 @on("postgresql", "mariadb")
 @pytest.mark.parametrize("keys", ['upsert = "n"', 'order_by = "all"\nwhen_stuck = "skip"'], ids=["upsert", "order_by"])
-@pytest.mark.long
 async def test_the_order_for_such_a_table_outlasts_an_outage_a_condition_and_a_bad_row(db, keys):
     rows = [{"n": n, "above": n - 1 if n else None} for n in range(60)]
     rows.insert(15, {"n": 99, "above": 98})
@@ -199,7 +198,6 @@ async def test_the_order_for_such_a_table_outlasts_an_outage_a_condition_and_a_b
 
 
 @on("postgresql", "psqlodbc", "mariadb")
-@pytest.mark.long
 async def test_the_database_gives_up_the_locks_of_a_transaction_that_ran_out_of_time(db):
     make_slow_table(db, "PRIMARY KEY")
     async with opened(db, table="t", timeout=0.6) as target:
@@ -212,7 +210,6 @@ async def test_the_database_gives_up_the_locks_of_a_transaction_that_ran_out_of_
 
 
 @on("postgresql")
-@pytest.mark.long
 async def test_a_copy_that_the_server_ends_is_halved_and_stays_smaller(db):
     db.run("CREATE TABLE t (n int CHECK (pg_sleep(0.002) IS NOT NULL)); ALTER ROLE esb SET statement_timeout = 400")
     try:
@@ -258,7 +255,6 @@ async def test_a_batch_of_a_statement_that_runs_out_of_time_is_unknown_and_the_n
 
 
 @on("postgresql")
-@pytest.mark.long
 async def test_a_locked_row_does_not_hold_up_the_others(db):
     db.run("CREATE TABLE t (n int PRIMARY KEY, id text)")
     other = await asyncpg.connect(db.url, password=PASSWORD)
@@ -271,7 +267,7 @@ async def test_a_locked_row_does_not_hold_up_the_others(db):
     assert counts(db) == (10, 10)
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @on("sqlite")
 @pytest.mark.parametrize("way", ["batch", "size"])
 async def test_a_reload_between_two_transactions_repeats_no_row(db, way):
@@ -286,7 +282,6 @@ async def test_a_reload_between_two_transactions_repeats_no_row(db, way):
 
 @on("sqlite")
 @pytest.mark.parametrize("way", ["batch", "size"])
-@pytest.mark.long
 async def test_a_stop_that_cuts_off_a_later_transaction_repeats_no_row(db, way, tmp_path):
     make_slow_table(db)
     text = "[target.db]" + config(db.url, *WAYS[way]).partition("[target.db]")[2]

@@ -134,7 +134,7 @@ DATED = "CREATE TABLE t (id int PRIMARY KEY, state varchar(20), at date);"
 # Pages
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @on_mariadb
 @pytest.mark.parametrize("mode", [{"growing": "at"}, {"growing": "kind"}, {"delete": True}], ids=str)
 @pytest.mark.parametrize(
@@ -176,7 +176,7 @@ async def test_zero_dates_in_the_growing_column_hide_no_row(db: Server, mode: st
     assert source.taken("at")[3:5] == ["0000-00-00 00:00:00", "2020-01-01T00:00:00"]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("kind", ["timestamp(3)", "timestamptz(3)", "timestamptz", "real", "numeric(30,20)"])
 @pytest.mark.parametrize("db", [POSTGRESQL, PSQLODBC], indirect=True)
 async def test_equal_values_of_postgresql_at_the_end_of_a_page_give_all_rows(db: Server, kind: str) -> None:
@@ -318,7 +318,7 @@ async def test_a_transaction_that_is_longer_than_the_overlap_is_read(db: Server)
     assert (source.taken(), source.problem) == ([2, 1], "")
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @on_all
 @with_restarts
 async def test_a_late_row_is_read_although_another_is_deleted(db: Server, restarts: bool) -> None:
@@ -473,7 +473,7 @@ async def test_checks_that_take_too_long_do_not_stop_the_reading(
 # Keys that begin again
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @on_all
 @with_restarts
 async def test_a_table_that_is_filled_anew_is_read_from_its_first_row(db: Server, restarts: bool) -> None:
@@ -560,7 +560,7 @@ async def test_a_very_small_table_that_is_filled_anew_is_a_problem(db: Server, i
     assert "restored or filled anew" in source.problem
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 @on_own_drivers
 @pytest.mark.parametrize(("kept", "end"), [(49, 50), (45, 52), (20, 99)])
 async def test_a_restored_backup_that_overtakes_the_position_is_a_problem(db: Server, kept: int, end: int) -> None:
@@ -623,7 +623,7 @@ async def test_a_row_that_leaves_a_query_and_returns_is_a_new_message(db: Server
     assert source.taken("state") == ["open", "open"]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, 2, 34])
 @pytest.mark.parametrize("growing", ["id", "at"])

@@ -148,7 +148,7 @@ async def restart(bus: Harness) -> None:
     await polled(bus)
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @on_all
 async def test_a_growing_column_gives_each_row_once_with_equal_values_at_the_edge_of_a_page(db: Server) -> None:
@@ -427,7 +427,6 @@ async def test_the_elements_of_an_array_are_as_exact_as_other_values(db: Server)
 
 
 @on_mariadb
-@pytest.mark.long
 async def test_mariadb_takes_many_rows_exactly_and_refuses_one_that_would_end_the_connection(db: Server) -> None:
     db.run("CREATE TABLE t (id int, big decimal(30,0), price decimal(9,2), at datetime(6), note longtext, flag bit)")
     row = '{"id":%d,"big":%d,"price":%s,"at":"2025-03-01T10:00:00.000001","note":null,"flag":1}'
@@ -530,7 +529,7 @@ async def test_sqlite_recognises_a_repeat_with_any_index(db: Server, rest: str, 
         assert [column.is_unique for column in sqlite_columns(file, "`T`")] == [False, is_unique]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("body", [[], {"n": 2}, {"n": 2, "added": 3}], ids=["no row", "row", "new column"])
 @on_servers
 async def test_no_delivery_fails_for_a_connection_that_ended_while_idle(db: Server, body: Any) -> None:
@@ -908,7 +907,7 @@ async def test_a_procedure_responds_with_its_first_result_unless_an_error_follow
     assert db.run("SELECT * FROM t; DROP PROCEDURE book") == ["d1|2.00"]
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @on_mariadb
 @pytest.mark.parametrize("month", ["01", "07"])
 @pytest.mark.parametrize("kind", ["timestamp", "datetime"])

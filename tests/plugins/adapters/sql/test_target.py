@@ -250,7 +250,7 @@ async def test_a_column_that_is_narrowed_under_an_open_connection_does_not_round
 
 
 @on("postgresql", "psqlodbc", "transaction", "mariadb", "sqlite")
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_a_column_does_not_round_the_parameter_of_a_statement(db: Server) -> None:
     db.run("CREATE TABLE t (id int, note text, price decimal(9,2))")
     for statement in (
@@ -320,7 +320,7 @@ async def test_a_row_goes_to_the_sqlite_file_that_has_the_name_now(db: Server, t
 # Upserts
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @on("postgresql", "psqlodbc", "mariadb", "sqlite", "odbc")
 @pytest.mark.parametrize("rule", ["NOT NULL", "CHECK (customer IS NOT NULL)"])
 async def test_an_upsert_of_some_columns_changes_the_row_and_keeps_the_others(db: Server, rule: str) -> None:
@@ -456,7 +456,7 @@ ONE_TIME = ["2026-07-03T00:30:00", "2026-07-03T00:30:00+02:00", "2026-07-02T22:3
 CLOCKS = {"Europe/Berlin": "2026-07-03 00:30:00", "Etc/UTC": "2026-07-02 22:30:00", "Asia/Tokyo": "2026-07-03 07:30:00"}
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 @on(*TIME_TYPES)
 @pytest.mark.parametrize("zone", CLOCKS)
 async def test_a_time_of_the_bus_is_the_same_in_each_column_on_each_way_and_when_it_is_read(
@@ -601,7 +601,7 @@ async def fill_pool(db: Server) -> None:
     await asyncio.gather(*(client.close() for client in clients))
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.soak(ci_step=3)
 @on("session", "transaction")
 @pytest.mark.parametrize("how", [{"growing": "id"}, {"delete": True}], ids=["growing", "delete"])
 async def test_rows_pass_through_pgbouncer_and_leave_nothing_in_its_sessions(db: Server, how: Any) -> None:

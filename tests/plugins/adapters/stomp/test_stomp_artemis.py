@@ -101,7 +101,6 @@ async def test_a_changed_selector_of_a_durable_subscription_is_reported_and_work
         await until(lambda: doubles["erp"].bodies == [b"FR"])
 
 
-@pytest.mark.long
 async def test_queues_and_durable_subscriptions_lose_nothing_over_a_stop_of_esb_and_a_kill_of_the_broker(
     artemis, bus, queue
 ):
@@ -168,7 +167,6 @@ async def test_a_message_to_a_new_queue_waits_with_its_headers_and_a_repeat_is_d
     assert 3_500_000 < int(other.messages[0].headers["expires"]) - int(other.messages[0].headers["timestamp"]) <= 3.6e6
 
 
-@pytest.mark.long
 async def test_a_jms_consumer_gets_a_text_message_or_a_bytes_message_as_chosen(artemis, queue):
     for message_type in ("text", "bytes"):
         async with opened(TARGET, artemis.url, queue=queue, message_type=message_type) as target:

@@ -15,7 +15,6 @@ from esb import Accepted, Reply
 pytestmark = pytest.mark.timeout(600)
 
 
-@pytest.mark.long
 async def test_a_blocked_reply_waits_with_its_connections_and_arrives_once(activemq):
     queue, services = f"q{uuid4().hex}", FakeServices()
     answers, replies = f"/queue/small.{queue}", [b"%d" % number * 1500 for number in range(5)]

@@ -77,7 +77,6 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     rows=st.lists(orders, max_size=4), packing=st.sampled_from(["null", "deflate", "snappy"]), size=st.integers(1, 99)
 )
 @pytest.mark.slow
-@pytest.mark.long
 def test_what_is_written_is_read_as_the_same_rows(folder: Path, rows: list[Any], packing: str, size: int) -> None:
     codec = opened(AVRO, folder, schema="order.avsc", packing=packing)
     body = codec.encode({"rows": rows})
@@ -205,7 +204,6 @@ def test_a_schema_is_needed_to_write_and_for_a_single_record(tmp_path: Path) -> 
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_a_large_file_is_read_in_constant_memory(folder: Path) -> None:
     codec = opened(AVRO, folder, schema="order.avsc", packing="null")
     body = codec.encode([{**ROW, "first": "x" * 1000}] * 2000)

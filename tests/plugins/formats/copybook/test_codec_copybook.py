@@ -92,7 +92,6 @@ def test_line_ends_behind_the_last_record_are_no_record(size: int, tmp_path: Pat
     size=st.integers(1, 99),
 )
 @pytest.mark.slow
-@pytest.mark.long
 def test_what_is_written_is_read_as_the_same_records(
     folder: Path, rows: list[dict[str, Any]], encoding: str, ends: str, order: str, size: int
 ) -> None:
@@ -194,7 +193,6 @@ def test_a_condition_for_fields_that_redefine_nothing_is_refused(folder: Path) -
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_a_large_file_is_read_in_constant_memory(folder: Path) -> None:
     codec = opened(COPYBOOK, folder, layout="short.cpy")
     record = codec.encode({"ID": 1, "T": ["a", "b"], "P": 1})

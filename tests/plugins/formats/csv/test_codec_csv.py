@@ -11,7 +11,6 @@ import pytest
 from esb_plugins.formats.csv import esb_codecs, open_codec
 from hypothesis import assume, given
 from hypothesis import strategies as st
-from support.drawn_examples import drawn
 from support.open_codecs import csv_codec, cut, json_codec
 from support.plugin_context import FakeServices, make_context, options_of
 
@@ -41,7 +40,8 @@ dialects = st.fixed_dictionaries(
 )
 
 
-@drawn(tables(), dialects)
+@pytest.mark.slow
+@given(tables(), dialects)
 def test_what_is_written_is_read_as_the_same_rows(rows: list[dict[str, str]], dialect: dict[str, str]) -> None:
     codec = csv_codec(**dialect)
     written = codec.encode({"rows": rows})
@@ -49,14 +49,16 @@ def test_what_is_written_is_read_as_the_same_rows(rows: list[dict[str, str]], di
     assert codec.encode(codec.decode(written).tree) == written
 
 
-@drawn(tables(st.none() | cells), st.sampled_from(["NULL", "", "-"]))
+@pytest.mark.slow
+@given(tables(st.none() | cells), st.sampled_from(["NULL", "", "-"]))
 def test_with_the_option_null_a_null_and_the_same_text_stay_apart(rows: list[dict[str, Any]], null: str) -> None:
     assume(null != "" or all(set(row.values()) != {None} for row in rows))
     codec = csv_codec(null=null)
     assert codec.decode(codec.encode(rows)).tree == {"rows": rows}
 
 
-@drawn(tables(), st.sampled_from([",", ";"]))
+@pytest.mark.slow
+@given(tables(), st.sampled_from([",", ";"]))
 def test_without_quotes_a_table_is_the_same_or_refused(rows: list[dict[str, str]], delimiter: str) -> None:
     codec = csv_codec(quote="", escape="\\", delimiter=delimiter)
     try:
@@ -75,7 +77,8 @@ def test_crossing_into_json_and_back_keeps_every_cell(rows: list[dict[str, str]]
     assert codec.encode(over.decode(over.encode(codec.decode(body).tree)).tree) == body
 
 
-@drawn(tables(), dialects, st.integers(1, 30))
+@pytest.mark.slow
+@given(tables(), dialects, st.integers(1, 30))
 def test_rows_are_streamed_as_they_are_read_whole(
     rows: list[dict[str, str]], dialect: dict[str, str], size: int
 ) -> None:

@@ -32,7 +32,7 @@ cases = [
 """
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize(
     ("options", "total", "target"),
     [
@@ -116,7 +116,7 @@ BY_KEY = '{ gather = "all", until = { count = "1" }, into = "last" }'
     ],
 )
 @pytest.mark.slow
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_a_gathered_number_is_right_or_refused_also_after_a_release(
     options: str, steps: list[str], total: str, expected: str | None
 ) -> None:

@@ -63,7 +63,7 @@ ACCEPTING = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("form", ACCEPTING)
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_an_accepted_interchange_is_no_problem_and_its_answer_may_come_twice(form: str) -> None:
     async with watching() as bus:
         await ship(bus, shipment(), shipment())

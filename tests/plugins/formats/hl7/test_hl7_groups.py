@@ -287,7 +287,6 @@ def _usual_names(definition: Any, times: int) -> list[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", sorted(hl7apy.SUPPORTED_LIBRARIES))
-@pytest.mark.long
 def test_every_structure_of_the_standard_is_read_and_written(version: str) -> None:
     for name, definition in hl7apy.load_library(version).MESSAGES.items():
         names = [one for one in _usual_names(definition, 1)[1:] if one not in ("BHS", "BTS", "FHS", "FTS", "MSH")]

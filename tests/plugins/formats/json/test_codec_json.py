@@ -12,7 +12,6 @@ from esb_plugins.formats.json import Options, esb_codecs, open_codec
 from esb_plugins.formats.json.reader import Reader
 from hypothesis import assume, given
 from hypothesis import strategies as st
-from support.drawn_examples import drawn
 from support.open_codecs import cut, json_codec, mistaken
 from support.plugin_context import FakeServices, make_context
 
@@ -33,7 +32,8 @@ def digits(tree: Any) -> Any:
     return str(tree) if isinstance(tree, (int, Decimal)) and not isinstance(tree, bool) else tree
 
 
-@drawn(trees)
+@pytest.mark.slow
+@given(trees)
 def test_what_is_written_is_read_as_the_same_tree(tree: Any) -> None:
     codec = json_codec()
     written = codec.encode(tree)
@@ -42,7 +42,8 @@ def test_what_is_written_is_read_as_the_same_tree(tree: Any) -> None:
     assert codec.encode(codec.decode(written).tree) == written
 
 
-@drawn(trees, st.sampled_from(["utf-16", "windows-1252", "ascii", "iso-8859-15", "utf-8"]), st.integers(0, 4))
+@pytest.mark.slow
+@given(trees, st.sampled_from(["utf-16", "windows-1252", "ascii", "iso-8859-15", "utf-8"]), st.integers(0, 4))
 def test_every_encoding_and_indent_keeps_the_tree(tree: Any, encoding: str, indent: int) -> None:
     codec = json_codec(encoding=encoding, indent=indent)
     written = codec.encode(tree)
@@ -148,7 +149,6 @@ def test_limits_are_options() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_a_fault_far_inside_a_large_document_is_still_named() -> None:
     keys = b"{" + b",".join(b'"%d":0' % number for number in range(150_000)) + b"}"
     assert len(json_codec().decode(keys).tree) == 150_000
@@ -205,7 +205,8 @@ def test_a_tree_that_is_too_deep_is_refused_when_writing() -> None:
     assert caught.value.code == "M214"
 
 
-@drawn(st.lists(trees, max_size=6), st.integers(1, 40), st.integers(0, 2))
+@pytest.mark.slow
+@given(st.lists(trees, max_size=6), st.integers(1, 40), st.integers(0, 2))
 def test_items_are_streamed_as_they_are_read_whole(items: list[Any], size: int, indent: int) -> None:
     codec = json_codec(indent=indent)
     body = codec.encode({"before": {"x": ["]", 1]}, "data": {"n": 1, "items": items, "after": "}"}, "last": []})
@@ -217,7 +218,8 @@ def test_items_are_streamed_as_they_are_read_whole(items: list[Any], size: int, 
         assert part.outer == {"before": {"x": ["]", 1]}, "data": {"n": 1, "items": []}}
 
 
-@drawn(st.lists(trees, max_size=5), st.integers(1, 30), st.sampled_from(["utf-16", "utf-8", "iso-8859-15"]))
+@pytest.mark.slow
+@given(st.lists(trees, max_size=5), st.integers(1, 30), st.sampled_from(["utf-16", "utf-8", "iso-8859-15"]))
 def test_a_document_that_is_an_array_is_streamed_in_any_encoding(items: list[Any], size: int, encoding: str) -> None:
     codec = json_codec(encoding=encoding)
     written = codec.encode(items)

@@ -146,7 +146,7 @@ async def test_the_bad_line_of_a_file_comes_back_as_it_was(tmp_path: Path) -> No
     assert reason.read_text().startswith("line 2: ")
 
 
-@pytest.mark.sampled(5)
+@pytest.mark.soak(ci_step=5)
 @IN_MEMORY
 @pytest.mark.parametrize("name", ["Items", "item", "itmes"])
 @pytest.mark.parametrize("format", [*CODECS, "xml"])

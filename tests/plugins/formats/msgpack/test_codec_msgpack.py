@@ -11,7 +11,6 @@ import pytest
 from esb_plugins.formats.msgpack import esb_codecs
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from support.drawn_examples import drawn
 from support.open_codecs import Feed, cut, opened
 
 from esb import BadPart, DecodeError, EncodeError, OptionError, Part
@@ -24,7 +23,8 @@ trees = st.recursive(leaves, lambda inner: st.lists(inner, max_size=20) | st.dic
 documents = trees.filter(lambda tree: not isinstance(tree, bytes))
 
 
-@drawn(documents)
+@pytest.mark.slow
+@given(documents)
 def test_what_is_written_is_read_as_the_same_tree(tree: Any) -> None:
     codec = opened(MSGPACK)
     written = codec.encode(tree)
@@ -32,7 +32,8 @@ def test_what_is_written_is_read_as_the_same_tree(tree: Any) -> None:
     assert codec.encode(codec.decode(written).tree) == written
 
 
-@drawn(st.lists(documents, max_size=4), st.integers(1, 30))
+@pytest.mark.slow
+@given(st.lists(documents, max_size=4), st.integers(1, 30))
 def test_items_and_documents_are_streamed_as_they_are_read_whole(items: list[Any], size: int) -> None:
     codec, many = opened(MSGPACK), opened(MSGPACK, many=True)
     body = codec.encode({"head": {"id": 7}, "data": {"items": items}, "end": 1})

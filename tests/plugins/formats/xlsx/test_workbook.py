@@ -140,7 +140,6 @@ def test_a_sheet_over_a_limit_is_refused(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_the_memory_of_a_split_does_not_grow_with_the_rows_or_their_texts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("esb_plugins.formats.xlsx.workbook.MAX_CACHED_BYTES", 10_000)
     monkeypatch.setattr(table, "MAX_SPOOLED_BYTES", 10_000)

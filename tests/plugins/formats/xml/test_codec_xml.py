@@ -10,10 +10,9 @@ import pytest
 from esb_plugins.formats.xml import esb_codecs, open_codec
 from esb_plugins.formats.xml.element_stream import ElementStream
 from esb_plugins.formats.xml.reader import Reader
-from hypothesis import assume
+from hypothesis import assume, given
 from hypothesis import strategies as st
 from lxml import etree
-from support.drawn_examples import drawn
 from support.open_codecs import cut, json_codec, mistaken, xml_codec
 from support.plugin_context import FakeServices, make_context, options_of
 from support.xml_trees import contents, documents
@@ -33,7 +32,8 @@ ORDER = b"""<?xml version="1.0" encoding="UTF-8"?>
 """
 
 
-@drawn(documents)
+@pytest.mark.slow
+@given(documents)
 def test_what_is_written_is_read_as_the_same_tree(tree: Any) -> None:
     codec = xml_codec(nulls="nil")
     written = codec.encode(tree)
@@ -41,7 +41,8 @@ def test_what_is_written_is_read_as_the_same_tree(tree: Any) -> None:
     assert codec.encode(codec.decode(written).tree) == written
 
 
-@drawn(documents, st.sampled_from(["utf-16", "windows-1252", "utf-8"]), st.integers(0, 3), st.booleans())
+@pytest.mark.slow
+@given(documents, st.sampled_from(["utf-16", "windows-1252", "utf-8"]), st.integers(0, 3), st.booleans())
 def test_encodings_and_forms_keep_the_tree(tree: Any, encoding: str, indent: int, long: bool) -> None:
     writer = xml_codec(nulls="nil", encoding=encoding, indent=indent, empty="long" if long else "short")
     written = writer.encode(tree)
@@ -49,14 +50,16 @@ def test_encodings_and_forms_keep_the_tree(tree: Any, encoding: str, indent: int
     assert xml_codec().decode(written).tree == tree
 
 
-@drawn(documents)
+@pytest.mark.slow
+@given(documents)
 def test_crossing_into_json_and_back_keeps_every_value(tree: Any) -> None:
     codec, over = xml_codec(nulls="nil"), json_codec()
     body = codec.encode(tree)
     assert codec.encode(over.decode(over.encode(codec.decode(body).tree)).tree) == body
 
 
-@drawn(documents)
+@pytest.mark.slow
+@given(documents)
 def test_jsonml_is_written_as_the_very_same_elements(tree: Any) -> None:
     body = xml_codec(nulls="nil").encode(tree)
     codec = xml_codec(mode="jsonml")
@@ -65,7 +68,8 @@ def test_jsonml_is_written_as_the_very_same_elements(tree: Any) -> None:
     assert codec.decode(codec.encode(jsonml)).tree == jsonml
 
 
-@drawn(st.lists(contents, max_size=5), st.integers(1, 60))
+@pytest.mark.slow
+@given(st.lists(contents, max_size=5), st.integers(1, 60))
 def test_elements_are_streamed_as_they_are_read_whole(items: list[Any], size: int) -> None:
     codec = xml_codec(nulls="nil", arrays=["all.list.item"])
     tree = {"all": {"@a": "1", "before": "x", "list": {"@b": "2", "item": items}, "after": {"list": "y"}}}

@@ -8,10 +8,9 @@ from typing import Any
 
 import pytest
 from esb_plugins.formats.xml.editor import keep_attributes
-from hypothesis import reject
+from hypothesis import given, reject
 from hypothesis import strategies as st
 from lxml import etree
-from support.drawn_examples import drawn
 from support.open_codecs import xml_codec
 from support.xml_trees import contents, documents
 
@@ -231,7 +230,8 @@ def with_attributes_kept(old: Any, new: Any) -> Any:
 ALL = ["comments", "pi", "order", "mixed", "namespaces"]
 
 
-@drawn(documents, contents, st.lists(st.integers(0, 20), max_size=3), st.sampled_from([0, 2]))
+@pytest.mark.slow
+@given(documents, contents, st.lists(st.integers(0, 20), max_size=3), st.sampled_from([0, 2]))
 def test_after_any_change_the_new_document_reads_as_the_new_tree(
     tree: dict[str, Any], content: Any, places: list[int], indent: int
 ) -> None:
@@ -267,7 +267,8 @@ def changes(draw: st.DrawFn) -> tuple[dict[str, Any], dict[str, Any]]:
     return tree, new
 
 
-@drawn(changes(), st.lists(st.integers(0, 20), max_size=3))
+@pytest.mark.slow
+@given(changes(), st.lists(st.integers(0, 20), max_size=3))
 def test_after_a_small_change_the_document_says_the_new_tree(
     change: tuple[dict[str, Any], dict[str, Any]], places: list[int]
 ) -> None:

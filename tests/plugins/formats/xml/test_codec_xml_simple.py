@@ -139,7 +139,6 @@ def test_a_prefix_that_hides_a_fault_is_left_to_the_parser(text: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_no_changed_document_is_read_differently_or_passes_although_it_is_broken() -> None:
     dice, taken = random.Random(19), 0
     for _ in range(10_000):
@@ -150,7 +149,7 @@ def test_no_changed_document_is_read_differently_or_passes_although_it_is_broken
     assert taken > 300
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.soak(ci_step=4)
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.slow
 def test_a_learned_pattern_gives_the_tree_of_the_parser_and_passes_no_broken_document(

@@ -181,7 +181,7 @@ CASES = ", ".join(f"""{{ name = "k{n}", when = 'body.C.Who == "K{n}"', to = ["ou
     ],
 )
 @pytest.mark.slow
-@pytest.mark.sampled(2)
+@pytest.mark.soak(ci_step=2)
 async def test_a_repeated_element_is_not_compared_with_one_value(rules: str) -> None:
     [reason] = await reasons("xml", rules, TWICE)
     assert "a list of 2 XML elements" in reason

@@ -63,7 +63,6 @@ print((resident_bytes() - before) // len(body))
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_the_memory_of_a_large_document_is_limited_and_given_back() -> None:
     output = subprocess.check_output([sys.executable, "-c", MEASURE], cwd=ROOT / "tests")
     peak, kept = map(int, output.split())

@@ -10,7 +10,6 @@ import yaml
 from esb_plugins.formats.yaml import esb_codecs
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from support.drawn_examples import drawn
 from support.open_codecs import Feed, cut, opened
 
 from esb import DecodeError
@@ -24,7 +23,8 @@ leaves = st.none() | st.booleans() | st.integers() | decimals | texts
 trees = st.recursive(leaves, lambda inner: st.lists(inner, max_size=4) | st.dictionaries(texts, inner, max_size=4))
 
 
-@drawn(trees)
+@pytest.mark.slow
+@given(trees)
 def test_what_is_written_is_read_as_the_same_tree(tree: Any) -> None:
     codec = opened(YAML)
     written = codec.encode(tree)
@@ -32,12 +32,14 @@ def test_what_is_written_is_read_as_the_same_tree(tree: Any) -> None:
     assert codec.encode(codec.decode(written).tree) == written
 
 
-@drawn(st.dictionaries(texts, texts | st.booleans() | st.none() | st.integers(), max_size=4))
+@pytest.mark.slow
+@given(st.dictionaries(texts, texts | st.booleans() | st.none() | st.integers(), max_size=4))
 def test_a_reader_of_yaml_1_1_reads_what_is_written_alike(tree: dict[str, Any]) -> None:
     assert yaml.safe_load(opened(YAML).encode(tree)) == tree
 
 
-@drawn(st.lists(trees, min_size=1, max_size=4), st.integers(1, 30))
+@pytest.mark.slow
+@given(st.lists(trees, min_size=1, max_size=4), st.integers(1, 30))
 def test_items_and_documents_are_streamed_as_they_are_read_whole(items: list[Any], size: int) -> None:
     codec, many = opened(YAML), opened(YAML, many=True)
     body = codec.encode({"head": {"id": 7}, "data": {"items": items}, "end": 1})

@@ -1,0 +1,58 @@
+"""A run that was killed continues with the tests that have not passed."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from support.paths import ROOT
+
+SAMPLE = """
+import os
+import pytest
+
+IS_BROKEN = os.path.exists("broken")
+
+@pytest.fixture
+def server():
+    yield
+    assert not IS_BROKEN
+
+def test_good():
+    pass
+
+def test_failing():
+    assert not IS_BROKEN
+
+def test_teardown(server):
+    pass
+
+def test_killed():
+    if IS_BROKEN:
+        os._exit(1)
+"""
+
+
+def run_tests(folder: Path, *options: str) -> tuple[int, list[str]]:
+    """The exit code, and the tests that have passed."""
+    environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    plugins = ["-p", "support.parallel", "-p", "support.resume"]
+    command = [sys.executable, "-m", "pytest", *plugins, "-rA", "--passed=soak/passed", *options]
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True)
+    return done.returncode, re.findall(r"PASSED .*::test_(\w+)", done.stdout)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("processes", ["--processes=0", "--processes=2"])
+def test_only_the_tests_that_have_not_passed_run_again(processes: str, tmp_path: Path) -> None:
+    (tmp_path / "test_sample.py").write_text(SAMPLE)
+    (tmp_path / "broken").touch()
+    assert run_tests(tmp_path, processes)[0] == 1
+    (tmp_path / "broken").unlink()
+    assert run_tests(tmp_path, processes, "--resume") == (0, ["failing", "teardown", "killed"])
+    assert run_tests(tmp_path, processes, "--resume") == (0, [])
+    assert run_tests(tmp_path, processes) == (0, ["good", "failing", "teardown", "killed"])
