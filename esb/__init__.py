@@ -232,6 +232,7 @@ __all__ = [
     "lazy_peer",
     "levels_of",
     "misread_number",
+    "note_doubted_comma",
     "note_empty_key",
     "note_guess",
     "note_other_mark",
@@ -267,5 +268,6 @@ __all__ = [
     "unreachable",
     "value_for_missing",
     "with_decimal_mark",
+    "with_doubted_comma",
     "with_header_names",
 ]

@@ -36,7 +36,7 @@ from esb.errors import (
     Unroutable,
     describe,
 )
-from esb.expressions.file_numbers import note_other_mark
+from esb.expressions.file_numbers import note_doubted_comma, note_other_mark
 from esb.expressions.values import Optional
 from esb.keys import Key, Keys
 from esb.message.arrays import Arrays
@@ -88,6 +88,7 @@ from esb.message.typed_values import (
     tree_for,
     tree_from,
     with_decimal_mark,
+    with_doubted_comma,
 )
 from esb.message.value_rules import has_no_value, key_of, note_empty_key
 from esb.message.written_values import misread_number, refuse_misread_numbers, time_of

@@ -15,6 +15,7 @@ from esb.expressions.operators import UnreadableValue
 from esb.expressions.running_part import RUNNING
 from esb.message.guesses import WORK, GuessedRows, call_for_sent, note_guess
 from esb.message.item_scope import BodyScope, body_scope
+from esb.message.typed_values import has_doubted_comma
 
 Mark = Literal["", ".", ","]
 """The decimal mark. "" means that none is declared: a point, unless it could also separate thousands."""
@@ -89,6 +90,15 @@ def _note_thousands(mark: str, column: str, rows: GuessedRows | None = None, *, 
     note_guess(meaning, f'send the whole file again with "{mark}" as its decimal mark', is_notice=is_certain, rows=rows)
 
 
+def note_doubted_comma(text: str, place: str = "") -> None:
+    """Notes a doubt if a cell such as `1,250`, of a file whose delimiter was found, is read with a decimal point."""
+    found = _WITH_OTHER_MARK["."].fullmatch(text.replace("\u2212", "-"))
+    if found is not None and found[1]:
+        meaning = "a number such as 1,250 of a file with a found delimiter is read as 1250, but can be a fraction"
+        remedy = 'name the delimiter in the read if it has thousands, or else make "," the decimal mark'
+        note_guess(meaning, remedy, place, is_information="unless strict")
+
+
 @lru_cache(maxsize=256)
 def _seen_by(call: int, file: str) -> set[bool]:
     """The `seen` of a call in an expression, for one file."""
@@ -107,6 +117,8 @@ def _ungrouped_number(text: str) -> Decimal | None:
 def decimal_of_file(scope: Any, value: Any, mark: Any = None) -> Decimal:
     """`decimal(x)` and `decimal(text, ",")`."""
     if mark is not None or not isinstance(value, str):
+        if mark == "." and has_doubted_comma(value):
+            note_doubted_comma(value)
         return decimal(value, mark)
     if type(value) is str and not body_scope(scope).decimal_mark:
         return read_decimal(value)  # the usual case: no file
@@ -132,6 +144,8 @@ def _read(scope: BodyScope, text: str, convert: Callable[[str], Any]) -> Any:
     mark: Any = own if is_own else scope.decimal_mark
     if not mark:
         return convert(text)
+    if mark == "." and has_doubted_comma(text):
+        note_doubted_comma(text)
     if is_own and mark not in text and mark != "?":
         file = (WORK.get().uid or WORK.get().find_uid()).rpartition("-")[0]  # the ids of rows differ only at the end
         note_other_mark(_seen_by(id(RUNNING.part), file), text, mark)

@@ -97,18 +97,21 @@ def note_guess(
     place: str = "",
     *,
     is_notice: bool = False,
-    is_information: bool | Literal["if filtered"] = False,
+    is_information: bool | Literal["if filtered", "unless strict"] = False,
     rows: GuessedRows | None = None,
 ) -> None:
     """Tells `esb explain` what esb has assumed, and how to say what is meant. A running bus reports it too, once for
     each line: with `is_notice` as a problem, for a result that is probably wrong, and with `is_information` as
-    information. With `strict` such a problem holds the message instead. A reader names the `rows` that are in doubt;
-    `"if filtered"` stands for the last one. In an expression, `FIELD` in `remedy` stands for each operand that is a
-    field."""
+    information. With `strict` such a problem holds the message instead, and so does information with
+    `"unless strict"`. A reader names the `rows` that are in doubt; `"if filtered"` stands for the last one. In an
+    expression, `FIELD` in `remedy` stands for each operand that is a field."""
     is_notice = is_notice or bool(is_information)
     if is_information == "if filtered":
         rows = rows or GuessedRows()
         is_information = False
+    elif is_information == "unless strict":
+        is_information = not WORK.get().is_strict
+        rows = None if is_information else rows
     if is_notice or rows is not None or LISTENER.get() is not None:
         report_guess(Guess(meaning, remedy, place, is_notice, "", bool(is_information), rows=rows))
 

@@ -90,7 +90,7 @@ class HeaderRule:
         if not at or self.count_names(rows[at]) < min(len(self._named), 2):
             return 0
         width = len(_filled(rows[at]))
-        return at if all(_is_title(cells, width) for cells in rows[:at]) else 0
+        return at if all(self.is_title(cells, width) for cells in rows[:at]) else 0
 
     @staticmethod
     def note_titles(rows: Sequence[Sequence[str]], width: int, setting: str) -> None:
@@ -98,22 +98,22 @@ class HeaderRule:
 
         One that looks like data is only information too: `Customer`, `4711` is a usual title of a workbook."""
         remedy = f"move a row below the header; if each file has this title, write {setting}"
-        if all(_is_title(_filled(cells), width) for cells in rows):
+        if all(HeaderRule.is_title(_filled(cells), width) for cells in rows):
             note_guess("a title above the header is passed over", remedy, is_information=True)
         else:
             note_guess("a line above the header looks like a row, and is passed over", remedy, is_information=True)
 
-
-def _is_title(cells: Sequence[str], width: int) -> bool:
-    """Whether a line has fewer values than the header, and a label such as `Date:` or at most one sign of a row."""
-    filled = _filled(cells)
-    if len(filled) >= width:
-        return False
-    has_label = bool(filled) and filled[0].endswith(":")
-    has_all_cells = len(cells) >= width
-    has_most_values = 2 * len(filled) > width
-    has_code = any(map(_CODE.fullmatch, filled))
-    return has_label or has_all_cells + has_most_values + has_code <= 1
+    @staticmethod
+    def is_title(cells: Sequence[str], width: int) -> bool:
+        """Whether a line has fewer values than the header, and a label (`Date:`) or at most one sign of a row."""
+        filled = _filled(cells)
+        if len(filled) >= width:
+            return False
+        has_label = bool(filled) and filled[0].endswith(":")
+        has_all_cells = len(cells) >= width
+        has_most_values = 2 * len(filled) > width
+        has_code = any(map(_CODE.fullmatch, filled))
+        return has_label or has_all_cells + has_most_values + has_code <= 1
 
 
 def _filled(cells: Sequence[str]) -> list[str]:

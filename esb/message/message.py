@@ -81,7 +81,7 @@ class Decoded(Struct, frozen=True):
     untyped: Any = None
     """Set by the bus: the tree before it got the `types` and the `shape` of the read step."""
     found_mark: str = ""
-    """The decimal mark that the form of this body implies, if the `decimal_mark` of its codec is empty."""
+    """The decimal mark of a body whose delimiter was found. It counts if the `decimal_mark` of its codec is empty."""
 
 
 class Part(Struct, frozen=True):
@@ -291,34 +291,15 @@ class Message(Struct, frozen=True, kw_only=True):
 
     def written(self) -> bytes:
         """The body as bytes: as received, or encoded by its format when it has changed. Raises MessageError."""
-        if type(self.body) is bytes:
-            return self.body
-        if not self.changed:
-            if self.raw_is_json or "gathered" in self.source:  # the bus has written these bytes
-                refuse_misread_numbers(self.body)
-            elif hasattr(self.codec, "has_other_form"):
-                self._note_other_form()
-            return self.raw
-        if self.codec is None:
-            raise MessageError("a mapped body has no format", code="M221", place="write")
-        if getattr(self.codec, "decimal_mark", "") in ("", ".") or self.codec.media_type == "application/json":
-            refuse_misread_numbers(self.body)
-        data: bytes = self.codec.encode(tree_for(self.codec, self.untyped_body()), self.memory)
-        return data
+        note_found_form(self)
+        return write_body(self)
 
     def has_found_form(self) -> bool:
-        """Whether the read has found a delimiter, an encoding or a title that its options do not name."""
-        has_other_form = getattr(self.codec, "has_other_form", None)
-        if has_other_form is None:
+        """Whether the body would be sent with a delimiter, an encoding or a title that its read has only found."""
+        if self.changed or self.raw_is_json or type(self.body) is bytes or not hasattr(self.codec, "has_other_form"):
             return False
         has_found_mark = self.origin is not None and self.origin.found_mark
-        return bool(has_found_mark or has_other_form(self.raw))
-
-    def _note_other_form(self) -> None:
-        """Gives a notice for bytes that are sent on in a found form."""
-        if self.has_found_form():
-            remedy = 'add { write = "csv" } to send one form, or name that form in the read'
-            note_guess("CSV is sent on with its sender's delimiter, encoding or title", remedy, is_information=True)
+        return bool(has_found_mark or self.codec.has_other_form(self.raw))
 
     def with_header(self, name: str, value: object) -> Message:
         """The same message with one header set. A value that is no text becomes one; None removes the header."""
@@ -334,6 +315,29 @@ class Message(Struct, frozen=True, kw_only=True):
         if "body" in fields:
             fields = {"head": 0, "joining": "", "plain": False, **fields}
         return replace(self, **fields)
+
+
+def write_body(message: Message) -> bytes:
+    """Like `Message.written`, for bytes that may stay within the bus."""
+    if type(message.body) is bytes:
+        return message.body
+    if not message.changed:
+        if message.raw_is_json or "gathered" in message.source:  # the bus has written these bytes
+            refuse_misread_numbers(message.body)
+        return message.raw
+    if message.codec is None:
+        raise MessageError("a mapped body has no format", code="M221", place="write")
+    if getattr(message.codec, "decimal_mark", "") in ("", ".") or message.codec.media_type == "application/json":
+        refuse_misread_numbers(message.body)
+    data: bytes = message.codec.encode(tree_for(message.codec, message.untyped_body()), message.memory)
+    return data
+
+
+def note_found_form(message: Message) -> None:
+    """Notes a problem if the bytes that a receiver gets have a found form."""
+    if message.has_found_form():
+        remedy = 'add { write = "csv" } to send one form, or name that form in the read'
+        note_guess("CSV is sent on with its sender's delimiter, encoding or title", remedy, is_notice=True)
 
 
 def with_text_headers(after: Message, before: Message) -> Message:

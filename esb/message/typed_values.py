@@ -7,6 +7,7 @@ which keep their letters, and behave as plain texts wherever the type has no mea
     a day or a time, in ISO 8601              TimeText(text)                 isinstance(value, TimeText)
     a cell of a file with a decimal mark      with_decimal_mark(text, ",")   decimal_mark_of(value)
     one value or element that may repeat      with_repeat(value, True)       may_repeat(value)
+    a cell whose comma may be a decimal mark  with_doubted_comma(text)       has_doubted_comma(value)
 
 Test for a text with `isinstance(value, str)`; `type(value) is str` suits only a fast path. Methods of `str` return
 plain texts. msgspec and some drivers refuse subclasses: give them `plain_text(value)` or `plain_tree(tree)`.
@@ -28,9 +29,10 @@ _THOUSANDS: Final = re.compile(r"\s*[+-]?[1-9][0-9]{0,2}\.[0-9]{3}-?\s*").fullma
 
 
 class TypedText(str):
-    """A text of which more is known than its letters. This class itself says only whether it may repeat."""
+    """A text of which more is known than its letters. This class itself gives it no type."""
 
-    __slots__ = ("repeats",)
+    __slots__ = ("has_doubted_comma", "repeats")
+    has_doubted_comma: bool
     repeats: bool
 
 
@@ -128,6 +130,7 @@ def declared_as(kind: type[DeclaredText], text: str) -> DeclaredText:
     declared = kind(text)
     if type(text) is not str and hasattr(text, "mark"):
         declared.mark = text.mark
+        declared.has_doubted_comma = has_doubted_comma(text)
     return declared
 
 
@@ -169,7 +172,33 @@ def with_mark_of(source: Any, made: Any) -> Any:
     for old, new in ((",", "."), (".", ",")):
         if old in source and old not in made and made.count(new) > source.count(new):
             mark = new
-    return with_decimal_mark(made, mark)
+    marked = with_decimal_mark(made, mark)
+    return with_doubted_comma(marked) if has_doubted_comma(source) else marked
+
+
+def with_doubted_comma(value: Any) -> Any:
+    """A cell with a decimal mark that knows that its delimiter was found, so that `decimal()` doubts its `1,250`."""
+    if not isinstance(value, TypedText):
+        return value
+    text = _copy_text(value)
+    text.has_doubted_comma = True
+    return text
+
+
+def has_doubted_comma(value: Any) -> bool:
+    """Whether a value comes from `with_doubted_comma`."""
+    return getattr(value, "has_doubted_comma", False)
+
+
+def _copy_text(value: str) -> TypedText:
+    """A new text with the same type, which does not know whether it may repeat."""
+    if isinstance(value, DeclaredText):
+        return declared_as(type(value), value)
+    if not isinstance(value, TypedText):
+        return TypedText(value)
+    text = type(value)(value)
+    text.has_doubted_comma = has_doubted_comma(value)
+    return text
 
 
 def looks_like_fraction(value: Any) -> bool:
@@ -194,8 +223,7 @@ def with_repeat(value: Any, repeats: bool) -> Any:
         return {key if type(key) is ImpliedName else _field_name(key, repeats): item for key, item in value.items()}
     if not isinstance(value, str):
         return value
-    kind = type(value) if isinstance(value, TypedText) else TypedText
-    text = declared_as(kind, value) if issubclass(kind, DeclaredText) else kind(value)
+    text = _copy_text(value)
     text.repeats = repeats
     return text
 

@@ -1,15 +1,16 @@
-"""Notices the rows of a table that look like totals or like a header. Each stays a row, because it may be one."""
+"""Notices the rows of a table that look like totals, a header or a title. Each stays a row, because it may be one."""
 
 from __future__ import annotations
 
+import json
 import re
 from collections import deque
 from collections.abc import Sequence
 from decimal import Decimal
 from itertools import accumulate
-from typing import Final
+from typing import Final, NamedTuple
 
-from esb import GuessedRows, Mark, cell_number, note_guess
+from esb import GuessedRows, HeaderRule, Mark, cell_number, note_guess
 
 KEPT_ROWS: Final = 100
 """The last rows that a reader keeps for this check, so that it need not add up each row."""
@@ -31,12 +32,20 @@ _MINUS: Final = re.compile(r"[-\u2212](?:(?<!\w.)|(?!\w))")
 """Finds the sign before or behind a number, but no hyphen within a day or a code."""
 
 
+class FoundTitle(NamedTuple):
+    """A title that no option declares: the `width` of its table, and the option with the value that would skip it."""
+
+    width: int
+    cure: tuple[str, str | int]
+
+
 class LineWatch:
     """Gets the rows of one table in their order, each before the reader yields it.
 
-    `columns` are the declared names of a table without a header. With a `foot` of 0 no line is taken for totals."""
+    `columns` are the declared names of a table without a header. With a `foot` of 0 no line is taken for totals.
+    Only a table with a found `title` is searched for more titles."""
 
-    def __init__(self, columns: Sequence[str], foot: int | None) -> None:
+    def __init__(self, columns: Sequence[str], foot: int | None, title: FoundTitle | None = None) -> None:
         self._names = [name.strip().lower() for name in columns]
         self._foot = foot
         self._count = 0
@@ -44,9 +53,16 @@ class LineWatch:
         self._subtotals: deque[Sequence[str]] = deque(maxlen=KEPT_ROWS)
         self._subtotal_at = 0
         self._ends_with_totals = False
+        self._title = title
+        self._ends_with_title = False
+
+    def has_title(self, rows: Sequence[Sequence[str]]) -> bool:
+        """Whether one of these rows passes the test by which the title was found."""
+        title = self._title
+        return title is not None and any(HeaderRule.is_title(cells, title.width) for cells in rows)
 
     def is_plain(self, text: str) -> bool:
-        """Whether the rows of this text certainly need no check."""
+        """Whether the rows of this text are certainly neither totals nor a header."""
         if self._names and self._has_names(text.lower()):
             return False
         if self._foot == 0:
@@ -58,14 +74,16 @@ class LineWatch:
         return all(name in text for name in self._names)
 
     def add_plain(self, rows: Sequence[Sequence[str]]) -> None:
-        """Takes rows whose text `is_plain`."""
+        """Takes rows without a title, whose text `is_plain`."""
         if rows:
+            self._note_title()
             self._note_inner_totals()
         self._count += len(rows)
         self._tail.extend(rows)
 
     def add(self, cells: Sequence[str]) -> None:
-        """Checks one row. Totals are noted with the next row, because the last line has another cure."""
+        """Checks one row. Totals and titles are noted with the next row, because the last line has another cure."""
+        self._note_title()
         self._note_inner_totals()
         self._count += 1
         if not self.is_plain(" ".join(cells)):
@@ -74,15 +92,34 @@ class LineWatch:
         if self._ends_with_totals:
             self._subtotals.append(cells)
             self._subtotal_at = self._count
+        else:
+            self._ends_with_title = self.has_title([cells])
         self._tail.append(cells)
 
     def finish(self) -> None:
         """Checks the last row, for which weaker signs are enough."""
+        self._note_last_totals()
+        if self._foot != 0:
+            self._note_title(foot=(self._foot or 0) + 1)
+
+    def _note_title(self, foot: int = 0) -> None:
+        if self._title is None or not self._ends_with_title:
+            return
+        self._ends_with_title = False
+        option, value = self._title.cure
+        setting = f"{option} = {json.dumps(value)}"
+        remedy = f"leave it out by a keep or by the foot of the read, or write {setting} if it is a row"
+        meaning = "a line below the header looks like a title, and is read as a row"
+        rows = GuessedRows((self._count,), cure=self._title.cure, foot=foot)
+        note_guess(meaning, remedy, is_information="unless strict", rows=rows)
+
+    def _note_last_totals(self) -> None:
         if self._foot is not None or self._count < 2:
             self._note_inner_totals()
             return
         *above, last = self._tail
         if self._ends_with_totals or _is_totals(last, above, self._count - 1):
+            self._ends_with_title = False
             remedy = "write foot = 1 in the read to leave it out, or foot = 0 if it is a row"
             meaning = "the last line of a table looks like totals, and is read as a row"
             note_guess(meaning, remedy, is_notice=True, rows=GuessedRows((self._count,), cure=("foot", 0), foot=1))

@@ -66,7 +66,7 @@ class Reply:
         value = self._value.fill(message)
         has_format = message.codec is not None or type(message.body) is bytes or not message.changed
         if has_format and value is not None and (value is message.body or value is message.tree):
-            body = message.written()
+            body = message.raw if message.has_found_form() else message.written()  # a sender knows its own form
             if self._context.lacks_numbers(body, message.media_type):
                 text = "reply: the body has no control number; counters serve only targets, so give it a reference"
                 raise MessageError(text, code="M389", place="reply")

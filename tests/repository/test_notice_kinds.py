@@ -82,6 +82,8 @@ CAUSES = {
     "a batch of HL7": ["without BTS"],
     'with `short = "pad"`': ["a short last line"],
     "CSV in a found form": ["CSV is sent on"],
+    "a found delimiter": ["a found delimiter"],
+    "below a found title": ["looks like a title"],
     "a narrow line": ["a title above the header", "a line above the header"],
     "a line of totals": [
         "looks like totals",
@@ -106,7 +108,7 @@ def find_notices(source: Source) -> Iterator[tuple[str, str]]:
             given = {keyword.arg: ast.unparse(keyword.value) for keyword in node.keywords}
             if given.keys() & {"is_notice", "is_information"}:
                 text = meaning if isinstance(node.args[0], ast.Name) else ast.unparse(node.args[0])
-                if given.get("is_information") != "True":
+                if given.get("is_information") not in ("True", "'unless strict'"):
                     yield text, "Problems"
                 if given.keys() & {"is_information", "rows"}:
                     yield text, "Information"

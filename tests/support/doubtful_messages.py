@@ -92,6 +92,7 @@ EXAMPLES = {
         before='{"a": 1}',
         is_parked=True,
     ),
+    "CSV in a found form": Example(['{ read = "csv", columns = ["a", "b"] }'], "a;b\nx;1\n"),
     "some rows of CSV": Example(['{ read = "csv" }', SPLIT, WRITE], "a,b,c\nx,1,50,\n" + "y,2,\n" * 3, good=3),
     '`["#text"]`': _mapped(XML, 'body.R.Note["#text"]', NOTE),
     "`==` compares": _mapped(XML, 'body.R.Note == "Do not"', NOTE),

@@ -136,6 +136,7 @@ class CompiledTarget(Struct, frozen=True, kw_only=True):
     """Computes the order key from the record that a delivery overwrites."""
     former_overwrite_key: FindKey | None = None
     has_key_in_body: bool = False
+    sends_body: bool = True
     joins_lines: bool = False
     takes_rows: bool = False
     takes_repeats: bool = False

@@ -286,16 +286,18 @@ class RouteCompiler:
 
     def _compile_topic(self, name: str) -> CompiledTopic:
         """Compiles a topic, with the names of its present subscribers."""
-        subscribers = [
-            str(source.name)
-            for _, source in local_subscriptions(self._config)
+        subscriptions = [
+            (route, source)
+            for route, source in local_subscriptions(self._config)
             if topic_matches(source.options.topic, name)
         ]
+        subscribers = [str(source.name) for _, source in subscriptions]
         partition_by = self._config.topics.get(name, TopicSpec()).partition_by
         return CompiledTopic(
             name=name,
             about=f"for {', '.join(subscribers)}" if subscribers else "it has no subscribers",
             partition_by=None if partition_by is None else self._compile_key(partition_by),
+            is_read_again=all(route.has_read for route, _ in subscriptions),
         )
 
     async def compile_target(self, spec: TargetSpec) -> CompiledTarget:
@@ -318,6 +320,7 @@ class RouteCompiler:
                     compile_overwrite_key(spec.former_overwrites, self.environment) if spec.former_overwrites else None
                 ),
                 has_key_in_body=callable(spec.overwrites),
+                sends_body="reads" not in spec.traits,
                 joins_lines=spec.joins_lines,
                 takes_rows="rows" in spec.traits,
                 list_key=list_key,

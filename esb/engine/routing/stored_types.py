@@ -19,8 +19,10 @@ from esb.message.typed_values import (
     DeclaredText,
     SchemaText,
     TimeText,
+    has_doubted_comma,
     may_repeat,
     with_decimal_mark,
+    with_doubted_comma,
     with_repeat,
 )
 
@@ -32,7 +34,8 @@ _UNTYPED: Final = frozenset((str, int, bool, Decimal, type(None)))
 def types_of(tree: Any) -> list[Any] | None:
     """Collects the types of a tree; None if it has none.
 
-    The list begins with whether the value may repeat. The types of its branches follow, or its class and its mark."""
+    The list begins with whether the value may repeat. The types of its branches follow, or its class and its mark.
+    Only a text that needs them has two more items: whether it is of a schema, and whether its comma is doubted."""
     if isinstance(tree, (dict, list)):
         items = tree.items() if isinstance(tree, dict) else enumerate(tree)
         branch_types = {}
@@ -44,19 +47,28 @@ def types_of(tree: Any) -> list[Any] | None:
                 branch_types[key] = types
         repeats = may_repeat(tree)
         return [repeats, branch_types] if branch_types or repeats is not None else None
-    if type(tree) is SchemaText:
-        return [may_repeat(tree), TYPED_TEXTS.index(DeclaredText), getattr(tree, "mark", ""), True]
     kind = TimeText if isinstance(tree, date) else type(tree)
-    return [may_repeat(tree), TYPED_TEXTS.index(kind), getattr(tree, "mark", "")] if kind in TYPED_TEXTS else None
+    if kind not in TYPED_TEXTS:
+        return None
+    is_of_schema = kind is SchemaText
+    position = TYPED_TEXTS.index(DeclaredText if is_of_schema else kind)
+    of_text = [may_repeat(tree), position, getattr(tree, "mark", "")]
+    if has_doubted_comma(tree):
+        return [*of_text, is_of_schema, True]
+    return [*of_text, True] if is_of_schema else of_text
 
 
 def with_types(tree: Any, types: list[Any]) -> Any:
     """Gives a tree that was just decoded the result of `types_of`. A branch that was edited away is skipped."""
     repeats, kind, *mark = types
     if isinstance(tree, str) and mark:
-        tree = SchemaText(tree) if mark[1:] else TYPED_TEXTS[kind](tree)
+        is_of_schema = any(mark[1:2])
+        is_doubted = any(mark[2:3])
+        tree = SchemaText(tree) if is_of_schema else TYPED_TEXTS[kind](tree)
         if isinstance(tree, DeclaredText) and mark[0]:
             tree.mark = mark[0]
+        if is_doubted:
+            tree = with_doubted_comma(tree)
     elif isinstance(tree, (dict, list)) and not mark:
         keys = tree if isinstance(tree, dict) else range(len(tree))
         for key in filter(kind.__contains__, keys):

@@ -24,6 +24,8 @@ class CompiledTopic(Struct, frozen=True, kw_only=True):
     """The text that is stored with each event, and names the subscribers."""
     partition_by: KeyTemplate | None = None
     """Evaluates to the key of an event."""
+    is_read_again: bool = False
+    """Whether each subscriber of this bus reads the body, and so judges its form itself."""
 
 
 def build_event(

@@ -36,6 +36,11 @@ class PartDoubts:
         else:
             self._has_suspects = True
 
+    def keep_early(self, guess: Guess) -> None:
+        """Takes a guess of a reading before the first part. Only one with a place concerns the whole message."""
+        if guess.place and guess.rows is None:
+            self.keep(guess)
+
     def follow(self, parts: Iterable[T], read_ahead: Callable[[], None]) -> Iterator[T]:
         """Yields the parts. `read_ahead` reads them all once more, when only later rows can show that one is wrong.
         Raises MessageError for a doubt of the whole message."""

@@ -256,7 +256,8 @@ class PartReader:
         does when the parts are made."""
         parts = iter(self._guard(self._rereading, partial(self._source, carries=False)))
         count, about = 0, self._about
-        while (part := self._guard(self._rereading, next, parts, None)) is not None:
+        work = self._planner.work_on(self._row.uid, self._doubts.keep_early)
+        while (part := self._guard(work, next, parts, None)) is not None:
             count, about = count + 1, part.about if isinstance(part, Part) else about
         self._count = count
         if self._is_end_needed_by_codec():

@@ -51,6 +51,14 @@ class ReadOptions(Struct, frozen=True, kw_only=True):
     keeps_spaces: bool = False
     dates: tuple[str, ...] = ()
 
+    @property
+    def has_found_delimiter(self) -> bool:
+        return self.finds_delimiter and self.dialect.delimiter != ","
+
+    @property
+    def has_found_title(self) -> bool:
+        return self.finds_title and self.skip_first > 0
+
     def with_names(self, named: Iterable[str]) -> ReadOptions:
         """The options with more named columns."""
         names = self.named.union(filter(None, named))

@@ -10,8 +10,9 @@ from typing import Any, Final
 
 from esb_plugins.formats.csv import file_form, header, returned_rows
 from esb_plugins.formats.csv.cell_values import CellValues
+from esb_plugins.formats.csv.doubted_spellings import DoubtedSpellings
 from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
-from esb_plugins.formats.total_lines import LineWatch
+from esb_plugins.formats.total_lines import FoundTitle, LineWatch
 from msgspec import Struct
 
 from esb import (
@@ -68,7 +69,8 @@ class RowReader:
         self._options = options
         self._is_part = is_part
         self._dialect = options.dialect
-        self.mark = options.mark
+        self.found_mark = options.mark if options.has_found_delimiter else ""
+        self._spellings = DoubtedSpellings(options)
         self._saved = saved = returned or options
         self._added_at = len(options.columns) if returned and not options.header else 0
         self._last_returned_line = 0
@@ -143,6 +145,7 @@ class RowReader:
 
     def _cells_for_source(self, record: CsvRecord) -> list[str]:
         file_form.check_numbers(record, self._options)
+        self._spellings.check_head_or_foot(record.cells)
         return _checked_cells(record)
 
     def _start_watch(self) -> LineWatch:
@@ -150,7 +153,8 @@ class RowReader:
         options = self._options
         if self._is_part or self._added_at:
             return LineWatch((), foot=0)
-        return LineWatch(() if options.header else options.columns, options.foot)
+        title = FoundTitle(len(self.columns), ("skip_first", options.skip_first)) if options.has_found_title else None
+        return LineWatch(() if options.header else options.columns, options.foot, title)
 
     def _watched_row(self, record: CsvRecord, watch: LineWatch) -> Row | BadRow:
         watch.add(record.cells)
@@ -198,7 +202,7 @@ class RowReader:
         """The rows of records without a fault. They are checked together, and converted column by column."""
         text = "".join(texts)
         records = self._without_blanks(map(CsvRecord, cells, texts, lines))
-        if not watch.is_plain(text):
+        if not watch.is_plain(text) or watch.has_title(cells):
             return map(self._watched_row, records, repeat(watch))
         rows = self._values.convert_block(self.columns, cells) if self._are_simple_rows(cells, text) else None
         if rows is None:
@@ -210,9 +214,9 @@ class RowReader:
         return map(Row, map(dict, map(zip, repeat(self.columns), rows)), texts, lines)
 
     def _are_simple_rows(self, cells: list[list[str]], text: str) -> bool:
-        """Whether each record is certainly a row, with a cell for each column and no null."""
+        """Whether each record is certainly a row, with a cell for each column, no null and no doubt."""
         options = self._options
-        if set(map(len, cells)) != {len(self.columns)}:
+        if set(map(len, cells)) != {len(self.columns)} or self._spellings.may_be_in(text):
             return False
         if options.null is not None and options.null in (text if self._dialect.escape else chain.from_iterable(cells)):
             return False
@@ -259,15 +263,14 @@ class RowReader:
             self._set_columns(record)
             return records
         first, records = _peek(records, SAMPLE_ROWS)
-        has_title = options.finds_title and options.skip_first > 0
         self._added_at = returned_rows.find_added_columns(record, options.columns, first)
         if self._added_at:
             record = self._restore(record)
             first, records = _peek(map(self._restore, records), SAMPLE_ROWS)
-        elif not (options.columns or options.types or options.sums or has_title):
+        elif not (options.columns or options.types or options.sums or options.has_found_title):
             header.check_header_is_no_row(record, self._above, first)
         self._set_columns(record, () if self._added_at else first)
-        if has_title:
+        if options.has_found_title:
             titles = [title.cells for title in self._above if not title.text.startswith(options.comment or "sep=")]
             options.rule.note_titles(titles, len(self.columns), f"skip_first = {options.skip_first}")
         self._sampled_count = 0 if self._added_at else max(len(first) - 1, 0)  # the last one may have an open quote
@@ -329,7 +332,7 @@ class RowReader:
         header.check_names(names, record, first, options, skips_spaces=self._dialect != options.dialect)
         self.columns = names
         self.header_text = record.text
-        if options.finds_delimiter and self._dialect.delimiter != "," and not self._is_part:
+        if options.has_found_delimiter and not self._is_part:
             self.header_text = file_form.part_header(record.text, _names_of(record, self._dialect), options)
 
     def _check_delimiter(self, names: Sequence[str], record: CsvRecord) -> None:
@@ -378,7 +381,10 @@ class RowReader:
                 self._values.convert_row(values, record.line, self.row_count)
             except DecodeError as error:
                 return BadRow(error, record.text, record.line, values)
-        return Row(with_decimal_mark(values, self.mark), record.text, record.line)
+        values = with_decimal_mark(values, self._options.mark)
+        if self._spellings.may_be_in(record.text):
+            self._spellings.check_row(values, cells)
+        return Row(values, record.text, record.line)
 
     def _length_fault(self, record: CsvRecord) -> str:
         """The fault of a row that is not as long as the header; "" when only empty cells are extra, or when missing

@@ -13,7 +13,7 @@ from itertools import chain, islice
 from tempfile import SpooledTemporaryFile
 from typing import IO, Any, Final
 
-from esb_plugins.formats.total_lines import LineWatch
+from esb_plugins.formats.total_lines import FoundTitle, LineWatch
 from esb_plugins.formats.xlsx.archive import refusing_damage
 from esb_plugins.formats.xlsx.cells import Fault, cell_text, convert
 from esb_plugins.formats.xlsx.options import REJECTED_SHEET, Area, Options, Rules, cell_name, parse_range
@@ -211,17 +211,20 @@ class Table:
         lines = self.lines()
         first = list(islice(lines, SAMPLE_ROWS))
         repeated: Cells = {}
+        title = None
         if self._options.header:
             at = 0 if self.is_returned else find_header(first, self._options, self._named)
             self.title_lines = [line for line, _ in first[:at]]
             self._read_header(first[at:])
+            if at:
+                title = FoundTitle(len(self.names), ("range", cell_name(min(self.names), self.header_line)))
             repeated, first = first[at][1], first[at + 1 :]
         else:
             self.names = dict(enumerate(self._options.columns, parse_range(self._options.range).first_column))
         waiting: deque[Line] = deque()
         last: Cells = {}
         foot = self._options.foot
-        watch = LineWatch(() if self._options.header else self._options.columns, foot)
+        watch = LineWatch(() if self._options.header else self._options.columns, foot, title)
         for line in chain(first, lines):
             if line[1] != repeated and not (self._added and self._added.issuperset(line[1])):
                 waiting.append(line)
