@@ -320,7 +320,7 @@ class RouteCompiler:
                     compile_overwrite_key(spec.former_overwrites, self.environment) if spec.former_overwrites else None
                 ),
                 has_key_in_body=callable(spec.overwrites),
-                sends_body="reads" not in spec.traits,
+                sends_body=spec.traits.isdisjoint(("reads", "no body")),
                 joins_lines=spec.joins_lines,
                 takes_rows="rows" in spec.traits,
                 list_key=list_key,

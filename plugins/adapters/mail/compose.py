@@ -64,13 +64,9 @@ class Composer:
             for name, text in options.address_templates().items()
         }
 
-    @property
-    def uses_body(self) -> bool:
-        return self._options.attachment is not None or (self._options.text is None and self._options.html is None)
-
     def size(self, delivery: Delivery) -> int:
         """About the bytes of the body and the attachments."""
-        size = delivery.size if self.uses_body else 0
+        size = delivery.size if self._options.uses_body else 0
         for number, item in enumerate(self._options.attachments):
             text, encoded = (delivery.values.get(f"attachments.{number}.{key}", "") for key in ("text", "base64"))
             size += len(self._files.get(item.file or "", text)) + len(encoded) * 3 // 4

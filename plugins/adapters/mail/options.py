@@ -148,6 +148,10 @@ class SmtpTarget(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only
     def server(self) -> Server:
         return self.server_at("smtp", self.smtp)
 
+    @property
+    def uses_body(self) -> bool:
+        return self.attachment is not None or (self.text is None and self.html is None)
+
     def address_templates(self) -> Mapping[str, str]:
         """The options that have addresses, by the names of their fields."""
         given = {"from_": self.from_, "to": self.to, "cc": self.cc, "bcc": self.bcc, "reply_to": self.reply_to}

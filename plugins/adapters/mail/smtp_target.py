@@ -78,7 +78,7 @@ class MailSender:
         with delivery.exchange.before_sending():
             mail = await self._compose(delivery)
             envelope = {"From": mail.sender, "To": ", ".join(mail.recipients), "Message-ID": mail.message_id}
-            delivery.exchange.request(self._options.smtp, envelope, has_body=self._composer.uses_body)
+            delivery.exchange.request(self._options.smtp, envelope, has_body=self._options.uses_body)
         answer = None
         while answer is None:
             async with self._pool.borrow(delivery) as loan:
@@ -93,7 +93,7 @@ class MailSender:
         return Receipt(note=_answer_text(answer) + lacking)
 
     async def _compose(self, delivery: Delivery) -> Mail:
-        uses_body = self._composer.uses_body
+        uses_body = self._options.uses_body
         if uses_body and delivery.size > self._options.max_body:
             raise Rejected(f"the body has over {self._options.max_body} (option max_body)", code="D442")
         if (size := self._composer.size(delivery)) > self._options.max_body:

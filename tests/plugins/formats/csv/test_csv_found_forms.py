@@ -180,6 +180,7 @@ async def test_a_found_form_may_go_to_a_route_that_writes_it_anew(to: str, sourc
     assert result == (Result(sent=1) if WRITE in steps else Result(held=1))
 
 
+MAIL = 'smtp = "smtp://127.0.0.1:1"\nfrom = "a@example.org"\nto = "b@example.org"\nsubject = "Stock"\n'
 TAP = '{ tap = "out" }'
 TO_OTHER = {"to": 'to = ["other"]'}
 
@@ -189,6 +190,10 @@ TO_OTHER = {"to": 'to = ["other"]'}
     [
         ([SPLIT], {"target": 'http = "GET http://127.0.0.1:1/{body.sku}"'}, Result(sent=1)),
         ([SPLIT], {"target": 'http = "POST http://127.0.0.1:1/"'}, Result(held=1)),
+        ([SPLIT], {"target": 'http = "DELETE http://127.0.0.1:1/{body.sku}"'}, Result(sent=1)),
+        ([SPLIT], {"target": MAIL + 'text = "{body.sku}"'}, Result(sent=1)),
+        ([SPLIT], {"target": MAIL}, Result(held=1)),
+        (['{ reply = "{body}" }', WRITE], {}, Result(sent=1)),
         ([SPLIT, ASK, WRITE], {}, Result(sent=1)),
         ([TAP, WRITE], TO_OTHER, Result(held=1)),
         ([TAP, WRITE], {**TO_OTHER, "strict": False}, Result(sent=1, problems=1)),
