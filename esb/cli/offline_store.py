@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -21,12 +22,14 @@ from esb.admin.request_parsing import NotFound, SourceNotClosed
 from esb.admin.serializers import to_plain
 from esb.admin.store.backup import back_up
 from esb.admin.store.journal_offline import EARLIER_RELEASE, log_offline
+from esb.admin.store.source_positions import read_register
 from esb.admin.store_access import open_older_access, open_read_access, open_view_access, writable_access
 from esb.cli.cli_part import require_workers
 from esb.cli.terminal import current_user, print_line
 from esb.clock import SystemClock
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
+from esb.engine.register.source_marks import match_config, with_numbers
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.opening import open_store
 from esb.engine.store.pause_table import read_pauses
@@ -40,6 +43,8 @@ from esb.hooks import call_hook, esb_cli
 
 LOOKING_PATHS = ("/replan", "/try", "/subject/find", "/subject/export")
 """Requests that are posted, and change nothing."""
+_PATHS_WITH_SOURCES = ("/sources", "/status", "/quality", "/report")
+"""Requests that use the names of sources."""
 
 
 async def call_stores(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
@@ -51,6 +56,9 @@ async def call_stores(config: Config, method: str, path: str, request: Mapping[s
         backed_up = await require_workers().back_up(config.data_folder, request)
         record_offline(config, "backup", backed_up["backup"], request.get("reason", ""))
         return backed_up
+    if path.startswith(_PATHS_WITH_SOURCES):
+        with suppress(StoreError):  # the request itself reports a store that cannot be read
+            config = with_numbers(config, match_config(read_register(config.data_folder), config))
     stores = [replace(config, bus=replace(config.bus, data=str(data.absolute()))) for data in folders.values()]
     if path == SEEK_PATH:
         return await _seek_source(config, stores, request)

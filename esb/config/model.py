@@ -24,9 +24,11 @@ from esb.config.policies.retry import RetryPolicy
 from esb.config.tables.decision import Decision
 from esb.config.tables.lookup import Lookup
 from esb.errors import OptionError, Problem
+from esb.message.source_names import source_name
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.component import BusOption, Component, OverwrittenKey, Trait
 from esb.plugin.effects import UNKNOWN_EFFECT, StepEffect
+from esb.plugin.location import Location
 from esb.plugin.option_types import (
     Duration,
     DurationOrOff,
@@ -142,6 +144,11 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
     @property
     def properties(self) -> Mapping[str, str]:
         return {} if self.component.properties is None else self.component.properties(self.options)
+
+    @property
+    def locations(self) -> tuple[Location, ...]:
+        """The locations that it declares to read."""
+        return () if self.component.locations is None else tuple(self.component.locations(self.options))
 
     @property
     def runs_on_one_node(self) -> bool:
@@ -869,7 +876,15 @@ class Config(Struct, frozen=True, kw_only=True):
     """The fields that the body may have at each step."""
     named_columns: Mapping[Place, frozenset[str]] = {}
     """The `Context.named_columns` of each step with rows, by its `place_in`."""
+    source_numbers: Mapping[str, tuple[int, ...]] = {}
+    """The numbers of a route's sources, where they are not the places in `from`. A bus has them from its register."""
     source_map: Any = field(default=None)  # esb.config.toml.diagnostics.SourceMap
+
+    def named_sources(self, route: str) -> dict[str, SourceSpec]:
+        """The sources of a route by their names, in the order of `from`."""
+        sources = self.routes[route].sources
+        numbers = self.source_numbers.get(route, range(len(sources)))
+        return {source_name(route, number): source for number, source in zip(numbers, sources, strict=True)}
 
     def locate(self, place: Place, problem: Problem, offset: int | None = None) -> Problem:
         """Returns the problem with the file, line and column of a place. `offset` is a character index in the text

@@ -335,10 +335,12 @@ class Bus:
         for lane in self.outbound.lanes.values():
             self.outbound.manager.start(lane)
         self.staged.start(self.tasks)
-        start(self.maintenance.run(), name="maintenance")
         start(self.pauses.connections.run(), name="pauses of connections")
         self.report_stopped()
         await self.cluster.node.wait_until_unique()
+        await self.inbound.register.start()
+        apply_pool_sizes(self.config, self.services.pools)  # the sources have their names only now
+        start(self.maintenance.run(), name="maintenance")
         await self.subscriptions.apply(self.config)
         if self.cluster.remote_topics is not None:
             self.cluster.remote_topics.start(self.subscriptions, self.tasks)

@@ -22,6 +22,7 @@ from esb.engine.delivery.target_limits import TargetLimits
 from esb.engine.ingress.forwarding import Forwarding
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.peers import Notice, Peers
+from esb.engine.register.matching import Register
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.staged.aggregation_state import Arrival
 from esb.engine.staged.topic_subscriptions import RemoteTopics
@@ -96,6 +97,17 @@ class Placement(Protocol):
         EsbError is raised when another node has taken over."""
 
 
+class GroupRegister:
+    """The copy of the register that all nodes share. This one is for a bus without a broker, and keeps nothing."""
+
+    async def read(self) -> Register:
+        """Returns an empty register if the group has none, or cannot be asked."""
+        return Register()
+
+    def publish(self, register: Register) -> None:
+        """Passes on the register that this node uses from now on."""
+
+
 class Cluster(Struct, frozen=True, kw_only=True):
     """All that differs when a bus has several processes."""
 
@@ -105,6 +117,7 @@ class Cluster(Struct, frozen=True, kw_only=True):
     placement: Placement
     limits: TargetLimits
     forwarding: Forwarding
+    group_register: GroupRegister = GroupRegister()
     remote_topics: RemoteTopics | None = None
     has_shared_keys: Callable[[str], bool] = lambda route: False
     """Whether other nodes decide on the idempotency keys of a route."""

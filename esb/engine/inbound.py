@@ -17,6 +17,8 @@ from esb.engine.ingress.source_runner import SourceRunner, SourceState, run_sour
 from esb.engine.ingress.stored_problems import StoredProblems
 from esb.engine.metrics import NullCounters
 from esb.engine.pauses import Pauses, PauseState
+from esb.engine.register.keeper import RegisterKeeper
+from esb.engine.register.own_ids import OwnIdsAccept
 from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.routing.probe_mark import ProbeMark
 from esb.engine.running_config import RunningConfig
@@ -55,6 +57,7 @@ class Inbound:
         pauses: Pauses,
     ) -> None:
         self.sources = sources
+        self.register = RegisterKeeper(running, context.store, planners, cluster)
         self._context = context
         self._running = running
         self._planners = planners
@@ -102,6 +105,7 @@ class Inbound:
     def _acceptor_for_source(self, state: SourceState) -> ClosableAccept:
         is_unstored = "unstored" in state.spec.traits and self._context.store.unsaved.is_allowed
         accept = self._make_acceptor(state.route.name, state.spec.reply, self._context, state.name, is_unstored)
+        accept = OwnIdsAccept(accept, state, self._running, self.register)
         for wrap in self._slots.wrap_source:
             accept = wrap(accept, state, self._context)
         return accept
@@ -146,11 +150,13 @@ class Inbound:
     def acceptor_for_worker(self, route: str, source: str) -> ClosableAccept:
         """Accepts messages that another worker received. Raises KeyError for a route that does not run."""
         sources = self._running.config.routes[route].sources
-        replies = {source_name(route, number): item.reply for number, item in enumerate(sources)}
+        # All sources of a route have one reply. The other worker may still run a source that is removed here.
+        is_of_route = source == source_name(route, source_number(source, route))
+        reply = sources[0].reply if sources and is_of_route else ReplySpec()
         context = replace(self._context, forwarding=NoForwarding())
         if self._cluster.forwarding.is_planned_first(route):
             context = replace(context, choose_planner=partial(self._slots.planner_choice.choose_planner, compared=True))
-        return self._make_acceptor(route, replies.get(source, ReplySpec()), context, source)
+        return self._make_acceptor(route, reply, context, source)
 
     def acceptor_for_node(self, route: str, source: str, reply: ReplySpec) -> ClosableAccept:
         """Accepts messages that another node received."""

@@ -24,6 +24,7 @@ from esb.engine.lane_manager import limit_backlogs
 from esb.engine.pauses import PauseState
 from esb.engine.pool_sizes import apply_pool_sizes
 from esb.engine.process_memory import building_config
+from esb.engine.register.source_marks import with_numbers
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import RoutePlanners
 from esb.engine.routing.reply_correlation import Senders
@@ -96,11 +97,14 @@ async def switch_config(
     Returns a task that ends when changed and removed targets have finished their deliveries.
     """
     async with bus.change_lock:
+        register = await bus.inbound.register.match(config)
+        config = with_numbers(config, register)
         with building_config():
             ready = await build_config(bus, config, registry, moved, is_from_files=is_from_files)
         await bus.planners.store_config(config)
         await bus.pauses.reload()
         await bus.subscriptions.save_position()
+        await bus.inbound.register.save(register)
         _check_accepting(bus)
         if commit is not None:
             await commit()

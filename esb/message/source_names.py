@@ -1,4 +1,7 @@
-"""The names of a route's sources: `route.orders` for the first one, `route.orders.1` for the second one."""
+"""The names of a route's sources: `route.orders` for the first one, `route.orders.1` for the second one.
+
+They count in the order in which the sources have joined the route (`esb.engine.register`).
+"""
 
 from __future__ import annotations
 
@@ -18,6 +21,11 @@ def source_number(name: str, route: str) -> int:
     """The number in the name of a source; 0 for the first source of the route and for any other name."""
     number = name.removeprefix(f"route.{route}.")
     return int(number) if number != name and number.isdigit() else 0
+
+
+def seed_at_source(name: str, seed: str) -> str:
+    """The text of which a message's id is made, where another source of the route may have the same `seed`."""
+    return f"{name} {seed}"
 
 
 def receiving_source(about: Mapping[str, Any], route: str) -> str:

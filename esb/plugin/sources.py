@@ -123,7 +123,9 @@ class Incoming(Struct, frozen=True, kw_only=True):
     is_abandoned: Callable[[], bool] | None = None
     """Returns whether the sender has gone. A request that only reads is then not carried out."""
     id_seed: str = ""
-    """Set by the bus in a cluster: the message's id is made of this text, in place of the `source_id`."""
+    """Set by the bus: the message's id is made of this text, in place of the `source_id`."""
+    twins: Sequence[str] = ()
+    """Set by the bus: the other sources at which an equal `source_id` with an equal body is the same message."""
 
     claim: str | UnsetType | None = UNSET
     _claim: ClassVar[object]
@@ -212,6 +214,8 @@ class Share:
 
     is_contested = False
     """Whether another node may run the whole source at the same time, as it does while the broker is away."""
+    has_checkpoint = False
+    """Is set once the source has asked for its checkpoint."""
 
     def is_ending(self) -> bool:
         """Whether another node is taking the source over, so that this process should begin nothing."""
@@ -219,6 +223,7 @@ class Share:
 
     async def before_checkpoint(self) -> None:
         """Is awaited by `Context.checkpoint`. Does not return if only another node has the checkpoint."""
+        self.has_checkpoint = True
 
     def takes(self, name: str, /) -> bool:
         """Whether this process should begin an item of this name that no process has begun."""

@@ -11,6 +11,7 @@ from typing import Final, TypedDict
 from esb.admin.api.members import Members
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import find_endpoint
+from esb.admin.operation.sources import resolve_source_name
 from esb.admin.request_parsing import BadRequest, SourceNotClosed, check_name, parse_action, parse_time
 from esb.admin.request_types import ReleaseSourceRequest, SeekSourceRequest
 from esb.admin.serializers import WithNext
@@ -49,7 +50,7 @@ async def seek_source(control: ControlBus, request: SeekSourceRequest) -> Source
     """Sets the position of a source at its broker. The source must be paused, and every worker and node must respond:
     a position that stayed in one store would undo the change."""
     known = {name.removeprefix("route."): (route.name, spec) for name, route, spec in sources_of(control.config)}
-    name = check_name("source", request["name"].removeprefix("route."), known)
+    name = check_name("source", resolve_source_name(control.config, request["name"]), known)
     route, spec = known[name]
     if spec.component.seek is None:
         hint = "; a position is set with --set NAME=VALUE" if spec.component.position else ""

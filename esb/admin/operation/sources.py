@@ -79,7 +79,8 @@ async def _read_position(control: ControlBus, name: str, spec: SourceSpec) -> st
 
 async def reset_source(control: ControlBus, request: ResetSourceRequest) -> SourceReset:
     """Lets a source begin at its configured start, or at the given values."""
-    known, name = _with_position(control.config), request["name"].removeprefix("route.")
+    known = _with_position(control.config)
+    name = resolve_source_name(control.config, request["name"])
     component = next((spec.component for one, _, spec in sources_of(control.config) if one == f"route.{name}"), None)
     if component is not None and name not in known:
         if component.seek:
@@ -102,6 +103,13 @@ async def reset_source(control: ControlBus, request: ResetSourceRequest) -> Sour
         if state.name == f"route.{name}":
             state.changed.set()
     return {"reset": name, "position": position, "next": "esb sources"}
+
+
+def resolve_source_name(config: Config, given: str) -> str:
+    """Returns the name without `route.`. The name of a route also stands for its only source."""
+    name = given.removeprefix("route.")
+    sources = list(config.named_sources(name)) if name in config.routes else []
+    return sources[0].removeprefix("route.") if len(sources) == 1 else name
 
 
 def _no_position(name: str, kind: str) -> UnknownName:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from esb.config.sealed_files import read_sealed
+from esb.engine.register.matching import REGISTER_OWNER, Register, decode_register
 from esb.engine.store.outbox import positions
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import open_database
@@ -54,6 +55,15 @@ def query_each(folders: Iterable[Path], query: Callable[[sqlite3.Connection], T]
                 uid_index.add_stand_ins(db)
                 results.append(query(db))
     return results
+
+
+def read_register(data: Path) -> Register:
+    """The register of a stopped bus. Raises StoreError."""
+    stores = find_stores(data)
+    saved = read_shared_checkpoint(data, REGISTER_OWNER) if stores.keys() - {0} else None
+    if saved is None and 0 in stores:
+        saved = next(iter(query_each([stores[0]], lambda db: cursor_table.read(db, REGISTER_OWNER))), None)
+    return decode_register(saved)
 
 
 def shared_file(data: Path, name: str, suffix: str) -> Path:

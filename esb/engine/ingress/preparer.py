@@ -223,6 +223,7 @@ class Preparer:
             source_uid=self._source_uid(incoming, message),
             only_repeat=incoming.only_repeat,
             may_differ=incoming.may_differ,
+            twins=incoming.twins,
             payload=body.sha256 or hashlib.sha256(body.data or b"").digest(),
         )
 
@@ -485,6 +486,7 @@ class Preparer:
             version=plan.version,
             only_repeat=incoming.only_repeat,
             may_differ=incoming.may_differ,
+            twins=incoming.twins,
         )
 
     def _source_uid(self, incoming: Incoming, message: Message) -> str:

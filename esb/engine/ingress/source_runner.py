@@ -26,7 +26,6 @@ from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
 from esb.errors import EsbError, cause_code, describe
 from esb.message.guesses import WORK, Work
-from esb.message.source_names import source_name
 from esb.plugin import blocking_adapter as threads
 from esb.plugin.members import AdapterMembers
 from esb.plugin.sources import AcceptedFormat, Share, Source, SourceProblems
@@ -149,6 +148,8 @@ class SourceState(msgspec.Struct):
     """The task of `run_source`."""
     is_local: bool = False
     """This process runs the source, and does not wait for another worker or node."""
+    share: Share = msgspec.field(default_factory=Share)
+    """Its share in the latest run."""
     closed_reason: str = ""
     """Set outside its opening hours."""
     schedule: Schedule | None = None
@@ -208,8 +209,8 @@ class SourceRunner(msgspec.Struct, frozen=True, kw_only=True):
 def sources_of(config: Config) -> Iterator[tuple[str, RouteSpec, SourceSpec]]:
     """Yields every source with its name and its route."""
     for route in config.routes.values():
-        for number, source in enumerate(route.sources):
-            yield source_name(route.name, number), route, source
+        for name, source in config.named_sources(route.name).items():
+            yield name, route, source
 
 
 def source_id_lifetimes(config: Config) -> dict[str, float]:
@@ -355,6 +356,7 @@ async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
         async with runner.lease(state) as share:
             standing_by.cancel()
             state.is_local = True
+            state.share = share
             if state.login is not None:
                 await state.login.wait_for_permit()
             state.is_opening = True

@@ -38,6 +38,8 @@ from esb.plugin.registry import Registry
 
 log = logging.getLogger("esb.routing")
 
+_NOT_LOADED = "configuration %s cannot be loaded any more: %s"
+
 MAX_OLDER_CONFIGS = 8
 """Older configurations whose planners stay in memory. Other planners are built again when needed."""
 
@@ -227,19 +229,31 @@ class PlanRegistry:
 
         There are no planners when that text cannot be loaded any more. Raises OSError for a temporary lack of
         resources."""
-        unavailable = replace(self._config, hash=config_hash, stopped_routes={}), RoutePlanners(AsyncExitStack())
+        config = await self._load(config_hash)
+        if config is not None:
+            try:
+                return config, await self.build(config, BusServices(config, self._registry, self._clock))
+            except EsbError as error:
+                log.error(_NOT_LOADED, config_hash[:12], error)
+        return replace(self._config, hash=config_hash, stopped_routes={}), RoutePlanners(AsyncExitStack())
+
+    async def load_stored(self, config_hash: str) -> Config | None:
+        """Loads an older configuration from the stored text; None when that cannot be loaded any more."""
+        async with self._rebuilding:
+            return await self._load(config_hash)
+
+    async def _load(self, config_hash: str) -> Config | None:
         stored = await self._store.read(engine_queries.definition, config_hash)
         if stored is None:
-            return unavailable
+            return None
         try:
             older = await asyncio.to_thread(restore_config, stored, self._config.data_folder / "tables" / config_hash)
             loaded = load(self._config.file, self._registry, text_overrides=older.texts, snapshot_folder=older.folder)
-            # With today's plugins the hash may differ, but the messages refer to the old one.
-            config = replace(loaded, hash=config_hash)
-            return config, await self.build(config, BusServices(config, self._registry, self._clock))
         except (EsbError, msgspec.DecodeError) as error:
-            log.error("configuration %s cannot be loaded any more: %s", config_hash[:12], error)
-            return unavailable
+            log.error(_NOT_LOADED, config_hash[:12], error)
+            return None
+        # With today's plugins the hash may differ, but the messages refer to the old one.
+        return replace(loaded, hash=config_hash)
 
 
 class PlannerChoice:

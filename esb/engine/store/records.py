@@ -237,6 +237,7 @@ class Acceptance(Struct, frozen=True, kw_only=True):
     version: Version | None = None  # for the source; it is not stored
     only_repeat: bool = False
     may_differ: bool = False  # a repeat of `source_id`, or else of the sender's own key, may have another body
+    twins: Sequence[str] = ()  # the other sources that may have brought this message
 
 
 class StoredDelivery(Struct):

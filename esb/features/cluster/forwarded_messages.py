@@ -42,6 +42,7 @@ class ForwardedMessage(Struct, frozen=True, kw_only=True):
     may_differ: bool = False
     urgent: bool = False
     id_seed: str = ""
+    twins: Sequence[str] = ()
 
 
 class AcceptResult(Struct, frozen=True, kw_only=True):
@@ -83,6 +84,7 @@ def to_forwarded(message: Incoming, body: bytes, file: str = "") -> ForwardedMes
         may_differ=message.may_differ,
         urgent=message.urgent,
         id_seed=message.id_seed,
+        twins=message.twins,
     )
 
 
@@ -108,6 +110,7 @@ def to_incoming(item: ForwardedMessage) -> Incoming:
         may_differ=item.may_differ,
         urgent=item.urgent,
         id_seed=item.id_seed,
+        twins=item.twins,
     )
 
 

@@ -13,13 +13,13 @@ from esb.admin.endpoints import Endpoint, scopes
 from esb.admin.request_parsing import BadRequest, parse_action
 from esb.admin.request_types import Action, Count
 from esb.admin.serializers import InformationJson, NamedCount, NamedTime, ProblemJson, WithNext, format_time
-from esb.config.model import RouteSpec
+from esb.config.model import Config
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.quality import daily_figures, field_profile
 from esb.features.quality.daily_figures import DayFigures
 from esb.groups import group_by
-from esb.message.source_names import source_name
+from esb.message.source_names import source_name, source_number
 
 DEFAULT_DAYS: Final = 7
 _RULE_PREFIX: Final = "/"
@@ -85,14 +85,10 @@ async def score_routes(control: ControlBus, request: QualityRequest) -> Quality:
     )
     days_of_route = group_by(found, lambda day: day.route)
     scores = {name: _score_route(days) for name, days in days_of_route.items()}
-    specs = control.config.routes
-    extra_names = {
-        source_name(name, number) for name, route in specs.items() for number in range(1, len(route.sources))
-    }
     routes: list[RouteScore] = [
-        {**scores[name], "sources": _score_sources(scores, specs.get(name))}
+        {**scores[name], "sources": _score_sources(scores, control.config, name)}
         for name in scores
-        if name not in extra_names
+        if not name.startswith("route.")  # the figures of a single source
     ]
     routes.sort(key=lambda item: (-item["refused"] - item["quarantined"], item["name"]))
     news = await list_drift(control)
@@ -144,16 +140,15 @@ async def accept_drift(control: ControlBus, request: AcceptDriftRequest) -> Drif
     return {"agreed": await control.access.commit(accept), "next": "esb quality"}
 
 
-def _score_sources(scores: Mapping[str, Score], route: RouteSpec | None) -> list[SourceScore]:
+def _score_sources(scores: Mapping[str, Score], config: Config, route: str) -> list[SourceScore]:
     """The figures of each source of a route with several. The store has no figures for the first source: they are the
     route's total minus the other sources."""
-    if route is None or len(route.sources) < 2:
+    sources = config.named_sources(route) if route in config.routes else {}
+    if len(sources) < 2:
         return []
-    names = [source_name(route.name, number) for number in range(len(route.sources))]
-    others = [_count_figures(scores[name]) if name in scores else Counter[str]() for name in names[1:]]
-    first = _count_figures(scores[route.name])
-    for other in others:
-        first -= other
+    by_source = {name: _count_figures(score) for name, score in scores.items() if source_number(name, route)}
+    by_source[source_name(route, 0)] = _count_figures(scores[route]) - sum(by_source.values(), Counter[str]())
+    in_order = [by_source.get(name, Counter[str]()) for name in sources]
     return [
         {
             "name": name,
@@ -163,7 +158,7 @@ def _score_sources(scores: Mapping[str, Score], route: RouteSpec | None) -> list
                 {"name": key[1:], "count": n} for key, n in figures.most_common() if key.startswith(_RULE_PREFIX)
             ],
         }
-        for name, spec, figures in zip(names, route.sources, [first, *others], strict=True)
+        for (name, spec), figures in zip(sources.items(), in_order, strict=True)
     ]
 
 

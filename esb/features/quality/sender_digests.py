@@ -22,7 +22,7 @@ from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
 from esb.groups import group_pairs
 from esb.message.masking import Mask
-from esb.message.source_names import receiving_source, source_name
+from esb.message.source_names import receiving_source
 from esb.plugin.sources import Accept, Incoming
 
 IDS_PER_GROUP: Final = 5
@@ -122,9 +122,9 @@ def find_senders(config: Config) -> dict[str, tuple[list[str], float]]:
     """The sources and the period in seconds of each sender."""
     routes = config.routes.values() if config.defaults.digests else ()
     sources = group_pairs(
-        (source.sender, (source_name(route.name, number), float(source.digest)))
+        (source.sender, (name, float(source.digest)))
         for route in routes
-        for number, source in enumerate(route.sources)
+        for name, source in config.named_sources(route.name).items()
         if source.sender
     )
     return {sender: ([name for name, _ in own], min(period for _, period in own)) for sender, own in sources.items()}

@@ -80,7 +80,7 @@ class RepeatFinder:
         folders = [folder for number, folder in find_stores(self._data).items() if number != self._number]
         elsewhere = read_highest_positions(folders, source)
         uids = {
-            at: uid_of_source_id(route, item.source_id)
+            at: uid_of_source_id(route, item.id_seed or item.source_id)
             for at, item in enumerate(messages)
             if item.source_id is not None
             and item.position is not None
@@ -104,7 +104,7 @@ def _unless_reused(db: sqlite3.Connection, first: Stored, message: Incoming) -> 
     if not has_other_body(db, NewBody(data=body, size=len(body)), b"", first):
         return first.uid
     problem = Problem("M270", f"conflict with another body: message {first.uid} had the same id at the source")
-    return replace(message, source_id=f"{message.source_id}/{sha256(body).hexdigest()}", problem=problem)
+    return replace(message, source_id=f"{message.source_id}/{sha256(body).hexdigest()}", id_seed="", problem=problem)
 
 
 class AcceptRequest(Struct, frozen=True, tag="take"):

@@ -26,7 +26,15 @@ from esb.engine.store.encryption import key_names
 from esb.engine.store.encryption.key_names import stored_name, stored_names
 from esb.engine.store.encryption.sealing import cipher_of, read_stored
 from esb.engine.store.outbox.home_records import read_key_nodes
-from esb.engine.store.outbox.rows import DELIVERY_CELLS, HELD_STATES, MESSAGE_CELLS, Draft, HandoverKey, fingerprint
+from esb.engine.store.outbox.rows import (
+    DELIVERY_CELLS,
+    HELD_STATES,
+    MESSAGE_CELLS,
+    Draft,
+    HandoverKey,
+    fingerprint,
+    unpack_values,
+)
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import HOP_ID_PREFIX, Acceptance, MessageState, NewBody, Original, Stored
 from esb.engine.store.sqlite import body_table, cursor_table, uid_index
@@ -36,6 +44,7 @@ from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
 from esb.errors import BodyDamaged, Busy, Conflict, OverLimit
 from esb.message.causes import Cause
 from esb.message.ids import derived_uid, uid_of_source_id
+from esb.message.source_names import receiving_source, source_name
 from esb.message.value_rules import SharedKey, with_keys
 
 MAX_COMPARED_BYTES: Final = 1_000_000
@@ -63,6 +72,8 @@ coalesce(m.id, 0) AS row""")
 _FIND_ENTRY = f"""SELECT {_ENTRY} FROM ledger l LEFT JOIN message m ON m.id = {row_of("l.message")}
 WHERE l.scope = ? AND l.key = ?"""
 _EXPIRY = "SELECT expires FROM ledger WHERE scope = ? AND key = ? AND message = ?"
+_SOURCE_FIELDS = "SELECT source FROM message WHERE id = ? AND uid = ?"
+_ENTRIES_OF_MESSAGE = "SELECT key FROM ledger WHERE message_row = ? AND message = ?"
 _GROUP_KEY = "SELECT node, sha256, expires FROM keyring WHERE scope = ? AND key = ?"
 _KNOWN_KEYS = "SELECT l.scope, l.key FROM {} CROSS JOIN ledger l ON l.scope = column1 AND l.key = column2"
 _SAVE_ENTRIES = BulkInsert(
@@ -185,7 +196,8 @@ def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
         all_keys = [list(islice(stored, len(keys))) for keys in all_keys]
     row_keys = _find_row_keys(transaction, drafts, all_keys)
     known = _known_keys(transaction, names) | row_keys.keys()
-    if known or len(set(names)) < len(names):
+    has_twins = any(draft.acceptance is not None and draft.acceptance.twins for draft in drafts)
+    if known or has_twins or len(set(names)) < len(names):
         return _register_each(transaction, drafts, all_keys=all_keys, known=known, row_keys=row_keys)
     now = transaction.now
     rows = [_entry(draft, name, now) for draft, keys in zip(drafts, all_keys, strict=True) for name in keys]
@@ -220,7 +232,11 @@ def _register_each(
         names = [row_keys.get(name, name) for name in keys]
         first = None if known.isdisjoint(keys) else _find_first(transaction, acceptance, names, in_batch)
         if first is None:
-            fresh.append(draft)
+            at_twin = _find_at_twins(transaction, acceptance, in_batch)
+            if at_twin is None:
+                fresh.append(draft)
+            else:
+                draft.outcome = at_twin
             in_batch.update(dict.fromkeys(keys, draft))
             known.update(keys)
             rows += [_entry(draft, name, transaction.now) for name in keys]
@@ -240,6 +256,25 @@ def _register_each(
             rows += [_entry(draft, name, transaction.now) for name in source_ids]
     _SAVE_ENTRIES.insert(transaction.db, rows)
     return fresh
+
+
+def _find_at_twins(transaction: Transaction, acceptance: Acceptance, in_batch: dict[ScopedKey, Draft]) -> Stored | None:
+    """Returns the message that a twin of the source has brought with the same source message id and body.
+
+    Where a message has an idempotency key, that key decides alone.
+    """
+    if not acceptance.twins or acceptance.key is not None:
+        return None
+    db = transaction.db
+    entries = uid_index.find_entries(db, transaction.uid_filter.maybe_known([acceptance.source_uid]))
+    rows = [row for _, row in entries]
+    for twin in acceptance.twins:
+        by_id = stored_name(db, (SOURCE_ID_SCOPE, f"{twin}:{acceptance.source_id}"))
+        name = _find_row_key(transaction, twin, acceptance.source_uid, rows) or by_id
+        first = _find_first(transaction, acceptance, [name], in_batch)
+        if isinstance(first, Stored) and not has_other_body(db, acceptance.message.body, acceptance.payload, first):
+            return first
+    return None
 
 
 def _refuse_unless_repeated(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
@@ -374,12 +409,32 @@ def _find_row_keys(
         return {}
     row_keys: dict[ScopedKey, ScopedKey] = {}
     for acceptance, name in with_source_id:
-        for row in rows.get(acceptance.source_uid, ()):
-            key = (SOURCE_ID_SCOPE, _row_key(acceptance.source, row))
-            expires = select_value(transaction.db, _EXPIRY, (*key, acceptance.source_uid))
-            if expires is not None and not transaction.is_expired(expires):
-                row_keys[name] = key
+        key = _find_row_key(transaction, acceptance.source, acceptance.source_uid, rows.get(acceptance.source_uid, ()))
+        if key is not None:
+            row_keys[name] = key
     return row_keys
+
+
+def _find_row_key(transaction: Transaction, source: str, uid: str, rows: Sequence[int]) -> ScopedKey | None:
+    """Returns the key `SOURCE;ROW` that a source has for a uid. `rows` are from the index of uids."""
+    for row in reversed(rows):
+        key = (SOURCE_ID_SCOPE, _row_key(source, row))
+        expires = select_value(transaction.db, _EXPIRY, (*key, uid))
+        if expires is not None and not transaction.is_expired(expires):
+            return key
+    return None
+
+
+def find_uids_of_later_sources(db: sqlite3.Connection, route: str, uids: Sequence[str]) -> set[str]:
+    """Returns the uids of messages that another source than the route's first has brought, also of pruned ones."""
+    first = source_name(route, 0)
+    found = set()
+    for uid, row in uid_index.find_entries(db, uids):
+        source = receiving_source(unpack_values(select_value(db, _SOURCE_FIELDS, (row, uid))), route)
+        keys = [key for (key,) in db.execute(_ENTRIES_OF_MESSAGE, (row, uid))]
+        if source != first or (keys and _row_key(first, row) not in keys):
+            found.add(uid)
+    return found
 
 
 def delete_source_ids(transaction: Transaction, route: str, source: str, source_ids: Sequence[str]) -> None:

@@ -10,9 +10,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
+from esb.engine.store.outbox.idempotency import has_other_body
 from esb.engine.store.outbox.rows import Draft
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import SAVED_ELSEWHERE, Stored
+from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance, Stored
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.uid_index import ROWS_OF_UIDS
 
@@ -71,7 +72,7 @@ def without_repeats(transaction: Transaction, drafts: Sequence[Draft]) -> Sequen
     are looked up. Any other repeat fails the insert, and `idempotency.resolve_known_uid` finds it.
     """
     saved: dict[tuple[str, str], int] = {}
-    uids: list[str] = []
+    read_again: list[Acceptance] = []
     for draft in drafts:
         acceptance = draft.acceptance
         if acceptance is None or acceptance.position is None:
@@ -82,10 +83,11 @@ def without_repeats(transaction: Transaction, drafts: Sequence[Draft]) -> Sequen
         if name not in saved:
             saved[name] = _read_one(transaction.db, *name)
         if acceptance.position.offset <= saved[name]:
-            uids.append(acceptance.message.uid)
-    if not uids:
+            read_again.append(acceptance)
+    if not read_again:
         return drafts
-    known = find_stored(transaction.db, uids)
+    known = _find_under_former_uids(transaction.db, read_again)
+    known |= find_stored(transaction.db, [acceptance.message.uid for acceptance in read_again])
     fresh: list[Draft] = []
     for draft in drafts:
         if draft.acceptance is not None and draft.acceptance.message.uid in known:
@@ -93,6 +95,20 @@ def without_repeats(transaction: Transaction, drafts: Sequence[Draft]) -> Sequen
         else:
             fresh.append(draft)
     return fresh
+
+
+def _find_under_former_uids(db: sqlite3.Connection, read_again: Sequence[Acceptance]) -> dict[str, Stored]:
+    """Finds the messages that a later source of a route has stored before 0.9, and returns them by their present uids.
+
+    They have the uids that only the first source gives now, so the body must be equal too.
+    """
+    seeded = {item.source_uid: item for item in read_again if item.source_uid != item.message.uid}
+    found = {}
+    for uid, first in find_stored(db, list(seeded)).items():
+        acceptance = seeded[uid]
+        if not has_other_body(db, acceptance.message.body, acceptance.payload, first):
+            found[acceptance.message.uid] = first
+    return found
 
 
 def find_stored(db: sqlite3.Connection, uids: Sequence[str]) -> dict[str, Stored]:

@@ -54,7 +54,7 @@ async def _store_messages(bus: Bus, frame: InboxFrame, messages: Sequence[Incomi
 
 async def _without_route(bus: Bus, frame: InboxFrame, message: Incoming) -> Acceptance:
     held = NewMessage(
-        uid=uid_of_source_id(frame.route, message.source_id or ""),
+        uid=uid_of_source_id(frame.route, message.id_seed or message.source_id or ""),
         made="source",
         route=frame.route,
         accepted_at=bus.clock.now(),
@@ -65,4 +65,5 @@ async def _without_route(bus: Bus, frame: InboxFrame, message: Incoming) -> Acce
         state="quarantined",
         reason=f"there is no route {frame.route}: it was removed while the message waited for its home",
     )
-    return Acceptance(message=held, source=frame.source, source_id=message.source_id, source_uid=held.uid)
+    source_uid = uid_of_source_id(frame.route, message.source_id or "")
+    return Acceptance(message=held, source=frame.source, source_id=message.source_id, source_uid=source_uid)

@@ -227,7 +227,7 @@ class HomeForwarder:
     async def _foresee(self, item: ForwardedMessage) -> Accepted:
         """The result with the id that the message has at its home, which may be made of its idempotency key."""
         if (plan := await self._acceptor.preparer.preview(to_incoming(item))) is None:
-            return Accepted(id=uid_of_source_id(self._route, item.claim or ""))
+            return Accepted(id=uid_of_source_id(self._route, item.id_seed or item.claim or ""))
         return Accepted(id=plan.message.uid, version=plan.version, variant=_name_variant(plan))
 
 

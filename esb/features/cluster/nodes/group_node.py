@@ -45,6 +45,7 @@ from esb.features.cluster.nodes.publisher import LaneLink, Publisher
 from esb.features.cluster.nodes.receipts import Receipts
 from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
 from esb.features.cluster.nodes.shared_positions import PositionPlacement, SharedPosition
+from esb.features.cluster.nodes.shared_register import SharedRegister
 from esb.features.cluster.nodes.store_mark import StoreMark
 from esb.features.cluster.nodes.topic_bridge import TopicBridge, TopicSharing
 from esb.features.cluster.nodes.write_retry import write_until_done
@@ -142,6 +143,7 @@ def join_group(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clust
         membership=setup.parts.add(node.membership),
         placement=HomePlacement(with_positions, node.homes),
         remote_topics=TopicBridge(node.server, node.topology, setup.running.services.health, setup.store, sharing),
+        group_register=node.register,
         has_shared_keys=node.has_shared_keys,
         wake_key_requests=node.idempotency_keys.wake,
         owns_state=lambda route, group: group is None or node.partitions.may_own(group),
@@ -189,7 +191,8 @@ class GroupNode:
         self.mark = StoreMark(store, self.broker, self.lost_keys.announce_restore)
         self.broker.check_mark, self.broker.write_mark = self._check_connection, self.mark.write
         self.positions: dict[str, SharedPosition] = {}
-        self.position_of = partial(SharedPosition, store, services, self.broker)
+        self.register = SharedRegister(self.broker)
+        self.position_of = partial(SharedPosition, store, services, self.broker, self.register)
         peers.message_handlers["keys"] = self.idempotency_keys.on_decision
         self.on_config: list[Callable[[], None]] = []
         self.consumers: dict[str, DeliveryConsumer] = {}
@@ -408,6 +411,7 @@ class GroupNode:
 
     async def _check_connection(self) -> None:
         await self.mark.check()
+        self.register.has_reached_broker = True
         self._local_deliveries.on_mark_checked()
         await self.homes.update()
 
@@ -425,6 +429,7 @@ class GroupNode:
         self.broker.consume(self.topology.dead_frame_queue, self._on_dead_frame, prefetch=1)
         start_task(self.broker.run(), "broker")
         start_task(self.mark.run(), "mark")
+        start_task(self.register.run(), "register")
         start_task(self.idempotency_keys.run(), "idempotency keys")
         start_task(self.partitions.run(), "partitions")
         start_task(self.homes.run(), "homes")

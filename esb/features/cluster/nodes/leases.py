@@ -32,16 +32,7 @@ LOST_TIMEOUT_S = 30.0
 lost connection of this node as open for this long."""
 
 
-class NodeShare(Share):
-    """The share of a source in a group. `has_checkpoint` is set once the source has asked for it."""
-
-    has_checkpoint = False
-
-    async def before_checkpoint(self) -> None:
-        self.has_checkpoint = True
-
-
-class LeasedShare(NodeShare):
+class LeasedShare(Share):
     """The share of a source that is held by a lease: all of its objects. `end` closes the source. `is_borrowed` is set
     if it runs here only on condition that it has no checkpoint."""
 
@@ -195,5 +186,5 @@ class NodePlacement:
 
     def _lease(self, state: SourceState) -> AbstractAsyncContextManager[Share]:
         if not state.spec.runs_on_one_node:
-            return nullcontext(NodeShare())
+            return nullcontext(Share())
         return self._leases.lease_source(state.name, state.spec)

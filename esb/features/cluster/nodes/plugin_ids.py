@@ -31,11 +31,11 @@ from msgspec.structs import replace
 from esb.engine.ingress.ingress_context import ClosableAccept
 from esb.engine.store.sqlite import uid_index
 from esb.engine.store.store import Store
-from esb.features.cluster.nodes.leases import NodeShare
 from esb.features.cluster.nodes.read_ids import DIGEST_BYTES, Results
 from esb.message.guesses import note_guess
 from esb.message.ids import uid_of_source_id
-from esb.plugin.sources import Accepted, Body, Incoming
+from esb.message.source_names import seed_at_source
+from esb.plugin.sources import Accepted, Body, Incoming, Share
 
 MAX_BODIES: Final = 2000
 """Different bodies that a source remembers, and passes on with its position."""
@@ -75,13 +75,14 @@ class SeedingAccept(Struct, frozen=True, kw_only=True):
 
     accept: ClosableAccept
     route: str
+    source: str
     rereads: bool | None
     is_strict: Callable[[], bool]
     """Is asked each time, because a source can outlive a change of its route."""
     is_on_every_node: bool
     has_home: Callable[[], bool]
     node_id: str
-    share: NodeShare
+    share: Share
     bodies: RecentBodies
     rewound_store: Store | None
     """Set once a checkpoint has gone back. The store then takes a known message as new, which needs its own id."""
@@ -107,13 +108,17 @@ class SeedingAccept(Struct, frozen=True, kw_only=True):
             return messages
         seeds = [await self._choose_seed(message) for message in messages]
         if self.rewound_store is not None:
-            by_uid = {uid_of_source_id(self.route, seed): seed for seed in seeds if seed}
+            by_uid = {uid: seed for seed in seeds if seed for uid in self._uids_of(seed)}
             entries = await self.rewound_store.read(partial(uid_index.find_entries, uids=list(by_uid)))
             taken = {by_uid[uid] for uid, _ in entries}
             seeds = [uuid4().hex if seed in taken else seed for seed in seeds]
         if self.is_on_every_node and self.has_home() and not self._may_repeat():
             messages = list(map(self._with_node, messages))
         return [replace(message, id_seed=seed) for message, seed in zip(messages, seeds, strict=True)]
+
+    def _uids_of(self, seed: str) -> list[str]:
+        """The engine may add the name of the source to a seed."""
+        return [uid_of_source_id(self.route, text) for text in (seed, seed_at_source(self.source, seed))]
 
     def _with_node(self, message: Incoming) -> Incoming:
         if not self._needs_seed(message):

@@ -34,9 +34,9 @@ from esb.engine.peers import Disconnected
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
-from esb.features.cluster.nodes.leases import NodeShare
 from esb.features.cluster.nodes.plugin_ids import RecentBodies, SeedingAccept
 from esb.features.cluster.nodes.read_ids import ReadIds, SkippingAccept
+from esb.features.cluster.nodes.shared_register import SharedRegister
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
 from esb.features.cluster.rabbitmq.interfaces import Broker, MarkBroker, MarkUnavailable, Rejected, Unconfirmed
 from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES
@@ -115,12 +115,10 @@ class PositionPlacement(Struct, frozen=True):
     services: BusServices
     node_id: str
     has_home: Callable[[str], bool]
-    shares: dict[str, Share] = {}
 
     @asynccontextmanager
     async def __call__(self, state: SourceState) -> AsyncIterator[Share]:
         async with self.placement(state) as share:
-            self.shares[state.name] = share
             if not state.spec.has_shared_position or is_spare_worker(self.worker, state.spec):
                 yield share
                 return
@@ -133,19 +131,19 @@ class PositionPlacement(Struct, frozen=True):
 
     def wrap_source(self, accept: ClosableAccept, state: SourceState, context: IngressContext) -> ClosableAccept:
         accept = self._with_skipping(accept, state)
-        share = self.shares.get(state.name)
-        if not isinstance(share, NodeShare) or self.services.registry.is_shipped(state.spec.component):
+        if self.services.registry.is_shipped(state.spec.component):
             return accept
         position = self.running.get(state.name)
         return SeedingAccept(
             accept=accept,
             route=state.route.name,
+            source=state.name,
             rereads=state.spec.rereads,
             is_strict=lambda: self.services.config.is_strict(state.route.name),
             is_on_every_node=not state.spec.runs_on_one_node,
             has_home=lambda: self.has_home(state.route.name),
             node_id=self.node_id,
-            share=share,
+            share=state.share,
             bodies=RecentBodies() if position is None else position.bodies,
             rewound_store=context.store if position is not None and position.id_suffix else None,
         )
@@ -168,7 +166,9 @@ class SharedPosition:
     """The position of one source. `problem` is the reason why the broker lacks it. The version is saved
     as a checkpoint, so that the workers of a machine share it, and a backup has it."""
 
-    def __init__(self, store: Store, services: BusServices, broker: MarkBroker, state: SourceState) -> None:
+    def __init__(
+        self, store: Store, services: BusServices, broker: MarkBroker, register: SharedRegister, state: SourceState
+    ) -> None:
         self.problem = self.id_suffix = ""
         self.ids = ReadIds()
         self.bodies = RecentBodies()
@@ -177,6 +177,7 @@ class SharedPosition:
         self._store = store
         self._services = services
         self._broker = broker
+        self._register = register
         self._state = state
         self._source = state.name
         self._frames = FrameCipher(store.cipher)
@@ -315,6 +316,7 @@ class SharedPosition:
 
     async def _read_broker(self) -> Position:
         """Has the number 0 if the broker has no position. Raises MarkUnavailable."""
+        await self._register.confirm(self._state.route.name)
         data = await self._broker.read_mark(self._source)
         try:
             return Position() if data is None else msgspec.msgpack.decode(self._frames.open(data).data, type=Position)

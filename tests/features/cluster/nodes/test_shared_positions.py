@@ -18,15 +18,18 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from msgspec.structs import replace
+from support.branches import Branches
 from support.memory_broker import Cluster, MemoryBroker
 from support.nodes import BEGIN, Node, controlled
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
 from esb import Accept, Accepted, Busy, Component, Context, Incoming, hook
+from esb.engine.cluster import GroupRegister
 from esb.engine.store.maintenance import MIN_RETAINED_IDS
 from esb.features.cluster.nodes.read_ids import ReadIds, SkippingAccept
 from esb.features.cluster.nodes.shared_positions import Position, Version
+from esb.features.cluster.nodes.shared_register import SharedRegister
 from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Double
@@ -54,8 +57,8 @@ class Shop:
         return sorted(msgspec.json.decode(body)["id"] for body in self.target.bodies)
 
     @asynccontextmanager
-    async def node(self, name: str) -> AsyncIterator[Node]:
-        route = f'[route.orders]\nto = ["erp"]\n[route.orders.from]\n{self.source}'
+    async def node(self, name: str, route: str = "") -> AsyncIterator[Node]:
+        route = route or f'[route.orders]\nto = ["erp"]\n[route.orders.from]\n{self.source}'
         text = f'{self.begin}[target.erp]\nmemory = "erp"\n{self.target_keys}{route}'
         async with controlled(self.folder, self.url, text, self.group, name, {"erp": self.target}) as node:
             yield node
@@ -573,3 +576,41 @@ async def test_a_stop_before_the_first_position_declares_its_queue(
     shop = Shop(tmp_path, broker.url)
     await shop.take_turns("ab")
     assert shop.delivered == [1, 2]
+
+
+async def sell_at(shop: Shop, branches: Branches, name: str, sources: str) -> None:
+    """A node runs alone with these sources, until it has delivered a new row of each."""
+
+    def delivered() -> list[tuple[str, int]]:
+        return sorted((row["branch"], row["id"]) for row in map(msgspec.json.decode, shop.target.bodies))
+
+    async def is_done() -> bool:
+        is_shared = await node.bus.cluster.node.broker.read_mark("register") is not None
+        return is_shared and set(delivered()) == set(branches.sold) and not await node.unsettled()
+
+    branches.sell(sources)
+    async with shop.node(name, branches.route(sources)) as node:
+        await until(is_done)
+    assert delivered() == sorted(branches.sold)
+
+
+async def test_a_new_node_finds_the_position_of_a_source_that_has_moved(broker: Rabbit, tmp_path: Path) -> None:
+    shop = Shop(tmp_path, broker.url)
+    branches = Branches(tmp_path)
+    branches.sell("xxx")
+    for name, sources in (("a", "xy"), ("b", "y"), ("a", "zyx")):
+        await sell_at(shop, branches, name, sources)
+
+
+async def test_a_node_that_has_named_its_sources_alone_takes_no_position_of_another_source(
+    shop: Shop, cluster: Cluster, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    branches = Branches(shop.folder)
+    branches.sell("xxx")
+    await sell_at(shop, branches, "a", "xy")
+    marks = dict(cluster.marks)
+    monkeypatch.setattr(SharedRegister, "read", GroupRegister.read)
+    async with shop.node("b", branches.route("y")) as node:
+        await until(lambda: "other names for the sources of route sales" in caplog.text)
+        await until(node.accepted)
+    assert all(cluster.marks[name] == marks[name] for name in ("register", "route.sales"))

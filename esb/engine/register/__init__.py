@@ -1,0 +1,5 @@
+"""The register: which part of the configuration owns which stored name, and so the positions and ids under it.
+
+`matching.py` has the record and its pure rules, `source_marks.py` describes a source for them, and `keeper.py` reads
+and saves the record at a start and at a reload. `own_ids.py` makes the message ids of a source from its name.
+"""

@@ -1,0 +1,116 @@
+"""Reads and saves the register of a running bus."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from functools import partial
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.config.model import Config
+from esb.engine.cluster import Cluster
+from esb.engine.register.matching import REGISTER_OWNER, Register, decode_register, merge
+from esb.engine.register.source_marks import match_config, with_numbers
+from esb.engine.routing.plan_registry import PlanRegistry
+from esb.engine.running_config import RunningConfig
+from esb.engine.store.config_changes import read_history
+from esb.engine.store.outbox.idempotency import find_uids_of_later_sources
+from esb.engine.store.reader import query_store
+from esb.engine.store.store import Store
+from esb.errors import StoreError
+from esb.message.ids import uid_of_source_id
+from esb.message.source_names import source_name
+
+log = logging.getLogger("esb.sources")
+
+
+class RegisterKeeper:
+    """Each worker matches for itself. They agree, because a second match of one configuration changes nothing."""
+
+    def __init__(self, running: RunningConfig, store: Store, planners: PlanRegistry, cluster: Cluster) -> None:
+        self._running = running
+        self._store = store
+        self._planners = planners
+        self._cluster = cluster
+        self._group = cluster.group_register
+        self._is_retired = not 1 <= cluster.workers.number <= cluster.workers.count
+        self._current = Register()
+
+    async def start(self) -> None:
+        """Gives the sources of the running configuration their numbers. Raises StoreError."""
+        running = self._running
+        register = await self.match(running.config)
+        running.config = running.services.config = with_numbers(running.config, register)
+        try:
+            await self.save(register)
+        except (StoreError, OSError):
+            # A bus with a full disk must start. Numbers that are only the places follow from its history again.
+            if running.config.source_numbers:
+                raise
+            self._current = register
+
+    async def match(self, config: Config) -> Register:
+        """Returns the register for a configuration, and saves nothing."""
+        if match_config(self._current, config) == self._current:
+            return self._current
+        known = await self._read()
+        if not known.sources:
+            known = await self._derive_from_history(config)
+        return match_config(merge(known, await self._group.read()), config)
+
+    async def save(self, register: Register) -> None:
+        """Saves the result of `match`, before its sources run. Raises StoreError."""
+        if register != self._current and not self._is_retired:
+            before = await self._read()
+            if register != before:
+                await self._running.services.save_checkpoint(REGISTER_OWNER, msgspec.json.encode(register))
+                _log_changes(before, register)
+            self._group.publish(register)
+        self._current = register
+
+    def had_common_ids(self, route: str) -> bool:
+        """Whether several sources of a route have made their message ids alike, before 0.9."""
+        return route in self._current.sources and self._current.sources[route].had_common_ids
+
+    async def find_taken_ids(self, route: str, source_ids: Sequence[str]) -> set[str]:
+        """Returns the source message ids of a route's first source whose message ids another source may have used.
+
+        The second table may have been at row 900 before 0.9, and the first at row 500. Raises StoreError.
+        """
+        if not self.had_common_ids(route):
+            return set()
+        if self._cluster.node.is_clustered:
+            return set(source_ids)  # the stores of other nodes cannot be asked
+        by_uid = {uid_of_source_id(route, source_id): source_id for source_id in source_ids}
+        query = partial(find_uids_of_later_sources, route=route, uids=list(by_uid))
+        taken = await self._store.read(query)
+        workers = self._cluster.workers
+        for number in (*workers.others, *workers.find_retired()):
+            taken |= await asyncio.to_thread(query_store, workers.store_folder(number), query)
+        return {by_uid[uid] for uid in taken}
+
+    async def _read(self) -> Register:
+        return decode_register(await self._running.services.checkpoint(REGISTER_OWNER, ""))
+
+    async def _derive_from_history(self, config: Config) -> Register:
+        """A store from before 0.9 has no register. Its numbers are the places in the configuration that ran last."""
+        changes = await self._store.query(read_history, 1)
+        if not changes:
+            return Register()
+        last_hash = changes[0].plan.after
+        last = config if last_hash == config.hash else await self._planners.load_stored(last_hash)
+        routes = match_config(Register(), last or config).sources
+        return Register({name: replace(item, had_common_ids=len(item.present) > 1) for name, item in routes.items()})
+
+
+def _log_changes(before: Register, after: Register) -> None:
+    for route, earlier in before.sources.items():
+        numbers = after.sources.get(route, earlier).numbers
+        if numbers != earlier.numbers:
+            names = ", ".join(source_name(route, number) for number in numbers)
+            log.info("the sources of route %s are now, in their order: %s", route, names)
+        for number in set(earlier.numbers).difference(numbers):
+            log.info("%s is removed; no other source gets its position", source_name(route, number))

@@ -1,0 +1,135 @@
+"""Finds the sources of a changed `from` in the register. Pure.
+
+A source gets a number when it first runs, and keeps it wherever it moves in the list. Its name is made of that number
+(`esb.message.source_names`), and all that is stored for the source is under this name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from itertools import count
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+REGISTER_OWNER: Final = "register"
+"""The register is saved as the checkpoint of this name, so that workers share it and a backup has it."""
+
+
+class Marks(Struct, frozen=True):
+    """The facts by which a source is recognised. All but `kind` are digests, each of fewer settings than the last."""
+
+    kind: str
+    settings: str
+    options: str
+    address: str
+
+
+class Entry(Struct, frozen=True):
+    number: int
+    marks: Marks
+
+
+class RouteSources(Struct, frozen=True):
+    """The sources of a route in the order of `from`, and the removed ones, whose numbers no other source gets.
+
+    `revision` counts the changes of `numbers`. With `had_common_ids` it had several sources before 0.9.
+    """
+
+    present: tuple[Entry, ...] = ()
+    left_behind: tuple[Entry, ...] = ()
+    revision: int = 0
+    had_common_ids: bool = False
+
+    @property
+    def numbers(self) -> tuple[int, ...]:
+        return tuple(entry.number for entry in self.present)
+
+
+class Register(Struct, frozen=True):
+    """`sources` is by route. A removed route stays in it, as its positions stay in the store."""
+
+    sources: dict[str, RouteSources] = {}
+
+
+def decode_register(saved: bytes | None) -> Register:
+    return msgspec.json.decode(saved or b"{}", type=Register)
+
+
+def match(register: Register, wanted: Mapping[str, Sequence[Marks]]) -> Register:
+    """Returns the register for a configuration with these sources, by route."""
+    routes = dict(register.sources)
+    for route, marks in wanted.items():
+        routes[route] = match_sources(routes.get(route, RouteSources()), marks)
+    return replace(register, sources=routes)
+
+
+def merge(own: Register, group: Register) -> Register:
+    """Returns the newer record of each route. Where the numbers agree, a node keeps its own marks, because its
+    addresses may differ from those of other nodes."""
+    routes = dict(own.sources)
+    for route, theirs in group.sources.items():
+        ours = routes.get(route, RouteSources())
+        is_rival = theirs.revision == ours.revision and _gives_other_numbers(theirs, ours)
+        if theirs.revision > ours.revision or is_rival:
+            routes[route] = theirs
+    return replace(own, sources=routes)
+
+
+def find_renumbered(own: Register, group: Register) -> set[str]:
+    """Returns the routes whose sources would have had other numbers, if the group's register had been known."""
+    merged = merge(own, group).sources
+    return {route for route, ours in own.sources.items() if _gives_other_numbers(merged[route], ours)}
+
+
+def _gives_other_numbers(theirs: RouteSources, ours: RouteSources) -> bool:
+    return match_sources(theirs, [entry.marks for entry in ours.present]).numbers != ours.numbers
+
+
+def match_sources(before: RouteSources, wanted: Sequence[Marks]) -> RouteSources:
+    """Gives each wanted source the number that it had before, or one that the route has never used."""
+    known = (*before.present, *before.left_behind)
+    numbers: dict[int, int] = {}
+    for rule in (_with_equal_settings, _with_equal_options, _with_sole_address, _edited_in_place):
+        for place in range(len(wanted)):
+            free = [entry for entry in rule(before, wanted, place) if entry.number not in numbers.values()]
+            if free:
+                numbers.setdefault(place, free[0].number)
+    unused = count(len(known))
+    present = []
+    for place, marks in enumerate(wanted):
+        present.append(Entry(numbers[place] if place in numbers else next(unused), marks))
+    left_behind = tuple(entry for entry in known if entry.number not in numbers.values())
+    after = replace(before, present=tuple(present), left_behind=left_behind)
+    return after if after.numbers == before.numbers else replace(after, revision=before.revision + 1)
+
+
+def _with_equal_settings(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
+    return [entry for entry in (*before.present, *before.left_behind) if entry.marks == wanted[place]]
+
+
+def _with_equal_options(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
+    return [entry for entry in (*before.present, *before.left_behind) if entry.marks.options == wanted[place].options]
+
+
+def _with_sole_address(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
+    """An address names a source only if no other source has it, before or after the change."""
+    address = wanted[place].address
+    found = [entry for entry in before.present if entry.marks.address == address]
+    is_sole = len(found) == 1 and [marks.address for marks in wanted].count(address) == 1
+    return found if is_sole else []
+
+
+def _edited_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
+    """A source with a new address continues, as after the move of a server. Its place names it only if the list has
+    kept its length, or the places of all sources of this kind."""
+    earlier = [entry.marks for entry in before.present]
+    kind = wanted[place].kind
+    has_same_shape = len(earlier) == len(wanted) or _places_of(kind, earlier) == _places_of(kind, wanted)
+    return [before.present[place]] if has_same_shape else []
+
+
+def _places_of(kind: str, sources: Sequence[Marks]) -> list[int]:
+    return [place for place, marks in enumerate(sources) if marks.kind == kind]

@@ -1,0 +1,96 @@
+"""Keeps the messages of a route's sources apart, whose source message ids may be equal by chance.
+
+The id of a message is made of its route and its source message id. For each source but the first, the name of the
+source is added by `id_seed`. The source message id stays as it is, so a store from before 0.9 still recognises it.
+
+Two sources may also bring the same message, which then has the same source message id and the same body. These sources
+are `twins`. A source with a checkpoint or a position counts for itself, so its twins are only those that read the same
+location. Any other source may have its ids from the sender.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+
+from msgspec.structs import replace
+
+from esb.config.model import SourceSpec
+from esb.engine.ingress.ingress_context import ClosableAccept
+from esb.engine.ingress.source_runner import SourceState
+from esb.engine.register.keeper import RegisterKeeper
+from esb.engine.running_config import RunningConfig
+from esb.message.source_names import seed_at_source, source_name
+from esb.plugin.sources import Accepted, Incoming
+
+
+class OwnIdsAccept:
+    """Sets `id_seed` and `twins`. A source stays open while its route gains or loses other sources."""
+
+    def __init__(
+        self, accept: ClosableAccept, state: SourceState, running: RunningConfig, register: RegisterKeeper
+    ) -> None:
+        self._accept = accept
+        self._state = state
+        self._running = running
+        self._register = register
+        self._in_order = asyncio.Lock()
+        """Keeps a call from overtaking an earlier one while that reads the store."""
+        self._is_first = state.name == source_name(state.route.name, 0)
+        self._has_ids_of_esb = running.registry.is_shipped(state.spec.component) or "subscription" in state.spec.traits
+
+    def close(self) -> None:
+        self._accept.close()
+
+    async def __call__(self, message: Incoming, /) -> Accepted:
+        [message] = await self._set_apart([message])
+        return await self._accept(message)
+
+    async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
+        return await self._accept.many(await self._set_apart(messages))
+
+    async def many_after(
+        self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /
+    ) -> Sequence[Accepted | Exception]:
+        return await self._accept.many_after(await self._set_apart(messages), earlier)
+
+    async def _set_apart(self, messages: Sequence[Incoming]) -> Sequence[Incoming]:
+        route = self._state.route
+        if self._is_first and len(route.sources) == 1 and not self._register.had_common_ids(route.name):
+            return messages
+        source_ids = [str(message.source_id) for message in messages if self._may_collide(message)]
+        if not source_ids:
+            return messages
+        taken = set(source_ids)
+        if self._is_first:
+            async with self._in_order:
+                taken = await self._register.find_taken_ids(route.name, source_ids)
+        twins = self._find_twins()
+        return [self._with_own_id(item, taken, twins) if self._may_collide(item) else item for item in messages]
+
+    def _may_collide(self, message: Incoming) -> bool:
+        """Without `may_differ`, the id of a shipped source is unique, or has a digest of the body."""
+        return message.source_id is not None and (message.may_differ or not self._has_ids_of_esb)
+
+    def _with_own_id(self, message: Incoming, taken: set[str], twins: Sequence[str]) -> Incoming:
+        seed = message.id_seed
+        if message.source_id in taken:
+            seed = seed_at_source(self._state.name, seed or str(message.source_id))
+        return replace(message, id_seed=seed, twins=twins if message.position is None else ())
+
+    def _find_twins(self) -> list[str]:
+        state = self._state
+        config = self._running.config
+        others = config.named_sources(state.route.name) if state.route.name in config.routes else {}
+        others.pop(state.name, None)
+        if not state.share.has_checkpoint:
+            return list(others)
+        return [name for name, other in others.items() if self._reads_same_location(other)]
+
+    def _reads_same_location(self, other: SourceSpec) -> bool:
+        own = self._state.spec
+        if own.component.name != other.component.name:
+            return False
+        if own.component.locations is None:
+            return self._has_ids_of_esb  # all timers read one clock, but what a plugin reads is unknown
+        return any(location in other.locations for location in own.locations)

@@ -1,0 +1,69 @@
+"""Describes the sources of a configuration for the register, and gives them the numbers that it has for them. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import fields, replace
+
+from esb.config.model import Config, SourceSpec
+from esb.engine.register.matching import Marks, Register, match
+
+
+def match_config(register: Register, config: Config) -> Register:
+    """Returns the register for this configuration. A stopped route is left as it is: it may lack some sources."""
+    wanted = {
+        name: [marks_of(source) for source in route.sources]
+        for name, route in config.routes.items()
+        if route.sources and name not in config.stopped_routes
+    }
+    return match(register, wanted)
+
+
+def with_numbers(config: Config, register: Register) -> Config:
+    """Returns the configuration with the numbers of its sources. `register` is the result of `match_config`."""
+    numbers = {}
+    for name, route in config.routes.items():
+        found = register.sources[name].numbers if name in register.sources else ()
+        if len(found) == len(route.sources) and found != tuple(range(len(found))):
+            numbers[name] = found
+    return config if numbers == config.source_numbers else replace(config, source_numbers=numbers)
+
+
+def marks_of(source: SourceSpec) -> Marks:
+    kind = source.component.name
+    address = (kind, source.name or (source.main_value, source.locations))
+    options = (kind, source.name, source.options, source.auth)
+    settings = (options, source.every, source.node)
+    return Marks(kind, settings=_digest(settings), options=_digest(options), address=_digest(address))
+
+
+def _digest(value: object) -> str:
+    return hashlib.sha256(ascii(_as_texts(value)).encode()).hexdigest()[:16]
+
+
+def _as_texts(value: object) -> object:
+    """Returns nested lists of texts that are the same in each process."""
+    if isinstance(value, Struct):
+        return _as_texts(_stated_fields(value))
+    if isinstance(value, Mapping):
+        return sorted(map(_as_texts, value.items()), key=ascii)
+    if isinstance(value, (set, frozenset)):
+        return sorted(map(_as_texts, value), key=ascii)
+    if isinstance(value, (list, tuple)):
+        return list(map(_as_texts, value))
+    return str(value)
+
+
+def _stated_fields(options: Struct) -> dict[str, object]:
+    """Leaves out the defaults, so that a release with a further option keeps the digest."""
+    stated = {}
+    for field in fields(options):
+        default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
+        value = getattr(options, field.name)
+        if value != default:
+            stated[field.encode_name] = value
+    return stated

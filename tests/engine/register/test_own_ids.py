@@ -1,0 +1,199 @@
+"""The sources of a route have their own ids and positions, and count a message that both bring once."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, nullcontext
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec import Struct
+from support.branches import Branches
+from support.waiting import hang, until
+
+from esb import Accept, Accepted, Component, Context, Incoming, Position, hook
+from esb.config.loader import load
+from esb.engine.register.keeper import RegisterKeeper
+from esb.engine.register.own_ids import OwnIdsAccept
+from esb.message.ids import uid_of_source_id
+from esb.plugin.registry import load_plugins
+from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
+
+pytestmark = pytest.mark.slow
+
+CONFIG = 'esb = 2\n[target.erp]\nmemory = "erp"\n[route.sales]\nowner = "a"\nto = ["erp"]\nfrom = [{}]\n'
+
+
+class Options(Struct, frozen=True, forbid_unknown_fields=True):
+    feed: str
+
+
+class Feed(Struct):
+    running: dict[str, tuple[Accept, Context]]
+    name: str
+    context: Context
+
+    async def run(self, accept: Accept) -> None:
+        self.running[self.name] = accept, self.context
+        try:
+            await hang()
+        finally:
+            del self.running[self.name]
+
+
+class Feeds:
+    """A plugin, for whose sources the test acts."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.running: dict[str, tuple[Accept, Context]] = {}
+
+    @hook
+    def esb_sources(self) -> list[Component[Any]]:
+        def open_feed(options: Options, context: Context) -> nullcontext[Feed]:
+            return nullcontext(Feed(self.running, options.feed, context))
+
+        return [
+            Component(
+                kind="source",
+                name="feed",
+                about="A feed",
+                options=Options,
+                main="feed",
+                open=open_feed,
+                example='from = { feed = "a" }',
+            )
+        ]
+
+    @asynccontextmanager
+    async def bus(self, names: str) -> AsyncIterator[Harness]:
+        registry = load_plugins(extra=[self])
+        config = load(write_config(self.folder, with_feeds(names), {}), registry)
+        async with open_config_harness(config, registry, self.folder, sources=True) as bus:
+            yield bus
+
+    async def bring(self, name: str, body: bytes, **fields: Any) -> Accepted:
+        accept, _ = await until(lambda: self.running.get(name))
+        return await accept(Incoming(body=body, source_id="1", **fields))
+
+    async def checkpoint(self, name: str) -> bytes | None:
+        _, context = await until(lambda: self.running.get(name))
+        return await context.checkpoint()
+
+
+def with_feeds(names: str) -> str:
+    return CONFIG.format(", ".join(f'{{ feed = "{name}" }}' for name in names))
+
+
+@pytest.fixture
+def feeds(tmp_path: Path) -> Feeds:
+    return Feeds(tmp_path)
+
+
+FIELDS = pytest.mark.parametrize("fields", [{}, {"may_differ": True}, {"position": Position("p", 1)}])
+
+
+@FIELDS
+async def test_equal_ids_of_two_sources_are_two_messages(feeds: Feeds, fields: dict[str, Any]) -> None:
+    async with feeds.bus("ab") as bus:
+        results = [await feeds.bring(name, name.encode(), **fields) for name in "baba"]
+        await bus.settled()
+        assert sorted(bus.targets["erp"].bodies) == [b"a", b"b"]
+    assert [result.duplicate for result in results] == [False, False, True, True]
+    assert results[1].id == uid_of_source_id("sales", "1")
+
+
+async def test_sources_with_checkpoints_count_for_themselves(feeds: Feeds) -> None:
+    async with feeds.bus("ab"):
+        for name in "ab":
+            await feeds.checkpoint(name)
+            assert not (await feeds.bring(name, b"door opened")).duplicate
+
+
+@pytest.mark.parametrize("order", ["abc", "cba"])
+@pytest.mark.parametrize("is_one_commit", [False, True])
+async def test_a_message_in_several_queues_counts_once(feeds: Feeds, order: str, is_one_commit: bool) -> None:
+    async with feeds.bus("abc") as bus:
+        await until(lambda: len(feeds.running) == 3)
+        calls = [feeds.bring(name, b"order") for name in order * 2]
+        results = await asyncio.gather(*calls) if is_one_commit else [await call for call in calls]
+        await bus.settled()
+        assert bus.targets["erp"].bodies == [b"order"]
+    assert len({result.id for result in results}) == 1
+
+
+@FIELDS
+async def test_a_message_with_the_id_of_an_earlier_release_is_not_repeated(
+    feeds: Feeds, fields: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with feeds.bus("ab"):
+        with monkeypatch.context() as earlier:
+            earlier.setattr(OwnIdsAccept, "_may_collide", lambda self, message: False)
+            first = await feeds.bring("b", b"b", **fields)
+        again = await feeds.bring("b", b"b", **fields)
+    assert (again.id, again.duplicate) == (first.id, True)
+
+
+@FIELDS
+async def test_an_id_that_a_later_source_took_in_an_earlier_release_drops_nothing(
+    feeds: Feeds, fields: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with feeds.bus("ab") as bus:
+        with monkeypatch.context() as earlier:
+            earlier.setattr(OwnIdsAccept, "_may_collide", lambda self, message: False)
+            await feeds.bring("b", b"b", **fields)
+        monkeypatch.setattr(RegisterKeeper, "had_common_ids", lambda self, route: True)
+        results = [await feeds.bring("a", b"a", **fields) for _ in range(2)]
+        await bus.settled()
+        assert sorted(bus.targets["erp"].bodies) == [b"a", b"b"]
+    assert [result.duplicate for result in results] == [False, True]
+
+
+@pytest.mark.parametrize("names", ["b", "cab", "ba"])
+@pytest.mark.parametrize("is_reload", [False, True])
+async def test_a_source_keeps_its_checkpoint_and_ids_when_it_moves(feeds: Feeds, names: str, is_reload: bool) -> None:
+    async def check() -> None:
+        for name in names:
+            assert await feeds.checkpoint(name) == {"a": b"a", "b": b"b"}.get(name)
+        assert (await feeds.bring("b", b"b")).duplicate
+
+    async with feeds.bus("ab") as bus:
+        for name in "ab":
+            await feeds.bring(name, name.encode(), checkpoint=name.encode())
+        if is_reload:
+            await bus.apply_config(with_feeds(names))
+            await check()
+    async with feeds.bus(names):
+        await check()
+
+
+async def has_checkpoints(bus: Harness) -> bool:
+    return all([await bus.bus.services.checkpoint(state.name, "") for state in bus.bus.inbound.sources])
+
+
+@pytest.mark.parametrize(
+    ("second", "reads", "count"),
+    [("b", 'table = "sales"', 2), ("b", 'query = "SELECT id FROM sales"', 2), ("a", 'table = "sales"', 1)],
+)
+async def test_only_a_row_of_the_same_table_counts_once(tmp_path: Path, second: str, reads: str, count: int) -> None:
+    branches = Branches(tmp_path)
+    branches.sell("ab")
+    sources = f"{branches.source('a', reads)}, {branches.source(second, f'{reads}, page = 9')}"
+    async with open_harness(CONFIG.format(sources), sources=True) as bus:
+        await until(lambda: has_checkpoints(bus))
+        await bus.settled()
+        assert len(bus.targets["erp"].bodies) == count
+
+
+@pytest.mark.parametrize(("body", "expected"), [("a", [b"a"]), ("b", [b"a", b"b"])])
+async def test_two_timers_at_one_instant_count_once_only_with_one_body(body: str, expected: list[bytes]) -> None:
+    sources = f'{{ timer = "t", every = "1h", body = "a" }}, {{ timer = "t", cron = "0 * * * *", body = "{body}" }}'
+    async with open_harness(CONFIG.format(sources), sources=True) as bus:
+        await until(lambda: all(state.schedule for state in bus.bus.inbound.sources))
+        await bus.settled()
+        await bus.advance(3600)
+        await until(lambda: has_checkpoints(bus))
+        await bus.settled()
+        assert sorted(bus.targets["erp"].bodies) == expected

@@ -1,0 +1,58 @@
+"""The sources of a route keep their rows apart through an upgrade and changes of `from`, with and without workers."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+
+import pytest
+from support.branches import Branches
+from support.bus_process import ESB, BusProcess, Peer, typed
+from support.releases import unpack_source
+from support.waiting import until
+
+pytestmark = pytest.mark.slow
+
+WITHOUT_REGISTER = "82e84bf9"
+
+
+@pytest.mark.parametrize("workers", [pytest.param("1", marks=pytest.mark.soak), "2"])
+async def test_each_row_arrives_once_under_its_own_id(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, workers: str
+) -> None:
+    branches = Branches(tmp_path)
+    peer = Peer()
+    run = ["run", "--workers", workers]
+    old_source = {"PYTHONPATH": str(unpack_source(WITHOUT_REGISTER, tmp_path_factory.mktemp("source")))}
+
+    def configure(names: str) -> None:
+        target = f'[target.erp]\nhttp = "POST {peer.address}/"\nid_header = "Idempotency-Key"\n'
+        (tmp_path / "routes.toml").write_text(f"esb = 2\n{target}{branches.route(names)}")
+
+    def arrived() -> list[tuple[str, int]]:
+        return sorted((row["branch"], row["id"]) for row in map(json.loads, peer.arrivals))
+
+    async def sell(names: str) -> None:
+        branches.sell(names)
+        await until(lambda: set(arrived()) == set(branches.sold))
+
+    async with peer.serving():
+        configure("ab")
+        branches.sell("bbbb")
+        async with BusProcess(tmp_path, [*ESB, *run], old_source).running() as bus:
+            await sell("")
+            assert "0.8.0" in bus.log.read_text()
+            await asyncio.to_thread(bus.stop)
+        configure("cba")
+        branches.sell("aaac")
+        async with BusProcess(tmp_path, [*ESB, *run]).running() as bus:
+            await sell("abc")
+            configure("b")
+            assert (await typed(tmp_path, "apply", "--yes"))[0] == 0
+            await sell("b")
+            await asyncio.to_thread(bus.stop)
+    assert arrived() == sorted(branches.sold)
+    assert len(peer.taken) == len(branches.sold)
+    assert "id = 6" in (await typed(tmp_path, "sources"))[1]
+    assert "sales.1" in (await typed(tmp_path, "sources", "reset", "sales", "--set", "id=2"))[1]
