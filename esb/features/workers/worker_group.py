@@ -17,6 +17,7 @@ from esb.admin.store.data_folder import worker_folder
 from esb.admin.store.source_positions import read_shared_checkpoint, shared_file
 from esb.config.durable_write import fsync_file, fsync_folder, open_descriptor, try_lock
 from esb.config.sealed_files import seal_for
+from esb.engine.register.matching import REGISTER_OWNER
 from esb.engine.store.sqlite.locations import find_stores
 from esb.features.workers.ownership import key_owner, source_message_owner
 from esb.features.workers.rpc import WorkerClient, serve
@@ -109,7 +110,7 @@ class WorkerGroup:
         part.write_bytes(seal_for(path, checkpoint))
         is_first = not path.exists()
         part.rename(path)
-        if is_first:
+        if is_first or source == REGISTER_OWNER:  # an older register could give a name to another source
             fsync_file(path)
             fsync_folder(path.parent)
 

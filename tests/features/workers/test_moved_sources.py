@@ -12,6 +12,8 @@ from support.bus_process import ESB, BusProcess, Peer, typed
 from support.releases import unpack_source
 from support.waiting import until
 
+from esb.admin.store.source_positions import read_register
+
 pytestmark = pytest.mark.slow
 
 WITHOUT_REGISTER = "82e84bf9"
@@ -42,7 +44,7 @@ async def test_each_row_arrives_once_under_its_own_id(
         branches.sell("bbbb")
         async with BusProcess(tmp_path, [*ESB, *run], old_source).running() as bus:
             await sell("")
-            assert "0.8.0" in bus.log.read_text()
+            assert not read_register(tmp_path / "var").sources
             await asyncio.to_thread(bus.stop)
         configure("cba")
         branches.sell("aaac")

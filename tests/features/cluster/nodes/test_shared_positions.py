@@ -58,6 +58,7 @@ class Shop:
 
     @asynccontextmanager
     async def node(self, name: str, route: str = "") -> AsyncIterator[Node]:
+        route = route.replace("{", "{{").replace("}", "}}")
         route = route or f'[route.orders]\nto = ["erp"]\n[route.orders.from]\n{self.source}'
         text = f'{self.begin}[target.erp]\nmemory = "erp"\n{self.target_keys}{route}'
         async with controlled(self.folder, self.url, text, self.group, name, {"erp": self.target}) as node:
