@@ -41,6 +41,7 @@ from esb.engine.store.sqlite import body_table, cursor_table, uid_index
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
+from esb.engine.store.staged import inherited
 from esb.errors import BodyDamaged, Busy, Conflict, OverLimit
 from esb.message.causes import Cause
 from esb.message.ids import derived_uid, uid_of_source_id
@@ -72,7 +73,7 @@ coalesce(m.id, 0) AS row""")
 _FIND_ENTRY = f"""SELECT {_ENTRY} FROM ledger l LEFT JOIN message m ON m.id = {row_of("l.message")}
 WHERE l.scope = ? AND l.key = ?"""
 _EXPIRY = "SELECT expires FROM ledger WHERE scope = ? AND key = ? AND message = ?"
-_SOURCE_FIELDS = "SELECT source FROM message WHERE id = ? AND uid = ?"
+_SOURCE_FIELDS = f"SELECT {inherited.SOURCE} FROM message m WHERE m.id = {ROW_OF_UID}"
 _ENTRIES_OF_MESSAGE = "SELECT key FROM ledger WHERE message_row = ? AND message = ?"
 _GROUP_KEY = "SELECT node, sha256, expires FROM keyring WHERE scope = ? AND key = ?"
 _KNOWN_KEYS = "SELECT l.scope, l.key FROM {} CROSS JOIN ledger l ON l.scope = column1 AND l.key = column2"
@@ -430,7 +431,7 @@ def find_uids_of_later_sources(db: sqlite3.Connection, route: str, uids: Sequenc
     first = source_name(route, 0)
     found = set()
     for uid, row in uid_index.find_entries(db, uids):
-        source = receiving_source(unpack_values(select_value(db, _SOURCE_FIELDS, (row, uid))), route)
+        source = receiving_source(unpack_values(select_value(db, _SOURCE_FIELDS, (uid,))), route)
         keys = [key for (key,) in db.execute(_ENTRIES_OF_MESSAGE, (row, uid))]
         if source != first or (keys and _row_key(first, row) not in keys):
             found.add(uid)
