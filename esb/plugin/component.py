@@ -344,6 +344,8 @@ class _TargetFields(_SourceFields[O], Generic[O], frozen=True, kw_only=True):
     responds: Callable[[O], Literal["no", "yes", "once"]] | None = None
     """Whether the target gives a response with these options; unknown without it. "once": a request changes something,
     so a released message keeps its response, and the id of the request stays the same."""
+    takes_fields: Callable[[O], Iterable[str] | None] | None = None
+    """With these options the target takes only its placeholders and these fields of the body. None: the whole body."""
     response_hint: str = ""
     """Advice for the error of `esb check` when a response is needed, and `responds` is "no"."""
     builds_request: Callable[[O], Callable[[O, Context], Callable[[Delivery], BuiltRequest]] | None] | None = None

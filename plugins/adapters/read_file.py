@@ -166,6 +166,7 @@ def esb_targets() -> Iterable[Component[Any]]:
             probe=_probe,
             reach=lambda options: Reach(reads=[options.folder]),
             traits=lambda options: ["reads"],
+            takes_fields=lambda options: (),
             responds=lambda options: "yes",
             trusted=True,
             idempotent="yes",

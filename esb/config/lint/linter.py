@@ -47,6 +47,7 @@ from esb.config.lint.targets import (
 )
 from esb.config.lint.time_zones import zone_warnings
 from esb.config.lint.unknown_fields import FieldAccessChecker
+from esb.config.lint.unsent_values import UnsentValues
 from esb.config.lint.untyped_columns import check_untyped_columns
 from esb.config.lint.unused import check_unused, used_targets
 from esb.config.lint.variables import check_variables
@@ -232,6 +233,7 @@ class Linter:
         check_slip_stops(self._config, self._diagnostics)
         check_batches(self._config, self._diagnostics, self._expressions)
         check_questions(self._config, self._diagnostics, self._expressions)
+        UnsentValues(self._config, self._diagnostics, self._expressions).check()
         check_packed_bodies(self._config, self._diagnostics)
         check_send_times(self._config, self._diagnostics)
         check_shared_lines(self._config, self._diagnostics)

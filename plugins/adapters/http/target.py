@@ -435,6 +435,7 @@ TARGET: Final = Component(
     builds_request=_choose_builder,
     reads_response=_response_reader,
     traits=_traits,
+    takes_fields=lambda options: () if options.http.partition(" ")[0] in BODILESS else None,
     responds=lambda options: "yes",
     trusted=True,
     idempotent="by id",

@@ -35,6 +35,7 @@ _RESERVED_HEADERS: Final = frozenset(
 )
 
 
+_PLACEHOLDER: Final = re.compile(r"\{[^}]*\}")
 _METHOD_AND_URL: Final = re.compile(r"(\*|[A-Z]+) +(\S.*)", re.DOTALL)
 
 
@@ -114,6 +115,8 @@ def option_warnings(options: HttpTarget) -> Iterator[OptionError]:
     """Warns of a POST for which any document behind a redirect counts as its result, and of idle options."""
     if options.passes_requests:
         yield from _idle_when_passing(options)
+    if "{" in _PLACEHOLDER.sub("{}", options.http).partition("#")[2]:
+        yield OptionError("http", "esb never sends the values behind # in a URL", "write %23 for #", code="W822")
     if options.redirects and options.http.startswith("POST") and options.ok is None and "302" not in options.classes:
         message = "after a 302 any document counts as the result of the POST, also if the server has not processed it"
         hint = 'write an ok that recognises the result, or classes = { 302 = "permanent" }'

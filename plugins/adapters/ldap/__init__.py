@@ -37,6 +37,7 @@ def esb_targets() -> Iterable[Component[Any]]:
             reach=Reach.nothing,
             calls=_calls,
             traits=lambda options: ["reads"],
+            takes_fields=lambda options: (),
             responds=lambda options: "yes",
             trusted=True,
             concurrency=4,

@@ -46,6 +46,7 @@ SMTP_TARGET: Final = Component(
     options=SmtpTarget,
     main="smtp",
     locations=lambda options: [Location(options.smtp)],
+    takes_fields=lambda options: None if options.uses_body else (),
     responds=lambda options: "no",
     calls=lambda options, context: [options.server().remote],
     open=open_smtp_target,

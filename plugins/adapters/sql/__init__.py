@@ -133,6 +133,14 @@ def _body_fields(options: SqlTarget) -> Iterable[str]:
     return field_parameters(options)
 
 
+def _taken_fields(options: SqlTarget) -> Iterable[str] | None:
+    """A statement with parameters also takes a list in `rows`."""
+    if options.table is not None or "*" in options.ignore:
+        return None
+    names = [*_body_fields(options), *options.ignore]
+    return [*names, "rows"] if names else []
+
+
 def _is_safe_to_repeat(options: SqlTarget) -> bool:
     return options.id_column is not None or bool(options.upsert or options.replace) or only_reads(options)
 
@@ -209,6 +217,7 @@ TARGET: Final = Component(
     main="sql",
     reach=_reach,
     body_fields=_body_fields,
+    takes_fields=_taken_fields,
     locations=_target_locations,
     calls=_calls,
     open=open_target,
