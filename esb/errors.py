@@ -350,6 +350,8 @@ class Rejected(DeliveryError):
     """The delivery is parked instead, and its release is the consent of an operator."""
     is_about_values = False
     """The target works, and refuses only the values of this message. Such errors never pause it."""
+    is_not_found = False
+    """The target does not have the requested record. A step with `miss` takes that as a response."""
 
     def __init__(
         self, message: str, *, evidence: bytes | str = b"", code: str | None = None, answer_type: str = ""
@@ -361,7 +363,13 @@ class Rejected(DeliveryError):
         """A refusal with the same code and effect, and without the frames of this one."""
         other = Rejected(message, code=self.code)
         other.needs_consent, other.is_about_values = self.needs_consent, self.is_about_values
+        other.is_not_found = self.is_not_found
         return other
+
+    def with_status(self, status: int) -> Rejected:
+        """Sets `is_not_found` by an HTTP status, and returns this error."""
+        self.is_not_found = status in (404, 410)
+        return self
 
 
 class MaybeSent(DeliveryError):

@@ -204,7 +204,7 @@ class Bus:
     def _lane_context(self, relay: OutboxRelay) -> LaneContext:
         return LaneContext(
             store=self.store,
-            pause_store=self.cluster.membership,
+            peers=self.cluster.membership,
             outcomes=LocalOutcomes(self.store),
             clock=self.clock,
             counters=self.counters,

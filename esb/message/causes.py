@@ -19,6 +19,7 @@ DeliveryCause = Literal[
     "no-target",
     "outdated",
     "poison",
+    "rejected",
     "replayed",
     "unconfirmed",
     "undeleted",

@@ -65,6 +65,8 @@ class StepEffect(Struct, frozen=True, kw_only=True):
     """The `[decision.NAME]` that the step evaluates."""
     responses: Literal["", "used", "needed"] = ""
     """The step uses the responses of the targets that it asks. "needed": it fails without them."""
+    expects_misses: bool = False
+    """Its options say what happens if a target finds nothing, so a 404 is a response."""
     names_pages: bool = False
     """Its requests name their page (`Question.page`), so its targets need the trait "pages"."""
     replies_to: Literal["", "sender", "other"] = ""

@@ -48,6 +48,16 @@ class Partner:
         """Whether a good document with the list is known."""
         return self._evidence.names is not None
 
+    @property
+    def has_responded(self) -> bool:
+        """Whether a good response is known."""
+        return self._evidence.kind is not None
+
+    def learn_response(self) -> None:
+        """Takes a good response that `check_response` may not have seen."""
+        if not self.has_responded:
+            self._keep(replace(self._evidence, kind="data"))
+
     def check_response(self, body: bytes, media_type: str, *, is_unread: bool = False) -> str:
         """Checks for a web page, and for a report of an error if nothing reads the response."""
         kind: Kind = "data"

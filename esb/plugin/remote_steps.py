@@ -90,6 +90,7 @@ class Answer(Struct, frozen=True, kw_only=True):
     reply is for, when that message is not on its way here. `taken`: the target accepted the request without a reply.
     `unsure`: the target may have accepted it, although there is no reply. `former_to` is the text of `to` in format 1.
     `further`: see `Reply.further`. A reply with a `reason` is not the expected document.
+    `rejected`: there is no reply because a target has refused the request, for another reason than "not found".
     """
 
     status: int = 0
@@ -103,6 +104,7 @@ class Answer(Struct, frozen=True, kw_only=True):
     unsure: bool = False
     former_to: str | None = None
     further: str = ""
+    rejected: bool = False
 
     def __post_init__(self) -> None:
         set_texts(self)

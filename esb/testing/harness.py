@@ -196,7 +196,7 @@ def delivery_error(answer: str) -> DeliveryError | None:
     if status == 504:
         return MaybeSent("status 504")
     return (
-        Rejected(f"status {status}")
+        Rejected(f"status {status}").with_status(status)
         if status < 500 and status not in (407, 408, 425)
         else Unavailable(f"status {status}")
     )

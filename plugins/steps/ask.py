@@ -136,7 +136,12 @@ def _effect(options: AskOptions) -> StepEffect:
     if options.into is None:
         return StepEffect(body="same")
     is_needed = options.missing != "null" and (options.need in ("all", len(options.names)) or len(options.names) == 1)
-    return StepEffect(body="same", sets=(options.into,), responses="needed" if is_needed else "used")
+    return StepEffect(
+        body="same",
+        sets=(options.into,),
+        responses="needed" if is_needed else "used",
+        expects_misses=options.missing != "error",
+    )
 
 
 def _open(options: AskOptions, context: Context) -> AbstractAsyncContextManager[Ask]:

@@ -159,6 +159,7 @@ def _effect(options: EnrichOptions) -> StepEffect:
         sets=(options.into,),
         lookup=options.source,
         responses="needed" if is_needed else "used",
+        expects_misses=options.miss != "error" or options.default is not None,
         names_pages=options.next is not None or (options.page is not None and not options.page.startswith("body.")),
     )
 

@@ -62,6 +62,7 @@ CAUSES = {
     "a response has a sign": ["a further page"],
     "a [webhook]": ["an id without evt_"],
     "on nodes, a plugin": ["the same source_id and body"],
+    "a target refuses a lookup": ["has refused a lookup"],
     "a target finds nothing": ["is a dead letter"],
     "the number `2.0`": ["keeps its .0"],
     "`<`, `min`": ["digits are compared with a word"],

@@ -41,9 +41,7 @@ def check_outcome_words(step: StepSpec, config: Config, diagnostics: Diagnostics
     for key, value in outcomes.items():
         if value not in (further := step.component.outcomes.get(key, ())):
             parse = partial(parse_outcome, value, (*OUTCOME_WORDS, *further))
-            outcome = parse_or_report(parse, (*step.place, key), diagnostics)
-            if key == "miss" and outcome is not None and outcome.kind in ("drop", "reply"):
-                _check_not_found(step, config, diagnostics)
+            parse_or_report(parse, (*step.place, key), diagnostics)
     is_clear = "miss" in outcomes and not _may_be_response(miss, step, config)
     if is_clear or miss in ("error", "null") or (doubt := _find_doubt(miss, step, config)) is None:
         return
@@ -52,16 +50,6 @@ def check_outcome_words(step: StepSpec, config: Config, diagnostics: Diagnostics
     meaning = "is an outcome, and no value," if "miss" in outcomes else "is used as the value"
     message = f"{message_prefix(step.place)}{shown} {meaning} when nothing is found"
     diagnostics.warn((*step.place, "miss"), "W367", message, f"write {advice} for the outcome{value}")
-
-
-def _check_not_found(step: StepSpec, config: Config, diagnostics: Diagnostics) -> None:
-    """Without `ok` the status 404 is a failure, as for a wrong URL, and a failure neither drops nor refuses."""
-    for name in step.callees:
-        target = config.targets.get(name)
-        # A target with pages has resources at its URLs. For a service such as SOAP, 404 is always a wrong URL.
-        if target is not None and "pages" in target.traits and getattr(target.options, "ok", "") is None:
-            message = f"{message_prefix(step.place)}miss has no effect when {name} answers 404: that is a failure"
-            diagnostics.warn((*step.place, "miss"), "W309", message, f"write ok = 'status in [200, 404]' in {name}")
 
 
 def _is_row(miss: Any, step: StepSpec, config: Config) -> bool:

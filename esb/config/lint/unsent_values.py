@@ -166,7 +166,7 @@ class UnsentValues:
         return Use(frozenset(path[0] for path in paths))
 
     def _fields_of_map(self, name: str | None) -> list[str]:
-        """The fields of a map with a single use. Those of a shared map may be meant for another target."""
+        """The fields of a map with a single use. A shared map may have fields for another target."""
         spec = self._config.maps.get(name or "")
         if spec is None or self._map_uses[spec.name] > 1:
             return []

@@ -16,7 +16,7 @@ from esb.engine.delivery.delivery_doubts import DeliveryDoubts
 from esb.engine.delivery.hidden_values import HiddenValues
 from esb.engine.delivery.target_limits import TargetLimits
 from esb.engine.logins.registry import Logins
-from esb.engine.peers import PauseStore
+from esb.engine.peers import Peers
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.store.records import Settlement, SettlementResult, ShadowAnswer, StoredDelivery
 from esb.engine.store.store import Store
@@ -141,7 +141,7 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     """The dependencies of a lane."""
 
     store: Store
-    pause_store: PauseStore
+    peers: Peers
     outcomes: Outcomes
     clock: Clock
     counters: DeliveryCounters

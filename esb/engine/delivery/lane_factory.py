@@ -11,6 +11,7 @@ from esb.engine.delivery.batch_deliveries import BatchDeliveries
 from esb.engine.delivery.batch_results import BatchResults
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.delivery_builder import DeliveryBuilder, compile_templates
+from esb.engine.delivery.expected_misses import DataEvidence
 from esb.engine.delivery.failure_policy import FailurePolicy, LaneSettings, TargetFailurePolicy
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.delivery.grouping import Grouping, SingleDeliveries
@@ -58,7 +59,7 @@ def make_lane(
     flow = FlowControl(
         spec,
         clock=context.clock,
-        pause_store=context.pause_store,
+        pause_store=context.peers,
         health=context.health,
         zone=context.zone,
         login=login,
@@ -117,7 +118,8 @@ def make_lane(
         for wrap in slots.wrap_grouping:
             grouping = wrap(grouping)
     outage = OutageMonitor(settings, queue, context, may_defer=has_journal and key_owner is None)
-    outcomes = OutcomeWriter(settings, policy, flow, queue, context, outage)
+    evidence = DataEvidence(spec, services.documents, context.peers)
+    outcomes = OutcomeWriter(settings, policy, flow, queue, context, outage, evidence=evidence)
     lane = Lane(settings, connection, flow, grouping, outcomes, context, wrapper=wrapper)
     if spec.ask_first is not None and slots.ask_first is not None:
         lane.question = slots.ask_first(lane, lanes, services, context)

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from esb.config.policies.retry import Dead, Disposition, Failure, History, Park, PauseTarget, RetryAt, classify
 from esb.engine.delivery.delivery_builder import NeedsAttention, ValueMissing
 from esb.engine.delivery.delivery_doubts import is_doubted
+from esb.engine.delivery.expected_misses import NEVER_FOUND, DataEvidence, ExpectedMiss
 from esb.engine.delivery.failure_policy import FailurePolicy, LaneSettings
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.delivery.hidden_values import (
@@ -47,6 +48,7 @@ from esb.message.caller_rules import CALLER_HEADER, ONLY_READS, asks_for_retry, 
 from esb.message.causes import Cause
 from esb.message.delivery_marks import (
     LISTED_KEY,
+    MAY_MISS_KEY,
     RESPONSE_ROUTE_KEY,
     STALE_KEY,
     UNDELETED_KEY,
@@ -115,7 +117,10 @@ class OutcomeWriter:
         queue: DeliveryQueue,
         context: LaneContext,
         outage: OutageMonitor,
+        *,
+        evidence: DataEvidence,
     ) -> None:
+        self._data_evidence = evidence
         self.outage = outage
         self.policy = policy
         self.wrong_values: deque[int] = deque(maxlen=1000)
@@ -313,7 +318,7 @@ class OutcomeWriter:
         if isinstance(result, Exception):
             self.failed(row, result, started, REJECTED_APART)
             return
-        self._flow.record_success()
+        self._count_response(row, result)
         self.outage.record_answer(ended, is_retry=row.attempts > 0)
         if STALE_KEY in row.values:
             context.doubts.note_sent(row, started)
@@ -346,6 +351,19 @@ class OutcomeWriter:
             self._collect((settlement,))
         else:
             self.settle(settlement, reply)
+
+    def _count_response(self, row: StoredDelivery, receipt: Receipt | None) -> None:
+        """Counts a success of the target. Until it has returned data, its misses count as rejections.
+
+        The keys of waiting callers never count, because any caller could pause the target.
+        """
+        if isinstance(receipt, ExpectedMiss):
+            if CALLER_HEADER not in row.headers and not self._data_evidence.exists:
+                self._flow.record_failure(NEVER_FOUND, self._settings.policy_of(row))
+                return
+        elif MAY_MISS_KEY in row.values:
+            self._data_evidence.learn(receipt)
+        self._flow.record_success()
 
     def _delivered_all(
         self, rows: Sequence[StoredDelivery], receipt: Receipt | None, started: float, ended: float
@@ -470,6 +488,9 @@ class OutcomeWriter:
         outcome, reply = self._apply_disposition(row, failure, disposition, attempt, batch=batch, refusal=refusal)
         if failure.kind == "permanent" and outcome.state in ("dead", "parked") and LISTED_KEY in row.values:
             outcome = replace(outcome, cause="undeleted" if UNDELETED_KEY in row.values else "whole-list")
+        elif failure.kind == "permanent" and outcome.state == "dead" and self._is_awaited(row):
+            is_not_found = isinstance(error, Rejected) and error.is_not_found and not batch.id
+            outcome = replace(outcome, cause="" if is_not_found else "rejected")
         self.settle(replace(outcome, leaves_batch=batch.leaves_batch, sent=sent), reply)
 
     def _classify(self, row: StoredDelivery, error: BaseException, exchange: Exchange | None) -> Failure:

@@ -11,8 +11,10 @@ from typing import Any, Protocol
 from esb.config.model import TargetSpec
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.delivery_builder import DeliveryBuilder
+from esb.engine.delivery.expected_misses import accept_miss
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.records import StoredDelivery
+from esb.message.delivery_marks import MAY_MISS_KEY
 from esb.message.message import Delivery
 from esb.plugin.targets import NotAttempted, Receipt
 
@@ -110,9 +112,12 @@ class DirectSender:
             return self._check_and_send(row, task)
         is_wrapped = self._wrapper.applies_to(row.media)
         delivery = self._builder.build(row)
+        sending: Awaitable[Receipt | None]
         if is_wrapped:
-            return self._wrapper.send(delivery, (row,), partial(self._connection.deliver, task=task))
-        return self._connection.deliver(delivery, task)
+            sending = self._wrapper.send(delivery, (row,), partial(self._connection.deliver, task=task))
+        else:
+            sending = self._connection.deliver(delivery, task)
+        return accept_miss(row, sending) if MAY_MISS_KEY in row.values else sending
 
     async def _check_and_send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
         await self._builder.check_body(row)

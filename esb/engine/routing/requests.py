@@ -28,8 +28,8 @@ from esb.engine.store.records import (
     NewMessage,
 )
 from esb.errors import MessageError
-from esb.message.delivery_marks import REPEATABLE_KEY, REQUEST_ID_KEY
-from esb.message.guesses import WORK, call_with
+from esb.message.delivery_marks import MAY_MISS_KEY, REPEATABLE_KEY, REQUEST_ID_KEY
+from esb.message.guesses import WORK, call_with, note_guess
 from esb.message.ids import derived_uid
 from esb.message.message import Message
 from esb.plugin.remote_steps import Answer, Question, RemoteStep, requested_route
@@ -60,13 +60,33 @@ class StepCall(Generic[T]):
 class AnsweredStep:
     """A RemoteStep with its replies, which is pure like any other step.
 
-    A reply may have a further page if all `_reads` stay on its first page."""
+    A reply may have a further page if all `_reads` stay on its first page. `_refused` are the targets whose
+    refusal the step may take for "not found"."""
 
     _step: RemoteStep
     _answers: Mapping[str, Answer]
     _reads: Sequence[Path]
+    _refused: Sequence[str]
 
     def apply(self, message: Message) -> Sequence[Message]:
+        try:
+            result = self._add_answers(message)
+        except MessageError as error:
+            if self._refused and WORK.get().is_strict:
+                error.is_unanswered = True  # no outcome drops the message
+            elif error.outcome is not None and not error.is_unanswered:
+                self._note_refusals()
+            raise
+        self._note_refusals()
+        return result
+
+    def _note_refusals(self) -> None:
+        for target in self._refused:
+            meaning = f'{target} has refused a lookup, and that counts as "not found"'
+            remedy = "correct the request or the rights; esb trace shows the refusal"
+            note_guess(meaning, remedy, is_information="unless strict")
+
+    def _add_answers(self, message: Message) -> Sequence[Message]:
         if self._reads and any(answer.further for answer in self._answers.values()):
             whole = {name: replace(answer, further="") for name, answer in self._answers.items()}
             with suppress(MessageError):  # the further page may be its cause
@@ -122,10 +142,26 @@ def plan_request(
         delivery = replace(delivery, values={**delivery.values, REQUEST_ID_KEY: request_id})
     if question.promise or question.target in step.spec.promises:
         delivery = replace(delivery, values={**delivery.values, REPEATABLE_KEY: ""})
+    if question.number == 1 and _may_miss(step, question.target):  # a later page must exist
+        delivery = replace(delivery, values={**delivery.values, MAY_MISS_KEY: ""})
     copies = planner.recipients.make_copies(context) if context.copies else ()
     if context.decisions.doubts:
         planner.doubts.require_none(context.decisions.doubts, message)
     return PlannedRequest(delivery, [replace(copy, uid=derived_uid(copy.uid, question.target)) for copy in copies])
+
+
+def _may_miss(step: CompiledStep, target: str) -> bool:
+    """Whether a request is a lookup whose step says what happens if nothing is found. A write is no lookup."""
+    effect = step.effect
+    return effect.expects_misses and (effect.lookup == target or not step.request_targets[target].may_change)
+
+
+def _find_refused(step: CompiledStep, answers: Mapping[str, Answer]) -> Sequence[str]:
+    """The targets that have refused such a lookup, unless the step has enough responses of others."""
+    refused = [name for name in step.request_targets if name in answers and answers[name].rejected]
+    if refused and not step.serial and step.step.enough(answers, len(refused)):
+        return ()
+    return [name for name in refused if _may_miss(step, name)]
 
 
 def plan_route_request(planner: Planner, route: str, message: Message, number: int) -> NewMessage:
@@ -151,7 +187,7 @@ def apply_answers(
 def _with_answers(planner: Planner, stop: int, answers: Mapping[str, Answer]) -> CompiledStep:
     """A step that sends requests, together with its replies."""
     step = planner.route.steps[stop]
-    answered = AnsweredStep(step.step, answers, planner.route.indexed_reads.get(stop, ()))
+    answered = AnsweredStep(step.step, answers, planner.route.indexed_reads.get(stop, ()), _find_refused(step, answers))
     return replace(step, step=answered, members=replace(step.members, explain_result=answered.explain_result))
 
 

@@ -46,6 +46,7 @@ class UnstoredDelivery(Struct, eq=False):
     lane: Lane | None = None
     kind: str | None = None
     code: str | None = None
+    is_rejected: bool = False
     answer: Answer | None = None
     reply: Reply | None = None
 
@@ -90,6 +91,7 @@ class UnstoredDelivery(Struct, eq=False):
         row = self.row
         self.lane = row.on_outcome = None
         self.reason, self.answer, self.reply = outcome.reason, outcome.answer, reply
+        self.is_rejected = outcome.cause == "rejected"
         row.attempts += outcome.counts
         row.maybe_sent |= outcome.maybe_sent
         if outcome.attempt is not None:
@@ -137,7 +139,9 @@ class UnstoredRequest(Struct, eq=False):
                 waiting[item.name] = item.row.expires
             else:
                 reason = "no answer in time" if item.state in WAITING_STATES else item.reason or item.state
-                failed[item.name] = Answer(reason=reason, about=item.about, unsure=item.row.maybe_sent)
+                failed[item.name] = Answer(
+                    reason=reason, about=item.about, unsure=item.row.maybe_sent, rejected=item.is_rejected
+                )
         if is_serial:
             return SequenceState(answers, failed, frozenset(waiting), {}, own[-1].row.nr if own else 0)
         return RequestState(answers, waiting, failed, {}, {item.name: item.about for item in own})

@@ -49,7 +49,8 @@ class RecordedTarget(Double):
         item = answer_from(self._recording, body, "", self._show)
         media_type = media_type_of(item.answer)
         if item.rejected:
-            raise Rejected(f"status {item.status}", evidence=item.answer, answer_type=media_type)
+            error = Rejected(f"status {item.status}", evidence=item.answer, answer_type=media_type)
+            raise error.with_status(item.status)
         return Receipt(reply=Reply(status=item.status, body=item.answer, media_type=media_type))
 
 

@@ -243,7 +243,13 @@ class OutcomeClassifier:
             raise delivery_error(response, outcome, self._clock.now())
         except DeliveryError as error:
             error.words = self.read_reason(response)
+            if isinstance(error, Rejected) and not self._has_rule_for(response.status):
+                error.with_status(response.status)
             raise
+
+    def _has_rule_for(self, status: int) -> bool:
+        """Whether `classes` or `ok` names this status, so that its rejection is meant."""
+        return str(status) in self._classes or (self._ok is not None and str(status) in self._ok.text)
 
     def read_reason(self, response: Response) -> str | None:
         """The text of `reason`. None when it fails or has no text: the core takes the beginning of the answer then."""

@@ -216,7 +216,8 @@ def _read_reply(frame: Frame, media_type: str) -> Receipt:
     text = frame.headers.get(STATUS_HEADER, "")
     status = int(text) if re.fullmatch("[2-5][0-9][0-9]", text) else 200
     if status >= 400:
-        raise Rejected(f"the reply has the status {status}", evidence=frame.body, answer_type=media_type)
+        error = Rejected(f"the reply has the status {status}", evidence=frame.body, answer_type=media_type)
+        raise error.with_status(status)
     return Receipt(note="replied", reply=Reply(status=status, body=frame.body, media_type=media_type))
 
 

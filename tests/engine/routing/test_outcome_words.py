@@ -238,9 +238,9 @@ def test_a_reply_to_a_sender_that_does_not_wait_is_warned_of(tmp_path: Path) -> 
     assert "let the sender wait" in findings(tmp_path, text)["W304"]
 
 
-def test_a_target_whose_404_is_a_failure_is_warned_of(tmp_path: Path) -> None:
+def test_a_miss_needs_no_ok_in_its_target(tmp_path: Path) -> None:
     text = config_text("request.miss", '"reply 404"').replace("ok = 'status in [200, 404]'", "")
-    assert findings(tmp_path, text) == {"W309": "write ok = 'status in [200, 404]' in crm"}
+    assert findings(tmp_path, text) == {}
 
 
 def test_a_test_of_the_configuration_can_expect_the_refusal(tmp_path: Path) -> None:

@@ -20,6 +20,7 @@ from esb.engine.store.records import SUCCESSOR_ORIGINS
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, find_row
 from esb.engine.store.staged import step_requests
 from esb.engine.store.staged.passed_work import WITH_SUCCESSORS
+from esb.message.causes import Cause
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer, requested_route
 from esb.plugin.targets import Reply
 
@@ -55,6 +56,8 @@ UID_LENGTH = 36
 _ENDS = """UPDATE delivery SET expires = min(coalesce(expires, ?), ?) WHERE message = ? AND target = ?
 AND ended_at IS NULL"""
 """A delivery that a sender waits for expires when the sender gives up."""
+_REJECTED = f"""{WITH_SUCCESSORS} SELECT 1 FROM delivery
+WHERE message IN (SELECT id FROM down) AND state = 'dead' AND cause = 'rejected'"""
 _OPEN = f"SELECT 1 FROM waiting WHERE target GLOB '{ROUTE_PREFIX}*' AND rows > 0 LIMIT 1"
 
 
@@ -194,7 +197,17 @@ def _answer_caller(
     ):
         return  # another part may be answered
     if answer is not None:
-        _end_call(transaction, call, answer)
+        is_rejected = not answer.status and _has_rejection(transaction.db, root.row)
+        _end_call(transaction, call, answer, "rejected" if is_rejected else "")
+
+
+def _has_rejection(db: sqlite3.Connection, called: int) -> bool:
+    """Whether a target has refused an awaited delivery of a called message, or a request of its steps."""
+    if db.execute(_REJECTED, {"top": called}).fetchone() is not None:
+        return True
+    family = [row for (row,) in db.execute(f"{WITH_SUCCESSORS} SELECT id FROM down", {"top": called})]
+    of_steps = [answers for steps in step_requests.read_answers(db, family).values() for answers in steps.values()]
+    return any(answer.rejected for answers in of_steps for answer in answers.values())
 
 
 def _read_call(db: sqlite3.Connection, root: RootMessage) -> RouteCall | None:
@@ -218,9 +231,9 @@ def _missing_reply_reason(db: sqlite3.Connection, called: int) -> str:
     return ": ".join(filter(None, (NO_REPLY, "" if state == "done" else state, reason)))
 
 
-def _end_call(transaction: Transaction, call: RouteCall, answer: Answer) -> None:
+def _end_call(transaction: Transaction, call: RouteCall, answer: Answer, cause: Cause = "") -> None:
     """Ends the request, so that the calling message goes on."""
-    transitions.end_call(transaction, call.row, "delivered" if answer.status else "dropped", answer.reason)
+    transitions.end_call(transaction, call.row, "delivered" if answer.status else "dropped", answer.reason, cause)
     if answer.status:
         step_requests.save_answer(transaction, call, answer)
 

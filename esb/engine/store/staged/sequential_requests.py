@@ -103,7 +103,7 @@ def sequence_state(
             waiting.add(item.target)
         else:
             reason = "no answer in time" if row.state in WAITING_STATES else row.error or row.state
-            unsaved[item.target] = Answer(reason=reason, about=item.about, unsure=may_have_acted(db, row))
+            unsaved[item.target] = replace(failure_of(db, row), reason=reason, about=item.about)
     for item in answer_rows:  # an older esb has released the message, and left these rows with the name of their step
         if item.label == name and item.step != step and item.data is not None and item.target not in answers:
             unsaved[item.target] = item.answer
@@ -115,6 +115,11 @@ def _is_overdue(row: RequestRow, now: float) -> bool:
     succeed."""
     between = row.due is None or row.due > now
     return row.state == "due" and row.expires is not None and row.expires <= now and between
+
+
+def failure_of(db: sqlite3.Connection, row: RequestRow) -> Answer:
+    """The answer for a request that has no response."""
+    return Answer(reason=row.error or row.state, unsure=may_have_acted(db, row), rejected=row.cause == "rejected")
 
 
 def may_have_acted(db: sqlite3.Connection, row: RequestRow) -> bool:

@@ -28,7 +28,7 @@ from esb.engine.store.staged.sequential_requests import (
     KnownSequence,
     RequestRow,
     SequenceState,
-    may_have_acted,
+    failure_of,
 )
 from esb.engine.store.staged.stages import Progress
 from esb.message.delivery_marks import UNREADABLE_KEY
@@ -178,7 +178,7 @@ def _request_state(
         if item.state in WAITING_STATES:
             waiting[item.target] = item.expires
         elif item.state not in ("superseded", "delivered"):
-            failed[item.target] = Answer(reason=item.error or item.state, unsure=may_have_acted(db, item))
+            failed[item.target] = failure_of(db, item)
     rows = [item for item in answer_rows if item.step == step]
     return RequestState(
         answers={item.target: item.answer for item in rows if item.data is not None},

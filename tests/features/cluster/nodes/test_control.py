@@ -15,8 +15,10 @@ from support.servers.rabbit import Rabbit
 from support.waiting import delay_fault, until
 
 from esb.admin.control_bus import create_control_bus
+from esb.engine.delivery.expected_misses import DataEvidence
 from esb.features.cluster.rabbitmq.interfaces import ControlMessage
 from esb.features.replay.job import has_failed_elsewhere
+from esb.plugin.targets import Receipt, Reply
 
 
 def known(node: Node) -> dict[str, bool]:
@@ -261,3 +263,15 @@ async def test_a_node_that_is_stopped_while_it_connects_ends(broker: Rabbit, tmp
         async with asyncio.timeout(60):
             async with controlled(tmp_path, broker.url, PLAIN, name, "a"):
                 await delay_fault(moment * 0.02)
+
+
+async def test_data_that_one_node_has_got_counts_for_the_misses_of_all(broker: Rabbit, tmp_path: Path) -> None:
+    async with AsyncExitStack() as stack:
+        nodes = await group(stack, tmp_path, broker.url, "a", "b")
+        one, two = (
+            DataEvidence(node.bus.config.targets["erp"], node.bus.services.documents, node.bus.cluster.membership)
+            for node in nodes
+        )
+        assert not two.exists
+        one.learn(Receipt(reply=Reply(status=200)))
+        await until(lambda: two.exists)
