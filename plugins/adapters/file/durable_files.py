@@ -154,12 +154,18 @@ def move_unsynced(path: Path, folder: Path, name: str) -> Path:
 
 
 def make_folder(folder: Path) -> None:
-    """Creates a folder. If a file is in its place, raises NotADirectoryError, which is retried, and not
-    FileExistsError, which would reject a delivery."""
+    """Creates a folder, and returns when it is on disk. If a file is in its place, raises NotADirectoryError, which is
+    retried, and not FileExistsError, which would reject a delivery."""
+    if folder.is_dir():
+        return
+    missing = [level for level in (folder, *folder.parents) if not level.exists()]
     try:
         folder.mkdir(parents=True, exist_ok=True)
     except FileExistsError as error:
         raise NotADirectoryError(errno.ENOTDIR, f"{folder} is no folder") from error
+    for level in missing:
+        with suppress(PermissionError):  # a folder may allow writing without reading
+            sync_folder(level.parent)
 
 
 def make_parents(folder: Path, path: str) -> Path:

@@ -211,6 +211,9 @@ class Journal:
             inode, size = states[entry.file]
             if entry.inode == inode and entry.start < size < entry.end:
                 _truncate(self._folder / entry.file, entry.start)
+        for file in {entry.file for entry in unconfirmed if entry.delivery_id in self._entries}:
+            with suppress(FileNotFoundError):  # a reader may take the file at any time
+                durable_files.sync_file(self._folder / file)  # the write may have ended before its fsync
         self._last_entry = next(reversed(self._entries.values()), None)
 
     def _compact(self) -> None:

@@ -143,6 +143,7 @@ class FileTarget:
         if self._options.exists == "error" or delivery.maybe_sent:
             written = durable_files.find_copy(part, self._folder, name, number=number, earlier="all")
             if written is not None:
+                durable_files.sync_folder(part.parent)  # the earlier attempt may have ended before this
                 return Receipt(note=self._record_file(delivery, written))
         if self._options.exists == "replace":
             part.rename(self._folder / name)
