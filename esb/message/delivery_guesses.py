@@ -31,7 +31,8 @@ def call_before_sending(
 
 def work_before_sending(deliveries: Collection[Delivery]) -> Work:
     """The running work, with these deliveries as its subject."""
-    return replace(WORK.get(), keep_doubt=partial(_hold_or_report, deliveries), is_strict=True)
+    is_strict = any(delivery.exchange.hold is not None for delivery in deliveries)
+    return replace(WORK.get(), keep_doubt=partial(_hold_or_report, deliveries), is_strict=is_strict, is_sending=True)
 
 
 def _hold_or_report(deliveries: Collection[Delivery], guess: Guess) -> None:

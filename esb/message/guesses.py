@@ -75,6 +75,8 @@ class Work(Struct, frozen=True):
     watch: NameWatch | None = None
     keep_doubt: Listener | None = None
     is_strict: bool = False
+    is_sending: bool = False
+    """A target runs. `keep_doubt` then takes each problem, also without `is_strict`, to name its deliveries."""
     find_uid: Callable[[], str] = str
 
 
@@ -122,7 +124,8 @@ def report_guess(guess: Guess) -> None:
     if listener is ignore_guess:
         return
     work = WORK.get()
-    is_doubt = not guess.is_information and (guess.rows is not None or (work.is_strict and guess.is_notice))
+    keeps_problems = work.is_strict or work.is_sending
+    is_doubt = not guess.is_information and (guess.rows is not None or (keeps_problems and guess.is_notice))
     if is_doubt and work.keep_doubt is not None:
         work.keep_doubt(guess)
         if listener is not None and guess.rows is None:

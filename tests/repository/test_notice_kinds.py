@@ -48,6 +48,7 @@ CAUSES = {
     "a repaired request or event": ["a repaired message may overwrite"],
     "bad rows come back": ["returned rows count as older"],
     "the key of `by`": ["only in the first row"],
+    "an SQL statement compares": ["as one string of JSON"],
     "the only key": ["a key without a value"],
     "`==` or `in`": ["two different strings are equal"],
     "a lookup has no row": ["a string finds the row"],

@@ -7,6 +7,9 @@ from typing import Final
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect
 
 _PG_TABLE: Final = f"concat_ws('.', quote_ident(nullif({PARAMETER}, '')), quote_ident({PARAMETER}))::regclass"
+_PG_TABLE_OR_NULL: Final = (
+    f"to_regclass(concat_ws('.', quote_ident(nullif({PARAMETER}::text, '')), quote_ident({PARAMETER}::text)))"
+)
 _PG_PRIMARY_KEY: Final = f"""SELECT attname::text FROM pg_constraint, pg_attribute
 WHERE contype = 'p' AND attrelid = conrelid AND attnum = ANY(conkey) AND conrelid = {_PG_TABLE}"""
 _PG_REFERENCED: Final = f"""SELECT DISTINCT head.attname::text FROM pg_constraint, pg_attribute head, pg_attribute line
@@ -29,8 +32,7 @@ POSTGRESQL: Final = Dialect(
     '"',
     lock=" FOR UPDATE",
     merges=True,
-    self_reference="SELECT 1 FROM pg_constraint WHERE conrelid = confrelid AND conrelid = to_regclass("
-    f"concat_ws('.', quote_ident(nullif({PARAMETER}::text, '')), quote_ident({PARAMETER}::text)))",
+    self_reference=f"SELECT 1 FROM pg_constraint WHERE conrelid = confrelid AND conrelid = {_PG_TABLE_OR_NULL}",
     cascades=f"""SELECT other.attname::text, gone.attname::text, nspname::text, relname::text,
 (conrelid = confrelid)::int, row_security_active(conrelid)::int, conname::text
 FROM pg_constraint link, pg_class c, pg_namespace n, unnest(confkey, conkey) AS pair (referenced, own),
@@ -48,6 +50,9 @@ AND confdeltype IN ('c', 'n', 'd') AND confrelid = {_PG_TABLE}""",
     primary_key=_PG_PRIMARY_KEY,
     referenced=_PG_REFERENCED,
     table_facts=_PG_FACTS,
+    json_columns="SELECT attname::text FROM pg_attribute WHERE atttypid = 'jsonb'::regtype "
+    f"AND attrelid = {_PG_TABLE_OR_NULL}",
+    in_json_list="::text {sign} (SELECT json_array_elements_text(:{field}::json))",
 )
 
 OF_TABLE: Final = f"WHERE table_schema = coalesce(nullif({PARAMETER}, ''), database()) AND table_name = {PARAMETER}"
@@ -82,6 +87,11 @@ AND referenced_table_name = {PARAMETER} AND delete_rule NOT IN ('NO ACTION', 'RE
     primary_key=_PRIMARY_KEY,
     referenced=_REFERENCED,
     table_facts=_FACTS,
+    # MariaDB's JSON is another name for this kind of text.
+    json_columns=f"SELECT column_name FROM information_schema.columns {OF_TABLE} "
+    "AND (data_type = 'json' OR (data_type = 'longtext' AND collation_name = 'utf8mb4_bin'))",
+    # The result of JSON_UNQUOTE takes the collation of the column.
+    in_json_list="{sign} (SELECT JSON_UNQUOTE(v) FROM JSON_TABLE(:{field}, '$[*]' COLUMNS (v JSON PATH '$')) j)",
 )
 WITHOUT_TRANSACTIONS: Final = f"""SELECT concat('has no transactions: change its engine ', engine, ' to InnoDB')
 FROM information_schema.tables {OF_TABLE}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Awaitable, Mapping, Sequence
 from contextlib import suppress
 from itertools import groupby, repeat
@@ -13,11 +12,12 @@ import msgspec
 from esb_plugins.adapters.sql.address import parse_address
 from esb_plugins.adapters.sql.columns import Column, Kind, fit_all
 from esb_plugins.adapters.sql.database import ConnectionLost, CopyingDatabase, Database, Values, bad_value
+from esb_plugins.adapters.sql.list_parameters import ListGuard, read_list_guards
 from esb_plugins.adapters.sql.literals import literals
 from esb_plugins.adapters.sql.moments import UnknownForm
-from esb_plugins.adapters.sql.options import SqlTarget, names_of, only_reads, scope_of
+from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of
 from esb_plugins.adapters.sql.statement_columns import change_of, comparisons_of, statement_key
-from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, parameters
+from esb_plugins.adapters.sql.statements import bind_names, parameters
 from esb_plugins.adapters.sql.upserts import Upsert, equal_to_parameters
 from msgspec.structs import replace
 
@@ -34,7 +34,6 @@ FLOAT_ID_LIMIT: Final = 10**15
 MIN_COPIED_ROWS: Final = 50
 DELIVERY_ID: Final = "delivery_id"
 """The name of the parameter that takes the id of the delivery."""
-_COMPARISON: Final = re.compile(r"(?:[=<>]|\bLIKE|\bIN\s*\()\s*\Z", re.IGNORECASE)
 _TIMES: Final = ("local", "instant", "zoned")
 _MISREAD: Final = {"mariadb": ("flags", "enum", "set"), "odbc": _TIMES}
 """The kinds of columns that would take an unconverted parameter for another value."""
@@ -129,7 +128,8 @@ async def open_writer(options: SqlTarget, database: Database, zones: DatabaseZon
         Column("", zones=zones, takes_time_texts=zones.has_time_texts or (zones.is_named and at not in columns))
         for at in range(len(names))
     ]
-    return StatementWriter(options, database, sql, names, types, columns)
+    guards = await read_list_guards(options, database, sql, names, types)
+    return StatementWriter(options, database, sql, list(zip(names, types, strict=True)), columns, guards)
 
 
 async def open_table_writer(options: SqlTarget, database: Database, zones: DatabaseZones) -> TableWriter:
@@ -314,8 +314,8 @@ class TableWriter:
 
 
 class StatementWriter:
-    """Runs a statement, or calls a procedure, once for each row. `types` convert the values; `columns` only check
-    them, unless the database would misread them."""
+    """Runs a statement, or calls a procedure, once for each row. `types` name the parameters and convert their
+    values; `columns` only check them, unless the database would misread them."""
 
     refuses_repeats = False
 
@@ -324,24 +324,19 @@ class StatementWriter:
         options: SqlTarget,
         database: Database,
         sql: str,
-        names: tuple[str, ...],
-        types: Sequence[Column],
+        types: Sequence[tuple[str, Column]],
         columns: Mapping[int, Column],
+        list_guards: Sequence[ListGuard],
     ) -> None:
         self._options = options
         self._database = database
         self.sql = sql
-        self._names = names
-        self._types = types
+        self._names = tuple(name for name, _ in types)
+        self._types = [column for _, column in types]
         self._columns = columns
         self._key = statement_key(options) or ()
         self._misread = _MISREAD.get(parse_address(options.sql).kind, ())
-        places = zip(names, types, sql.split(PARAMETER), strict=False) if only_reads(options) else ()
-        self._compared = [
-            name
-            for name, kind, before in places
-            if kind.kind not in ("json", "record", "multirange") and not kind.is_array and _COMPARISON.search(before)
-        ]
+        self._list_guards = list_guards
 
     def bind(self, rows: Sequence[Fields], row_ids: Sequence[str]) -> list[BoundRow]:
         return list(map(self._bind_one, rows, row_ids))
@@ -355,9 +350,8 @@ class StatementWriter:
             raise Rejected(f"the row has no field {missing[0]}; set it to null if it has no value")
         for name in self._key:
             note_empty_key(given[name], remedy=_GIVE_KEY.format(name), overwrites=len(self._key) == 1)
-        for name in self._compared:
-            if isinstance(given[name], dict | list):  # as a text of JSON it would be equal to nothing
-                raise bad_value(f"the field {name} is a list or a map, and the query compares it with one value")
+        for guard in self._list_guards:
+            guard.check(given)
         values = [_fit(name, [given[name]], kind)[0] for name, kind in zip(self._names, self._types, strict=True)]
         for number, column in self._columns.items():
             (fitted,) = _fit(self._names[number], [given[self._names[number]]], column, takes_any_form=True)

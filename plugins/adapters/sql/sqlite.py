@@ -30,6 +30,9 @@ DIALECT: Final = Dialect(
     merges=True,
     primary_key=_PRIMARY_KEY,
     referenced=_REFERENCED,
+    json_columns=f"SELECT name, {PARAMETER} FROM pragma_table_info({PARAMETER}) WHERE type LIKE '%JSON%'",
+    # Without the plus sign, the number 7 would differ from the 7 of a text column.
+    in_json_list="{sign} (SELECT +value FROM json_each(:{field}))",
     cascades=f"""SELECT `from`, coalesce(`to`, part.name), 'main', owner.name, owner.name = `table` COLLATE NOCASE, 0,
 id, {PARAMETER} FROM sqlite_master AS owner, pragma_foreign_key_list(owner.name)
 LEFT JOIN pragma_table_info(`table`) AS part ON pk = seq + 1 WHERE owner.type = 'table'

@@ -28,11 +28,11 @@ _COMPARED: Final = re.compile(
 )
 
 
-class _Node(Struct, frozen=True):
+class Node(Struct, frozen=True):
     """A token, or a pair of brackets with its `inner` nodes. `number` counts the parameters."""
 
     text: str
-    inner: list[_Node] = []
+    inner: list[Node] = []
     number: int = -1
 
     @property
@@ -63,14 +63,14 @@ class Change(Struct, frozen=True):
 
 def change_of(sql: str, kind: Kind, fold: Callable[[str], str] = str) -> Change | None:
     """The change that a statement makes; None for a query. `fold` gives the case of a name without quotes."""
-    nodes = _nested(iter(tokens_of(sql, kind)), count())
+    nodes = nodes_of(sql, kind)
     while nodes and nodes[0].word not in (*_VERBS, "SELECT"):
         del nodes[0]
     if not nodes or (verb := nodes.pop(0).word) == "SELECT":
         return None
     while nodes and nodes[0].word in _BEFORE_NAME:
         del nodes[0]
-    path, rest = _path(nodes)
+    path, rest = path_of(nodes)
     if not path:
         return None
     rest = list(takewhile(lambda node: node.text != ";", rest))
@@ -101,7 +101,7 @@ def key_parameters(sql: str, kind: Kind) -> list[int] | None:
     """The numbers of the parameters that choose the row which a statement overwrites or deletes: those of
     `WHERE id = :id`, or of the columns in `ON CONFLICT (id)`. Empty when the statement does not show them, None when it
     overwrites nothing. A column that the statement also sets, such as a version, is no part of the key."""
-    nodes = _nested(iter(tokens_of(sql, kind)), count())
+    nodes = nodes_of(sql, kind)
     words, change = [node.word for node in nodes], change_of(sql, kind)
     verb = next((word for word in words if word in _VERBS), "")
     if change is None or verb == "CALL" or (verb == "INSERT" and "UPDATE" not in words and words[1:3] != _OR_REPLACE):
@@ -118,17 +118,22 @@ def key_parameters(sql: str, kind: Kind) -> list[int] | None:
     return [nodes[at + 2].number for at in compared if nodes[at].name and nodes[at].name.lower() not in changed]
 
 
-def _nested(tokens: Iterator[str], numbers: Iterator[int], end: str = "") -> list[_Node]:
+def nodes_of(sql: str, kind: Kind) -> list[Node]:
+    """The tokens of a statement, nested by its brackets."""
+    return _nested(iter(tokens_of(sql, kind)), count())
+
+
+def _nested(tokens: Iterator[str], numbers: Iterator[int], end: str = "") -> list[Node]:
     nodes = []
     for token in takewhile(lambda token: token.upper() != end, tokens):
         if closing := {"(": ")", "[": "]", "CASE": "END"}.get(token.upper()):
-            nodes.append(_Node("(" if token == "(" else "[", _nested(tokens, numbers, closing)))
+            nodes.append(Node("(" if token == "(" else "[", _nested(tokens, numbers, closing)))
         else:
-            nodes.append(_Node(token, number=next(numbers) if token == PARAMETER else -1))
+            nodes.append(Node(token, number=next(numbers) if token == PARAMETER else -1))
     return nodes
 
 
-def _path(nodes: list[_Node]) -> tuple[list[_Node], list[_Node]]:
+def path_of(nodes: list[Node]) -> tuple[list[Node], list[Node]]:
     """The parts of a name with dots at the beginning, and the nodes after it."""
     end = 1
     while end + 1 < len(nodes) and nodes[end].text == ".":
@@ -137,9 +142,9 @@ def _path(nodes: list[_Node]) -> tuple[list[_Node], list[_Node]]:
     return (path, nodes[end:]) if all(node.name or node.text == "*" for node in path) else ([], nodes)
 
 
-def _items(nodes: list[_Node]) -> list[list[_Node]]:
+def items_of(nodes: list[Node]) -> list[list[Node]]:
     """The items of the list with commas at the beginning."""
-    items: list[list[_Node]] = [[]]
+    items: list[list[Node]] = [[]]
     for node in takewhile(lambda node: node.word not in _AFTER_LIST, nodes):
         if node.text == ",":
             items.append([])
@@ -148,7 +153,7 @@ def _items(nodes: list[_Node]) -> list[list[_Node]]:
     return list(filter(None, items))
 
 
-def _assigned(verb: str, nodes: list[_Node]) -> Iterator[tuple[Parameter, str | int]]:
+def _assigned(verb: str, nodes: list[Node]) -> Iterator[tuple[Parameter, str | int]]:
     if verb == "UPDATE" and {",", "JOIN"}.intersection(takewhile("SET".__ne__, (node.word for node in nodes))):
         return  # a column may belong to another table
     names: list[str] = []
@@ -156,39 +161,39 @@ def _assigned(verb: str, nodes: list[_Node]) -> Iterator[tuple[Parameter, str | 
     for at, node in enumerate(nodes, 1):
         if node.word in ("SET", "UPDATE"):
             is_insert = False
-            for path, rest in map(_path, _items(nodes[at:])):
+            for path, rest in map(path_of, items_of(nodes[at:])):
                 if path and rest and rest[0].text == "=":
                     yield from ((found, path[-1].name) for found in _stored(rest[1:]))
         elif node.word == "INSERT":
             names, is_insert = [], True
         elif is_insert and node.word in ("VALUES", "VALUE", "SELECT", "WITH"):
             is_insert = False
-            rows = [item[0].inner for item in _items(nodes[at:])]
+            rows = [item[0].inner for item in items_of(nodes[at:])]
             for row in [nodes[at:]] if node.word == "SELECT" else rows:
                 yield from _paired(names, row)
         elif is_insert and node.text == "(":
-            names = [item[0].name if len(item) == 1 else "" for item in _items(node.inner)]
+            names = [item[0].name if len(item) == 1 else "" for item in items_of(node.inner)]
 
 
-def _paired(names: list[str], row: list[_Node]) -> Iterator[tuple[Parameter, str | int]]:
-    for place, item in enumerate(takewhile(lambda item: item[-1].text != "*", _items(row))):
+def _paired(names: list[str], row: list[Node]) -> Iterator[tuple[Parameter, str | int]]:
+    for place, item in enumerate(takewhile(lambda item: item[-1].text != "*", items_of(row))):
         yield from ((found, names[place] if place < len(names) else place) for found in _stored(item))
 
 
-def _stored(value: list[_Node]) -> list[Parameter]:
+def _stored(value: list[Node]) -> list[Parameter]:
     """The parameters of an expression whose digits the column must keep: `:a`, `n + :a`, `coalesce(:a, n)`."""
-    path, rest = _path(value)
+    path, rest = path_of(value)
     words = [node.word for node in rest]
     if words in ([["+", PARAMETER], ["-", PARAMETER]] if path else [[PARAMETER]]):
         return [Parameter(rest[-1].number, is_added=bool(path))]
     if path and path[0].word in ("COALESCE", "IFNULL") and words == ["("]:
-        return [found for item in _items(rest[0].inner) for found in _stored(item)]
+        return [found for item in items_of(rest[0].inner) for found in _stored(item)]
     return []
 
 
-def _returned(nodes: list[_Node]) -> Iterator[tuple[str, str]]:
+def _returned(nodes: list[Node]) -> Iterator[tuple[str, str]]:
     begin = next((at for at, node in enumerate(nodes, 1) if node.word == "RETURNING"), len(nodes))
-    for path, rest in map(_path, _items(nodes[begin:])):
+    for path, rest in map(path_of, items_of(nodes[begin:])):
         alias = [node.name for node in rest if node.word != "AS"]
         if path and len(alias) <= 1 and all(alias):
             column = path[-1].name.lower() or "*"

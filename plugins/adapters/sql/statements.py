@@ -109,6 +109,10 @@ class Dialect(Struct, frozen=True):
     """Like `self_reference`. It gives the reason why `replace` and `lines` are not safe in this table."""
     table_facts: str = ""
     """Like `self_reference`, but it may take the table several times. It gives the fields of each `TableFact`."""
+    json_columns: str = ""
+    """Like `self_reference`. It gives the columns that are declared as JSON."""
+    in_json_list: str = ""
+    """Follows a column, and compares it with the items of the parameter `field`. `sign` is IN or NOT IN."""
     nests_queries: bool = True
     """A query in FROM may have WITH and ORDER BY."""
     compares_rows: bool = True

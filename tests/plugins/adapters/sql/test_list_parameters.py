@@ -1,0 +1,196 @@
+"""A list that a statement compares with one value is refused with a cure. A list as JSON or as an array stays."""
+
+import json
+import re
+
+import pytest
+from esb_plugins.adapters.sql.list_parameters import find_comparisons
+from esb_plugins.adapters.sql.statements import bind_names
+from support.file_bus import file_bus
+from support.servers.databases import mariadb_server, postgresql_server
+from support.sql_drivers import ODBC_MARKS, OWN_MARKS, chosen_database
+from support.sql_targets import delivery, opened, outcomes, response
+from support.waiting import until
+
+from esb import Incoming, Rejected
+from esb.admin.control_bus import create_control_bus
+from esb.admin.monitoring.incidents import find_problems
+from esb.admin.monitoring.status import read_status
+from esb.message.guesses import noting_guesses
+
+DATABASES = [pytest.param(name, marks=marks) for name, marks in (OWN_MARKS | ODBC_MARKS).items()]
+on_all = pytest.mark.parametrize("db", DATABASES, indirect=True)
+
+
+@pytest.fixture(scope="module")
+def postgresql():
+    with postgresql_server() as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def mariadb():
+    with mariadb_server() as server:
+        yield server
+
+
+@pytest.fixture
+def db(request, tmp_path):
+    server = chosen_database(request, tmp_path)
+    name = getattr(request, "param", "")
+    document = "jsonb" if "postgresql" in name else "json"
+    collation = "COLLATE utf8mb4_unicode_ci" if "mariadb" in name else ""
+    server.run(f"""DROP TABLE IF EXISTS t; CREATE TABLE t (n int, sku varchar(9) {collation}, note text, doc {document});
+INSERT INTO t (n, sku) VALUES (1, 'A'), (2, '7'), (3, 'C')""")
+    return server
+
+
+def numbers(db, condition="1 = 1"):
+    return db.run(f"SELECT n FROM t WHERE {condition} ORDER BY n")
+
+
+async def cured(db, statement, body):
+    """The statement with the cure that its refusal names."""
+    async with opened(db, statement=statement) as target:
+        with pytest.raises(Rejected, match="the field x is a list or a map") as refusal:
+            await target.deliver(delivery(body))
+    assert numbers(db, "note IS NULL") == ["1", "2", "3"]
+    cure = str(refusal.value).partition("; write ")[2]
+    return re.sub(r"(NOT )?IN \(:x\)", cure, statement)
+
+
+@on_all
+@pytest.mark.parametrize(
+    ("keys", "left"), [(["A", "7"], ["1", "2"]), ([7], ["2"]), ([], [])], ids=["strings", "number", "empty"]
+)
+async def test_a_list_in_not_in_deletes_nothing_and_its_cure_deletes_the_others(db, keys, left):
+    statement = await cured(db, "DELETE FROM t WHERE sku NOT IN (:x)", {"x": keys})
+    async with opened(db, statement=statement) as target:
+        await target.deliver(delivery({"x": keys}))
+    assert numbers(db) == left
+
+
+@on_all
+async def test_the_cure_serves_an_update_and_a_query_by_numbers(db):
+    body = {"x": [1, 3]}
+    query = await cured(db, "SELECT n FROM t WHERE n IN (:x) ORDER BY n", body)
+    update = await cured(db, "UPDATE t SET note = 'seen' WHERE n IN (:x)", body)
+    async with opened(db, statement=query) as reader, opened(db, statement=update) as writer:
+        assert await response(reader, body) == [{"n": 1}, {"n": 3}]
+        await writer.deliver(delivery(body))
+    assert numbers(db, "note = 'seen'") == ["1", "3"]
+
+
+async def test_a_single_value_beside_a_refused_list_is_written(db):
+    async with opened(db, statement="DELETE FROM t WHERE sku IN (:x)") as target:
+        assert await outcomes(target, [{"x": ["A"]}, {"x": "C"}]) == ["Rejected", "Receipt"]
+    assert numbers(db) == ["1", "2"]
+
+
+@on_all
+async def test_a_list_is_stored_and_compared_as_a_document_without_a_notice(db):
+    statements = [
+        "UPDATE t SET doc = :x WHERE n < 3",
+        "UPDATE t SET note = :x WHERE note IS NULL OR note <> :x",
+        "DELETE FROM t WHERE n = 1 AND t.doc = :x",
+        "DELETE FROM t WHERE n > 1 AND doc IN (:x)",
+    ]
+    guesses = []
+    with noting_guesses(guesses.append):
+        for statement in statements:
+            async with opened(db, statement=statement) as target:
+                sent = delivery({"x": ["A"]})
+                sent.exchange.hold = guesses.append
+                await target.deliver(sent)
+    assert db.run("SELECT n, note FROM t") == ['3|["A"]']
+    assert guesses == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("is_strict", "value", "outcome"),
+    [(True, "body.x", "held"), (False, "body.x", "information"), (True, "toJson(body.x)", "plain")],
+)
+async def test_only_strict_holds_a_list_that_may_be_the_json_of_a_text_column(db, tmp_path, is_strict, value, outcome):
+    db.run("""UPDATE t SET note = '["' || sku || '"]'""")
+    text = f"""esb = 2
+[defaults]
+owner = "tests@example.org"
+strict = {json.dumps(is_strict)}
+[target.out]
+sql = "{db.url}"
+statement = "DELETE FROM t WHERE note <> :x"
+[route.r]
+from = {{ memory = "in" }}
+do = [{{ read = "json" }}, {{ set = {{ "body.x" = "{value}" }} }}, {{ write = "json" }}]
+to = ["out"]
+"""
+    async with file_bus(tmp_path, text) as bus:
+
+        async def problems():
+            return find_problems(await read_status(create_control_bus(bus), {}))
+
+        await bus.inbound.inject("r", Incoming(body=b'{"x": ["A"]}'))
+        if outcome == "held":
+            assert "parked" in (await until(problems))[0].title
+            assert numbers(db) == ["1", "2", "3"]
+        else:
+            await until(lambda: numbers(db) == ["1"])
+            await until(lambda: len(bus.notices.list_open()) == (outcome == "information"))
+            assert not await problems()
+
+
+FORMS = {
+    "member": [
+        "WHERE a not in(:x)",
+        "WHERE a IN ('Z', :x)",
+        "WHERE a IN /* all */ ( -- keys\n :x)",
+        "WHERE a IN ((:x))",
+        "WHERE a IN (:x::text)",
+        "WHERE a IN (CAST(:x AS varchar(99)))",
+        "WHERE upper(a) IN (upper(:x))",
+        "WHERE a IN (SELECT :x)",
+        "WHERE a IN (VALUES (:x))",
+        "WHERE (a, b) IN ((1, :x))",
+        "WHERE a <> ALL(ARRAY[:x])",
+        "WHERE NOT find_in_set(a, :x)",
+        "WHERE a IN (SELECT a FROM u WHERE b IN (:x))",
+        "SET a = CASE WHEN b IN (:x) THEN 1 END",
+        "SET a = b IN (:x)",
+    ],
+    "operand": [
+        "SET b = 1 WHERE a = :x",
+        "WHERE a!=(:x)",
+        "WHERE :x <> a",
+        "WHERE a NOT LIKE :x || '%'",
+        "WHERE a IS NOT :x",
+        "WHERE a IS DISTINCT FROM :x",
+        "WHERE a BETWEEN 1 AND :x",
+        "WHERE a = coalesce(:x, a)",
+        "SET a = (b = :x)",
+        "SET a = b = :x",
+    ],
+    "none": [
+        "SET a = :x, t.b = :x",
+        "SET a = b IS DISTINCT FROM c, d = :x",
+        "SET (a, b) = (:x, 1)",
+        "ON DUPLICATE KEY UPDATE a = :x",
+        "WITH u AS (UPDATE t SET a = :x) SELECT 1",
+        "EXEC book @a = :x, @b = :x",
+        "DECLARE @a nvarchar(max) = :x",
+        "CALL book(:x, a => :x, b := :x)",
+        "WHERE a @> :x",
+        "WHERE a = :x ->> 'a' OR a IN (:x::json ->> 0)",
+        "WHERE a = CAST(:x AS jsonb) OR a = :x::jsonb",
+        "WHERE a IN (json_extract(:x, '$[0]'))",
+        "WHERE a IN (SELECT value FROM json_each(:x))",
+        "WHERE :x IS NOT NULL AND :x <> '[]'",
+        "WHERE position(a IN :x) > 0",
+    ],
+}
+
+
+@pytest.mark.parametrize(("kind", "text"), [(kind, text) for kind, texts in FORMS.items() for text in texts])
+def test_a_comparison_is_found_in_each_spelling_and_nowhere_else(kind, text):
+    found = find_comparisons(bind_names(text, "postgresql")[0], "postgresql")
+    assert (["member" if item.is_member else "operand" for item in found] or ["none"]) == [kind]
