@@ -24,8 +24,18 @@ class _Meter(asyncio.Protocol):
         self._transport = transport
         self.driver: Any = transport.get_protocol()
         self.room = room
-        for name in ("connection_lost", "eof_received", "pause_writing", "resume_writing"):
-            setattr(self, name, getattr(self.driver, name, None) or getattr(self, name))
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self.driver.connection_lost(error)
+
+    def eof_received(self) -> bool:
+        return hasattr(self.driver, "eof_received") and bool(self.driver.eof_received())
+
+    def pause_writing(self) -> None:
+        self.driver.pause_writing()
+
+    def resume_writing(self) -> None:
+        self.driver.resume_writing()
 
     def data_received(self, data: bytes) -> None:
         self.room -= len(data)

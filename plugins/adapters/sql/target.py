@@ -349,14 +349,16 @@ class RowTarget:
                     items[0].result = refusal.plain if isinstance(refusal, RowRefused) else refusal
                 return
             for piece in _pieces(items, refusal, is_first=not is_last_try):
-                await session.database.begin()
+                if not self._is_plain_query:
+                    await session.database.begin()
                 await self._write(session, piece, is_last_try=True)
 
     async def _commit(self, session: Session, items: Sequence[Item], *, is_last_try: bool) -> None:
         known = set[str]()
-        is_repeat = is_last_try or any(item.delivery.attempt > 1 or item.delivery.maybe_sent for item in items)
-        if is_repeat or not session.writer.refuses_repeats:
-            known = await self._register(session.database, [item.delivery.id for item in items])
+        if self._options.id_column is not None:
+            is_repeat = is_last_try or any(item.delivery.attempt > 1 or item.delivery.maybe_sent for item in items)
+            if is_repeat or not session.writer.refuses_repeats:
+                known = await self._register(session.database, [item.delivery.id for item in items])
         is_undone, responses, remark = self._is_undone, None, ""
         try:
             if not is_undone:
@@ -366,10 +368,12 @@ class RowTarget:
             else:
                 new = [row for item in items if item.delivery.id not in known for row in item.bound]
                 remark = await session.writer.write(new, is_last_try=is_last_try and len(items) <= FEW_ITEMS)
-            # A commit that is cut off has an unknown outcome, so slow writes must not use up its time.
-            session.timer.reschedule(asyncio.get_running_loop().time() + self._context.timeout)
-            _set_unsent(items, is_undone := False)
-            await session.database.commit()
+            is_undone = False
+            _set_unsent(items, False)
+            if not self._is_plain_query:
+                # A commit that is cut off has an unknown outcome, so slow writes must not use up its time.
+                session.timer.reschedule(asyncio.get_running_loop().time() + self._context.timeout)
+                await session.database.commit()
         except ConnectionLost as error:
             if is_undone:
                 raise
@@ -380,8 +384,7 @@ class RowTarget:
     async def _register(self, database: Database, ids: Sequence[str]) -> set[str]:
         """Returns the ids that the database has already. Writes the others to `id_table`, if there is one."""
         options, dialect, known = self._options, database.dialect, set[str]()
-        if options.id_column is None:
-            return known
+        assert options.id_column is not None
         column, table = dialect.name(options.id_column), dialect.path(options.id_table or str(options.table))
         for condition, values in dialect.among(options.id_column, ids):
             found = await database.fetch(
@@ -459,12 +462,16 @@ def _pieces(items: Sequence[Item], refusal: DeliveryError, *, is_first: bool) ->
 
 def _settle_unclear(items: Sequence[Item]) -> None:
     """An unclear error is about its rows if the database has taken others. Otherwise it is raised."""
-    has_written = any(isinstance(item.result, Receipt) and item.result is not _REPEAT and item.rows for item in items)
-    for item in items:
-        if item.unclear is not None:
-            if not has_written:
-                raise item.unclear
-            item.result = bad_value(f"the database takes other rows, but not this one; {item.unclear}")
+    unclear = [(item, item.unclear) for item in items if item.unclear is not None]
+    is_about_rows = bool(unclear) and any(map(_has_written, items))
+    for item, error in unclear:
+        if not is_about_rows:
+            raise error
+        item.result = bad_value(f"the database takes other rows, but not this one; {error}")
+
+
+def _has_written(item: Item) -> bool:
+    return isinstance(item.result, Receipt) and item.result is not _REPEAT and bool(item.rows)
 
 
 def counted_rows(count: int) -> str:

@@ -22,6 +22,8 @@ def count_byte(body: bytes, byte: bytes) -> int:
 
 def is_deeper(body: bytes, depth: int) -> bool:
     """Whether brackets nest deeper than `depth`. For invalid JSON the result can be either."""
+    if len(body) <= depth:
+        return False
     opened = count_byte(body, b"[") + count_byte(body, b"{")
     if opened <= depth or opened - body.count(b"},{") <= depth:  # the next row of a list adds no level
         return False
