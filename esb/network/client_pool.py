@@ -23,6 +23,8 @@ from esb.plugin.unsent_attempts import note_client, waiting_unsent
 Client = TypeVar("Client")
 
 IDLE_TIMEOUT_S: Final = 60.0
+MAX_AGE_S: Final = 300.0
+"""An older client is closed when it comes back. Its address may lead to another server by now."""
 PING_AFTER_S: Final = 1.0
 """A client that was idle for longer is tried before it is used."""
 CHECK_TIMEOUT_S: Final = 5.0
@@ -32,11 +34,16 @@ CHECK_TIMEOUT_S: Final = 5.0
 class Loan(Generic[Client]):
     """A borrowed client. `is_new` is true after a login, and `is_same_use` if this use had the client last."""
 
-    def __init__(self, client: Client, *, is_new: bool, is_same_use: bool) -> None:
+    def __init__(self, client: Client, *, is_new: bool, is_same_use: bool, expires_at: float = math.inf) -> None:
         self.client = client
         self.is_new = is_new
         self.is_same_use = is_same_use
+        self._expires_at = expires_at
         self._verdict: Literal["sound", "spent", "dead"] | None = None
+
+    def is_too_old(self) -> bool:
+        """Whether the client has reached its maximum age. It is then closed after the block."""
+        return time.monotonic() >= self._expires_at
 
     def keep(self) -> None:
         """The client is used again, even if the block raises."""
@@ -54,7 +61,7 @@ class ClientPool(Generic[Client]):
     `connect` opens one connection and logs in. `faults` are the library's errors for a failed connection, besides
     `OSError`. `is_alive` tests a client before it is used again, without a call to the peer; `ping` calls the peer
     after a second without use. `size` limits the clients; without it the target's `concurrency` does. A client is
-    closed after `idle_timeout` seconds without use.
+    closed after `idle_timeout` seconds without use, and after a use when it is older than both that and five minutes.
 
     Pools with the same `server` share their clients and one limit. `reset` cleans a client that another use had last.
     If it or `ping` raises, the client is replaced. With `sharing = "private"` no client passes to or from another use;
@@ -82,6 +89,7 @@ class ClientPool(Generic[Client]):
         self.__server = server or UNSHARED
         self.__reset = reset
         self.__ping = ping
+        self.__max_age = max(MAX_AGE_S, idle_timeout)
         self.__use = Use(
             context=context,
             is_alive=is_alive,
@@ -104,6 +112,12 @@ class ClientPool(Generic[Client]):
     def server_limit(self) -> int:
         """The limit of the shared pool in this process. A reload can change it."""
         return self.__pool.figures().limit
+
+    def make_private(self, group: Hashable) -> None:
+        """The clients of this use are private from now on. Only in a full pool do they pass between uses of an equal
+        `group`, which spares a login."""
+        self.__use.is_private = True
+        self.__use.group = group
 
     @asynccontextmanager
     async def client(self, *deliveries: Delivery) -> AsyncIterator[Client]:
@@ -158,7 +172,9 @@ class ClientPool(Generic[Client]):
             yield loan
         except BaseException as error:
             if loan._verdict is None:
-                loan.discard(is_dead=isinstance(error, self._faults))
+                # A timeout cancels the block. Only a ping could tell whether the idle clients were dropped too.
+                may_be_dropped = isinstance(error, asyncio.CancelledError) and self.__ping is None
+                loan.discard(is_dead=may_be_dropped or isinstance(error, self._faults))
             self.__give_back(slot, loan, is_success=False)
             raise
         self.__give_back(slot, loan, is_success=True)
@@ -206,11 +222,16 @@ class ClientPool(Generic[Client]):
                 return None
             raise
         self.__pool.confirm_login(slot)
-        return Loan(client, is_new=True, is_same_use=False)
+        return Loan(client, is_new=True, is_same_use=False, expires_at=slot.opened_at + self.__max_age)
 
     async def __take_over(self, slot: Slot, pooled: PooledClient) -> Loan[Client] | None:
         """Resets and tries an idle client. Returns None if it had to be discarded."""
-        loan: Loan[Client] = Loan(pooled.opened.result(), is_new=False, is_same_use=slot.use is self.__use)
+        loan: Loan[Client] = Loan(
+            pooled.opened.result(),
+            is_new=False,
+            is_same_use=slot.use is self.__use,
+            expires_at=slot.opened_at + self.__max_age,
+        )
         checks = []
         if self.__ping is not None and time.monotonic() - slot.idle_since > PING_AFTER_S:
             checks.append(self.__ping)
@@ -234,7 +255,7 @@ class ClientPool(Generic[Client]):
     def __give_back(self, slot: Slot, loan: Loan[Client], *, is_success: bool) -> None:
         if is_success and loan._verdict != "dead":
             self.__pool.last_success = self._context.clock.now()
-        if loan._verdict in (None, "sound"):
+        if loan._verdict in (None, "sound") and not loan.is_too_old():
             self.__pool.release(slot)
         else:
             self.__pool.discard(slot, is_dead=loan._verdict == "dead")

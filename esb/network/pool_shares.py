@@ -28,6 +28,7 @@ class Use(Struct, eq=False, kw_only=True):
     is_private: bool
     is_always_reserved: bool
     subject: Hashable
+    group: Hashable = None
     is_reserved: bool = False
     loans: int = 0
     is_slow: bool = False
@@ -41,6 +42,7 @@ class Slot(Struct, eq=False):
     use: Use
     client: PooledClient | None = None
     idle_since: float = 0.0
+    opened_at: float = field(default_factory=time.monotonic)
 
 
 class Claim(Struct, eq=False, kw_only=True):
@@ -67,7 +69,7 @@ class Shares:
 
     def exempts(self, claim: Claim) -> bool:
         """Whether the claim is outside the limit. A task that waits while it has a client might wait for itself."""
-        return claim.use.is_reserved or claim.task in self._tasks
+        return claim.task in self._tasks
 
     def allows(self, claim: Claim) -> bool:
         limit = self._limit

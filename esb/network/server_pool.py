@@ -260,7 +260,7 @@ class ServerPool:
         claim = self._lent.pop(slot)
         claim.use.loans -= 1
         claim.use.returned_at = time.monotonic()
-        claim.use.is_slow = time.monotonic() - claim.since > min(SLOW_S, claim.use.context.timeout / 2)
+        claim.use.is_slow = claim.use.returned_at - claim.since > min(SLOW_S, claim.use.context.timeout / 2)
 
     def _end_login(self, slot: Slot) -> None:
         self._logins.remove(slot)
@@ -291,6 +291,8 @@ class ServerPool:
 
     def _serve(self) -> None:
         """Grants what can be granted: first to callers, then to the uses with the fewest loans, then by age."""
+        if not self._claims:
+            return
         now = time.monotonic()
         self._grant(sorted(self._claims, key=lambda claim: rank(claim, now)))
 
@@ -299,8 +301,12 @@ class ServerPool:
         for claim in claims:
             if claim.granted.done() or claim.use.loans >= claim.use.size:
                 continue
-            shares = shares or Shares(self._lent.values(), self._limit, extra=self._count_extra())
-            slot = self._find_slot(claim, shares)
+            if claim.use.is_reserved:
+                slot = self._find_slot(claim, is_exempt=True)
+            else:
+                shares = shares or Shares(self._lent.values(), self._limit, extra=self._count_extra())
+                is_exempt = shares.exempts(claim)
+                slot = self._find_slot(claim, is_exempt=is_exempt) if is_exempt or shares.allows(claim) else None
             if slot is not None:
                 self._claims.remove(claim)
                 self._lent[slot] = claim
@@ -309,15 +315,13 @@ class ServerPool:
                 shares = None
                 claim.granted.set_result(slot)
 
-    def _find_slot(self, claim: Claim, shares: Shares) -> Slot | None:
+    def _find_slot(self, claim: Claim, *, is_exempt: bool) -> Slot | None:
         if not self._idle and not self._may_log_in():
             return None
-        is_exempt = shares.exempts(claim)
-        if not is_exempt and not shares.allows(claim):
+        is_poll = claim.use.context.every is not None
+        if is_poll and not is_exempt and self._count_polling() >= POLL_CLIENTS and self._defer_poll(claim):
             return None
-        if not is_exempt and self._count_polling() >= POLL_CLIENTS and self._defer_poll(claim):
-            return None
-        slot = self._take_idle(claim.use)
+        slot = self._take_idle(claim.use) or self._take_from_group(claim.use)
         if slot is not None or not self._may_log_in():
             return slot
         if time.monotonic() < self._grows_at and self.has_client_for(claim):
@@ -355,6 +359,16 @@ class ServerPool:
                 if _is_usable(slot):
                     return slot
                 self._close(slot)
+        return None
+
+    def _take_from_group(self, use: Use) -> Slot | None:
+        """The longest idle client of the group, if a client would otherwise be closed to make room."""
+        if use.group is None or use.is_reserved or self._count_open() < self._limit:
+            return None
+        for slot in self._idle:
+            if slot.use.group == use.group and not slot.use.is_reserved and _is_usable(slot):
+                self._idle.remove(slot)
+                return slot
         return None
 
     def _may_log_in(self) -> bool:

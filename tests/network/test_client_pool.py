@@ -162,3 +162,12 @@ async def test_an_idle_client_is_closed() -> None:
     async with library.pool(idle_timeout=0.01) as pool:
         await use(pool)
         await until(lambda: not library.open)
+
+
+@pytest.mark.parametrize(("idle_timeout", "is_too_old"), [(0, True), (float("inf"), False)])
+async def test_an_old_client_is_replaced_unless_it_never_expires(
+    monkeypatch: pytest.MonkeyPatch, idle_timeout: float, is_too_old: bool
+) -> None:
+    monkeypatch.setattr("esb.network.client_pool.MAX_AGE_S", 0)
+    async with Library().pool(idle_timeout=idle_timeout) as pool:
+        assert [await use(pool), await use(pool)] == [1, 2 if is_too_old else 1]

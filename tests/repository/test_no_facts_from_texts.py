@@ -28,7 +28,7 @@ IN_TEMPLATE = re.compile(rf"""\b{NAMES}\.(?:{"|".join(METHODS)})\(|["'] (?:not )
 EXCEPTIONS = {
     "a person searches for these words": "_build_filter _ACTIONS _MESSAGE_REASON _DELIVERY_REASON",
     "a library or a server gives only a text": """SaxonTransform._describe PermanentLocks.acquire _advise
-        Postgresql._errors FtpSession.size _login_error ClientConnection.connection_lost ServerConnection.handle_error
+        DriverErrors.__aexit__ FtpSession.size _login_error ClientConnection.connection_lost ServerConnection.handle_error
         Mailbox.open Mailbox._log_in Session.bind _request_backup""",
     "a part of the text goes into another text": """read_window _parse_quantity SectionReader.quantity
         _check_time_limits check_match _describe _findings _name_error resolve Acknowledgement.quoted_reason shorten""",

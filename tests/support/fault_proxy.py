@@ -25,6 +25,7 @@ class Proxy:
         self.frames = 0
         self.cut_at: int | None = None
         self._writers: set[asyncio.StreamWriter] = set()
+        self._forgotten: set[asyncio.StreamWriter] = set()
         self._open = asyncio.Event()
         self._open.set()
 
@@ -36,6 +37,10 @@ class Proxy:
         """Every connection, at once and without a word."""
         for writer in list(self._writers):
             writer.transport.abort()
+
+    def forget(self) -> None:
+        """Drops the present connections as a firewall does: neither side is told. New ones work."""
+        self._forgotten |= self._writers
 
     def refuse(self, refusing: bool) -> None:
         """Whether new connections are taken."""
@@ -68,7 +73,7 @@ class Proxy:
         while data := await reader.read(CHUNK):
             if self.delay:
                 await be_slow(self.delay)
-            if self.black_hole or (self.deaf and not to_server):
+            if self.black_hole or writer in self._forgotten or (self.deaf and not to_server):
                 continue
             if counter is not None and self.cut_at is not None:
                 for piece in counter.split(data):

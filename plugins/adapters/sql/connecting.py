@@ -12,11 +12,29 @@ from zoneinfo import ZoneInfo
 from esb_plugins.adapters.sql.address import Address, parse_address
 from esb_plugins.adapters.sql.database import CONNECT_TIMEOUT_S, Database
 from esb_plugins.adapters.sql.options import SqlOptions, SqlSource, SqlTarget, named_zone, only_reads
+from msgspec import Struct
 
 from esb import Context, check_egress, unreachable
 
 if TYPE_CHECKING:
     from esb_plugins.adapters.sql.mariadb import Mariadb
+
+
+class OdbcMode(Struct, frozen=True, kw_only=True):
+    """The settings that a connection through ODBC gets from its use, and keeps. odbc.py explains them."""
+
+    locks: bool
+    writes: bool
+    in_blocks: bool
+
+
+def odbc_mode_of(options: SqlOptions) -> OdbcMode:
+    return OdbcMode(
+        locks=isinstance(options, SqlSource) and options.growing is None,
+        writes=not (isinstance(options, SqlTarget) and only_reads(options)),
+        # These targets write the rows of a refused block again, one by one.
+        in_blocks=isinstance(options, SqlTarget) and bool(options.upsert or options.replace or options.lines),
+    )
 
 
 async def connect(options: SqlOptions, context: Context) -> Database:
@@ -91,11 +109,14 @@ async def _connect(address: Address, options: SqlOptions, context: Context) -> D
         case "odbc":
             from esb_plugins.adapters.sql.odbc import connect_odbc
 
-            marks = isinstance(options, SqlSource) and options.growing is None
-            # These targets write the rows of a refused block again, one by one.
-            in_blocks = isinstance(options, SqlTarget) and bool(options.upsert or options.replace or options.lines)
+            mode = odbc_mode_of(options)
             return await connect_odbc(
-                address.name, password, locks=marks, writes=not reads, table=options.table, in_blocks=in_blocks
+                address.name,
+                password,
+                locks=mode.locks,
+                writes=mode.writes,
+                table=options.table,
+                in_blocks=mode.in_blocks,
             )
 
 

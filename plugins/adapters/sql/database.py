@@ -13,6 +13,8 @@ from msgspec import Struct
 from esb import DeliveryError, Rejected, Unauthorized, Unavailable
 
 CONNECT_TIMEOUT_S: Final = 10.0
+CANCEL_TIMEOUT_S: Final = 1.5
+"""The time for ending the statement of a cancelled call at the server."""
 
 Values = Sequence[Any]
 Trait = Literal["date", "required date", "numbered", "single", "milliseconds", "seven digits"]
@@ -143,8 +145,12 @@ class Database(Protocol):
 
     async def rollback(self) -> None: ...
 
+    async def ping(self) -> None:
+        """Waits for any answer of the server."""
+        ...
+
     async def close(self) -> None:
-        """Ends the connection at once, and with it an open transaction. Never raises."""
+        """Ends the connection, and with it an open transaction and the statement of a cancelled call. Never raises."""
         ...
 
 

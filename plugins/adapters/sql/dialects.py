@@ -28,6 +28,16 @@ WHERE attrelid = id AND t.oid = atttypid AND NOT attnotnull AND NOT atthasdef AN
 UNION SELECT 'counter', attname::text, '' FROM own, pg_attribute
 LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
 WHERE attrelid = id AND (attidentity <> '' OR nullif(pg_get_expr(adbin, adrelid), 'now()') LIKE '%(%')"""
+_PG_TRIGGERS: Final = f"""WITH RECURSIVE reached (id) AS (SELECT {_PG_TABLE_OR_NULL}::oid
+UNION SELECT further.id FROM reached, LATERAL (
+  SELECT inhrelid FROM pg_inherits WHERE inhparent = id
+  UNION ALL SELECT tgconstrrelid FROM pg_trigger JOIN pg_constraint link ON link.oid = tgconstraint
+  WHERE tgrelid = id AND confrelid = id AND (confdeltype IN ('c', 'n', 'd') OR confupdtype IN ('c', 'n', 'd'))
+  UNION ALL SELECT refobjid FROM pg_rewrite r JOIN pg_depend ON classid = r.tableoid AND objid = r.oid
+  WHERE ev_class = id AND refclassid = 'pg_class'::regclass
+) AS further (id))
+SELECT DISTINCT concat(tgfoid, ' ', tgargs) FROM reached JOIN pg_trigger ON tgrelid = id WHERE NOT tgisinternal"""
+"""A change also reaches partitions, the tables of cascades, and those behind a view or a rule."""
 POSTGRESQL: Final = Dialect(
     '"',
     lock=" FOR UPDATE",
@@ -53,6 +63,7 @@ AND confdeltype IN ('c', 'n', 'd') AND confrelid = {_PG_TABLE}""",
     json_columns="SELECT attname::text FROM pg_attribute WHERE atttypid = 'jsonb'::regtype "
     f"AND attrelid = {_PG_TABLE_OR_NULL}",
     in_json_list="::text {sign} (SELECT json_array_elements_text(:{field}::json))",
+    triggers=_PG_TRIGGERS,
 )
 
 OF_TABLE: Final = f"WHERE table_schema = coalesce(nullif({PARAMETER}, ''), database()) AND table_name = {PARAMETER}"
@@ -62,8 +73,9 @@ _PRIMARY_KEY: Final = f"SELECT column_name FROM {_KEYS} AND constraint_name = 'P
 _REFERENCED: Final = f"""SELECT DISTINCT referenced_column_name FROM (
   SELECT *, max(column_name = {PARAMETER}) OVER (PARTITION BY constraint_name) AS has_column FROM {_KEYS}
 ) AS found {OF_TABLE.replace("table_", "referenced_table_")} AND has_column"""
-_FACTS: Final = f"""SELECT 'logic', '', '' FROM information_schema.triggers
-{OF_TABLE.replace("table_schema", "event_object_schema").replace("table_name", "event_object_table")}
+_TRIGGERS: Final = f"""information_schema.triggers
+{OF_TABLE.replace("table_schema", "event_object_schema").replace("table_name", "event_object_table")}"""
+_FACTS: Final = f"""SELECT 'logic', '', '' FROM {_TRIGGERS}
 UNION SELECT 'logic', '', '' FROM information_schema.tables {OF_TABLE} AND table_type <> 'BASE TABLE'
 UNION SELECT 'link', column_name, referenced_table_name FROM {_KEYS} AND referenced_table_name IS NOT NULL
 UNION SELECT 'null', column_name, '' FROM information_schema.columns {OF_TABLE}
@@ -92,6 +104,7 @@ AND referenced_table_name = {PARAMETER} AND delete_rule NOT IN ('NO ACTION', 'RE
     "AND (data_type = 'json' OR (data_type = 'longtext' AND collation_name = 'utf8mb4_bin'))",
     # The result of JSON_UNQUOTE takes the collation of the column.
     in_json_list="{sign} (SELECT JSON_UNQUOTE(v) FROM JSON_TABLE(:{field}, '$[*]' COLUMNS (v JSON PATH '$')) j)",
+    triggers=f"SELECT coalesce(nullif(action_statement, ''), trigger_name) FROM {_TRIGGERS}",
 )
 WITHOUT_TRANSACTIONS: Final = f"""SELECT concat('has no transactions: change its engine ', engine, ' to InnoDB')
 FROM information_schema.tables {OF_TABLE}
@@ -148,6 +161,7 @@ ORACLE: Final = Dialect(
     limits=False,
     fold=str.upper,
     minus="MINUS",
+    ping="SELECT 1 FROM dual",
     writer_lock="LOCK TABLE {table} IN EXCLUSIVE MODE",
     block="BEGIN {}; END;",
     end_savepoint="",

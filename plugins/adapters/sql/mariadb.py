@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import ssl
 from array import array
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
+from functools import partial
 from itertools import chain
 from types import NoneType, SimpleNamespace
 from typing import Any, Final
@@ -21,7 +23,16 @@ from esb_plugins.adapters.sql.address import Address
 from esb_plugins.adapters.sql.byte_limit import limit_received
 from esb_plugins.adapters.sql.column_traits import with_exact_values
 from esb_plugins.adapters.sql.columns import Column, Kind
-from esb_plugins.adapters.sql.database import ConnectionLost, NoResult, Rows, Trait, Values, bad_value, error_of
+from esb_plugins.adapters.sql.database import (
+    CANCEL_TIMEOUT_S,
+    ConnectionLost,
+    NoResult,
+    Rows,
+    Trait,
+    Values,
+    bad_value,
+    error_of,
+)
 from esb_plugins.adapters.sql.dialects import MARIADB, OF_TABLE, WITHOUT_TRANSACTIONS
 from esb_plugins.adapters.sql.row_bodies import clock_time
 from esb_plugins.adapters.sql.statement_columns import change_of
@@ -79,6 +90,8 @@ _SETUP: Final = (
 isolation level a source would also lock the gaps between its rows, and the application could not insert."""
 _TIME_LIMIT: Final = "/*M! SET max_statement_time = LEAST({0}, IF(@@max_statement_time, @@max_statement_time, {0})) */"
 """Without it a statement keeps its locks after its client has gone. MySQL takes this for a comment."""
+_SESSION: Final = "SELECT id, host, @@hostname, @@port FROM information_schema.processlist WHERE id = {}"
+"""After a restart, or behind a load balancer, the id alone may belong to the session of another client."""
 _SERVER_OFFSET: Final = """SELECT TIMESTAMPDIFF(MINUTE, UTC_TIMESTAMP(),
   CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', @@global.time_zone))"""
 _STATES: Final = {
@@ -163,8 +176,11 @@ class Mariadb:
     dialect = MARIADB
     is_pooled = False
 
-    def __init__(self, connection: Any) -> None:
+    def __init__(self, connection: Any, session: Values, log_in: Callable[[], Awaitable[Any]]) -> None:
         self._connection = connection
+        self._session = session
+        self._log_in = log_in
+        self._was_cancelled = False
         self._statements: dict[str, Any] = {}
         self._dates: dict[str, dict[str, str]] = {}
         self._max_packet = MAX_PACKET_BYTES
@@ -186,7 +202,7 @@ class Mariadb:
             self._collation, init_connect = found.rows[0]
             if init_connect:
                 raise Unavailable("only a login runs the init_connect of the server")
-        with _errors():
+        with self._errors():
             await self._connection._execute_command(_COM_RESET_CONNECTION, b"")
             await self._connection.read_packet()
             await self._connection.query(f"SET NAMES utf8mb4 COLLATE {self._collation}, autocommit = 1")
@@ -199,7 +215,7 @@ class Mariadb:
 
     async def server_zone(self) -> timezone:
         """The offset that the time zone of the server has now."""
-        with _errors():
+        with self._errors():
             async with self._connection.cursor() as cursor:
                 await cursor.execute(_SERVER_OFFSET)
                 row = await cursor.fetchone()
@@ -231,7 +247,7 @@ class Mariadb:
             query = f"SELECT {', '.join(names)} FROM (({query}\n) LIMIT {2**63}) AS found"
         cursor, transport = self._connection.cursor(SSCursor), self._connection._transport
         # A limit also hands the bytes to the driver in small pieces.
-        with self.limit_bytes(2**63), _errors():
+        with self.limit_bytes(2**63), self._errors():
             await cursor.execute(query)
             while True:
                 rows = await cursor.fetchmany(count)
@@ -295,7 +311,7 @@ class Mariadb:
         return [describe(*row) for row in (await self._run(ARGUMENTS, (schema, name))).rows]
 
     async def begin(self, *, lazily: bool = False) -> None:
-        with _errors():
+        with self._errors():
             if not lazily:
                 await self._connection.begin()
             elif self._is_autocommit:
@@ -303,15 +319,41 @@ class Mariadb:
                 self._is_autocommit = False
 
     async def commit(self) -> None:
-        with _errors():
+        with self._errors():
             await self._connection.commit()
 
     async def rollback(self) -> None:
-        with _errors():
+        with self._errors():
             await self._connection.rollback()
+
+    async def ping(self) -> None:
+        with self._errors():
+            await self._connection.ping(reconnect=False)
 
     async def close(self) -> None:
         self._connection.close()
+        if self._was_cancelled and self._session:
+            with suppress(OSError, DeliveryError), self._errors():
+                await asyncio.wait_for(self._kill_session(), CANCEL_TIMEOUT_S)
+
+    async def _kill_session(self) -> None:
+        """The server runs a statement to its end even if its client has gone, and no time limit ends a procedure."""
+        session_id = int(self._session[0])
+        with closing(await self._log_in()) as other:
+            if await _find_session(other, str(session_id)) == self._session:
+                await other.query(f"KILL {session_id}")
+
+    @contextmanager
+    def _errors(self) -> Iterator[None]:
+        try:
+            yield
+        except asyncio.CancelledError:
+            self._was_cancelled = True
+            raise
+        except MySQLError as error:
+            raise _error_of(error) from error
+        except (OSError, EOFError) as error:
+            raise ConnectionLost(error) from error
 
     async def _returned_dates(self, sql: str) -> dict[str, str]:
         """The date columns after RETURNING, by their names in the result. The driver gives None for 1971-06-00, and
@@ -328,7 +370,7 @@ class Mariadb:
         if _size(values) > self._max_packet:  # the server would end the connection, in every attempt
             raise bad_value(f"the row is larger than the max_allowed_packet of the database, {self._max_packet} bytes")
         await self._renew_zone()
-        with _errors():
+        with self._errors():
             return await (await self._prepare(sql)).execute(_parameters(values, self._zone))
 
     async def _renew_zone(self) -> None:
@@ -336,7 +378,7 @@ class Mariadb:
             offset = datetime.fromtimestamp(minute * 60, self._followed).utcoffset()  # None without a zone
             self._zone_minute, zone = minute, await self.server_zone() if offset is None else timezone(offset)
             if zone != self._zone:
-                with _errors():
+                with self._errors():
                     await self._connection.query(f"SET time_zone = '{str(zone).removeprefix('UTC') or '+00:00'}'")
                 self._zone = zone
 
@@ -347,7 +389,7 @@ class Mariadb:
         if datetime in map(type, chain.from_iterable(rows)):
             rows = [_parameters(row, self._zone) for row in rows]
         sql, rows = _for_bulk(sql, rows)
-        with _errors():
+        with self._errors():
             try:
                 await (await self._prepare(sql)).execute_bulk(rows)
             except (ValueError, MySQLError) as error:
@@ -369,6 +411,25 @@ async def connect_mariadb(
     address: Address, password: str | None, tls: ssl.SSLContext | None, limit_s: float | None = None
 ) -> Mariadb:
     """The server ends each statement after `limit_s`. Raises OSError, Unavailable or Unauthorized."""
+    log_in = partial(_log_in, address, password, tls, limit_s)
+    connection = await log_in()
+    try:
+        return Mariadb(connection, await _find_session(connection, "CONNECTION_ID()"), log_in)
+    except BaseException:
+        connection.close()
+        raise
+
+
+async def _find_session(connection: Any, session_id: str) -> Values:
+    """The row of _SESSION. It is empty if the server does not show the session."""
+    with suppress(MySQLError):
+        async with connection.cursor() as cursor:
+            await cursor.execute(_SESSION.format(session_id))
+            return await cursor.fetchone() or ()
+    return ()
+
+
+async def _log_in(address: Address, password: str | None, tls: ssl.SSLContext | None, limit_s: float | None) -> Any:
     driver: Any = asyncmy
     connection = driver.Connection(
         host=address.host,
@@ -393,7 +454,7 @@ async def connect_mariadb(
             raise
         cause = error.__cause__ or error.__context__
         raise (cause if isinstance(cause, OSError) else _error_of(error)) from None
-    return Mariadb(connection)
+    return connection
 
 
 async def _set_up(connection: Any, limit_s: float | None) -> None:
@@ -412,16 +473,6 @@ def _with_date_texts(found: Rows, dates: Sequence[str]) -> Rows:
     if texts:
         rows = [with_exact_values(row, found.traits, list(texts))[0] for row in rows]
     return Rows(names, rows, found.traits)
-
-
-@contextmanager
-def _errors() -> Iterator[None]:
-    try:
-        yield
-    except MySQLError as error:
-        raise _error_of(error) from error
-    except (OSError, EOFError) as error:
-        raise ConnectionLost(error) from error
 
 
 def _error_of(error: Any) -> DeliveryError:

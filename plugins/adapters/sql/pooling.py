@@ -5,24 +5,34 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from typing import Final
 from weakref import WeakKeyDictionary
 
 from esb_plugins.adapters.sql.address import parse_address
-from esb_plugins.adapters.sql.connecting import connect, statement_limit_s, warn_of_zone
+from esb_plugins.adapters.sql.connecting import OdbcMode, connect, odbc_mode_of, statement_limit_s, warn_of_zone
 from esb_plugins.adapters.sql.database import ConnectionLost, Database, ServerDatabase
 from esb_plugins.adapters.sql.options import DEFAULT_CONNECTIONS, SqlSource, SqlTarget
+from esb_plugins.adapters.sql.pages import QueryTimeout, in_time
 from esb_plugins.adapters.sql.row_writers import Writer
-from esb_plugins.adapters.sql.sharing import Sharing, keeps_session, leaves_no_state, sharing_of
+from esb_plugins.adapters.sql.sharing import (
+    Sharing,
+    changed_tables,
+    keeps_session,
+    leaves_no_state,
+    names_session,
+    sharing_of,
+)
 from esb_plugins.adapters.sql.statement_columns import table_of
+from esb_plugins.adapters.sql.table_changes import ask_about
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from esb import ClientPool, Context, Delivery, Loan, PoolServer, check_egress
+from esb import ClientPool, Context, Delivery, DeliveryError, Loan, PoolServer, check_egress
 
 POOL_SIZE: Final = 20
 IDLE_TIMEOUT_S: Final = 60.0
+TRIGGERS_MAX_AGE_S: Final = 10.0
 SMALL_POOL_SIZE: Final = 2
 """Such a pool keeps no connection for callers, and a poll may wait for one: an `enrich` of its route."""
 
@@ -36,6 +46,15 @@ class Session(Struct):
     timer: asyncio.Timeout
 
 
+class Group(Struct, frozen=True, kw_only=True):
+    """Private uses that agree in these fields take over each other's sessions in a full pool. `triggers` is None if
+    their tables are not known. `lock` is that of the dialect, which in Oracle depends on the table."""
+
+    triggers: frozenset[str] | None
+    odbc_mode: OdbcMode | None
+    lock: str
+
+
 class CacheKey:
     """Connections remember the types of columns for a use as long as it holds this key."""
 
@@ -47,11 +66,14 @@ class Connection:
         self.database = database
         self.server = database if isinstance(database, ServerDatabase) else None
         self.sessions: WeakKeyDictionary[CacheKey, Session] = WeakKeyDictionary()
-        self.is_behind_pooler = self.server is not None and self.server.is_pooled
+        self.has_reset = self.server is not None and not self.server.is_pooled
         self._is_closed = False
 
     def is_alive(self) -> bool:
         return self.server is None or self.server.is_open()
+
+    async def ping(self) -> None:
+        await self.database.ping()
 
     async def aclose(self) -> None:
         if not self._is_closed:
@@ -68,38 +90,44 @@ class Connections:
         self._context = context
         self._address = parse_address(options.sql)
         self._sharing = sharing_of(options)
-        self._needs_reset = self._sharing == "shared" and not leaves_no_state(options)
-        self._pools: dict[str, ClientPool[Connection]] = {}
-        self._stack = AsyncExitStack()
+        self._pool = self._new_pool(self._sharing, size=None if self._sharing == "reserved" else DEFAULT_CONNECTIONS)
+        is_alone = self._sharing == "reserved" or self._address.kind == "sqlite" or names_session(options)
+        self._needs_group = not is_alone and not leaves_no_state(options)
+        self._grouped_at = -math.inf
+        self._triggers: frozenset[str] = frozenset()
         self._has_checked_zone = False
         self.cache_key = CacheKey()
 
     async def __aenter__(self) -> Connections:
-        await self._join(self._sharing)
+        await self._pool.__aenter__()
         return self
 
     async def __aexit__(self, *error: object) -> None:
-        await self._stack.aclose()
+        await self._pool.__aexit__(*error)
 
     @asynccontextmanager
     async def borrow(
         self, *deliveries: Delivery, timer: asyncio.Timeout | None = None
     ) -> AsyncIterator[Loan[Connection]]:
         """The block must end its transaction, or raise: an error closes the connection."""
+        is_long = not deliveries and self._pool.server_limit() <= SMALL_POOL_SIZE
         while True:
-            sharing = self._sharing
-            pool = self._pools.get(sharing) or await self._join(sharing)
-            is_long = not deliveries and pool.server_limit() <= SMALL_POOL_SIZE
-            async with pool.borrow(*deliveries, is_long=is_long, timer=timer) as loan:
-                if loan.client.is_behind_pooler and sharing == "shared" and self._needs_reset:
-                    self._sharing = "private"  # a reset would undo the settings of the pooler
-                    loan.discard()
-                    continue
+            async with self._pool.borrow(*deliveries, is_long=is_long, timer=timer) as loan:
+                if self._needs_group and abs(self._context.clock.now() - self._grouped_at) > TRIGGERS_MAX_AGE_S:
+                    try:
+                        await self._join_group(loan.client)
+                    except ConnectionLost:
+                        if loan.is_new:
+                            raise
+                        loan.discard(is_dead=True)
+                        continue
                 try:
                     yield loan
-                except BaseException:
+                except BaseException as error:
                     self.cache_key = CacheKey()  # the table may have changed
-                    await loan.client.aclose()  # the pool would do so later, and the locks must end before a retry
+                    # The locks must end before a retry. After a timeout the pool closes it, so that no caller waits.
+                    if not isinstance(error, asyncio.CancelledError):
+                        await loan.client.aclose()
                     raise
                 return
 
@@ -118,13 +146,32 @@ class Connections:
         """Holds one of the target's own turns. Their holders may be waiting for the pool."""
         if not free.locked():
             return free
-        pool = next(iter(self._pools.values()))
-        return pool.queue_at(free)
+        return self._pool.queue_at(free)
 
-    async def _join(self, sharing: Sharing) -> ClientPool[Connection]:
-        size = None if sharing == "reserved" else DEFAULT_CONNECTIONS
-        pool = await self._stack.enter_async_context(self._new_pool(sharing, size=size))
-        return self._pools.setdefault(sharing, pool)
+    async def _join_group(self, connection: Connection) -> None:
+        """Makes the use private unless a reset removes all that it may leave in a session. In PostgreSQL a setting
+        that a trigger has made reads as '' after a reset, and no longer as NULL."""
+        database = connection.database
+        triggers = frozenset() if self._address.kind == "mariadb" else await self._find_triggers(database)
+        if self._sharing == "private" or not connection.has_reset or triggers != frozenset():
+            odbc_mode = odbc_mode_of(self._options) if self._address.kind == "odbc" else None
+            self._pool.make_private(Group(triggers=triggers, odbc_mode=odbc_mode, lock=database.dialect.lock))
+        self._grouped_at = self._context.clock.now()
+
+    async def _find_triggers(self, database: Database) -> frozenset[str] | None:
+        """All triggers that the use has had: the setting of a dropped one is still in its sessions."""
+        tables = changed_tables(self._options, database.dialect.fold)
+        if tables is None:
+            return None
+        for table in tables:
+            try:
+                found = await in_time(ask_about(database, database.dialect.triggers, table))
+            except (ConnectionLost, QueryTimeout):
+                raise
+            except DeliveryError:  # the user may not see the catalogue
+                return None
+            self._triggers |= {text for (text,) in found}
+        return self._triggers
 
     def _new_pool(self, sharing: Sharing, *, size: int | None) -> ClientPool[Connection]:
         options = self._options
@@ -139,6 +186,7 @@ class Connections:
             sharing=sharing,
             subject=table_of(options) if isinstance(options, SqlTarget) else options.table,
             reset=self._reset,
+            ping=None if self._address.kind == "sqlite" else Connection.ping,
         )
 
     def _server(self) -> PoolServer:
@@ -161,7 +209,7 @@ class Connections:
             yield connection
 
     async def _reset(self, connection: Connection) -> None:
-        """Through ODBC or a pooler only uses that leave no state share a connection."""
+        """ODBC has no reset, and behind a pooler a reset would undo the settings of the pooler."""
         if self._address.is_remote:
             check_egress(self._address.host, self._address.port)
         if connection.server is not None:

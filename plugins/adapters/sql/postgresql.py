@@ -5,8 +5,13 @@ from __future__ import annotations
 import asyncio
 import re
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    suppress,
+)
 from typing import Any, Final
 from uuid import uuid4
 from weakref import WeakKeyDictionary
@@ -15,7 +20,7 @@ import asyncpg
 from esb_plugins.adapters.sql.address import Address
 from esb_plugins.adapters.sql.byte_limit import limit_received
 from esb_plugins.adapters.sql.columns import Column
-from esb_plugins.adapters.sql.database import ConnectionLost, RowRefused, Rows, Values, error_of
+from esb_plugins.adapters.sql.database import CANCEL_TIMEOUT_S, ConnectionLost, RowRefused, Rows, Values, error_of
 from esb_plugins.adapters.sql.dialects import POSTGRESQL
 from esb_plugins.adapters.sql.literals import literal, literals
 from esb_plugins.adapters.sql.postgresql_types import COLUMNS, PARAMETERS, describe
@@ -27,7 +32,6 @@ from esb import DeliveryError, Rejected, Unavailable, keep_alive
 MAX_STATEMENTS: Final = 200
 
 ECHO_TIMEOUT_S: Final = 10.0
-CANCEL_TIMEOUT_S: Final = 1.0
 
 _SETTINGS: Final = {"application_name": "esb", "DateStyle": "ISO"}
 _INTERVAL_STYLE: Final = "IntervalStyle = iso_8601"
@@ -51,6 +55,30 @@ _COPY_LINE: Final = re.compile(r"COPY [^,]+, \D+(\d+)")
 _COPY_ESCAPES: Final = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
 
 
+class DriverErrors:
+    """Turns the errors of the driver in a block into those of `Database`, and remembers a cancellation."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+        self.was_cancelled = False
+
+    async def __aenter__(self) -> None:
+        pass
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if error is None:
+            return
+        if isinstance(error, asyncio.CancelledError):
+            self.was_cancelled = True
+        elif isinstance(error, asyncpg.PostgresError):
+            raise _error_of(error) from error
+        elif isinstance(error, (OSError, asyncpg.InterfaceError, asyncpg.InternalClientError)):
+            if isinstance(error, OSError) or self._connection.is_closed():
+                raise ConnectionLost(error) from error
+            hint = "; cast the column to text in a view or a query" if "cannot decode type" in str(error) else ""
+            raise Unavailable(f"the driver cannot run the statement: {error}{hint}") from error
+
+
 class Postgresql:
     """Every parameter is bound as a text and converted by the server, so that any type can be written exactly. Only
     the tuple of `Dialect.among` is bound as it is.
@@ -63,6 +91,7 @@ class Postgresql:
     def __init__(self, connection: Any, *, is_pooled: bool) -> None:
         self._connection = connection
         self.is_pooled = is_pooled
+        self._errors = DriverErrors(connection)
         self._begin = f"BEGIN; SET LOCAL {_INTERVAL_STYLE}" if is_pooled else "BEGIN"
         self._statements: dict[str, tuple[str, Sequence[Column]]] = {}
         self._copied: tuple[str, Sequence[str]] | None = None
@@ -75,7 +104,7 @@ class Postgresql:
 
     async def reset(self, cache_key: object, limit_s: float | None) -> None:
         self._statements = self._statements_by_use.setdefault(cache_key, {})
-        with self._errors():
+        async with self._errors:
             if self._connection.is_in_transaction():
                 raise Unavailable("the session has an open transaction")
             if not self.is_pooled and await self._connection.execute(_RESET) != "SELECT 0":
@@ -95,7 +124,7 @@ class Postgresql:
         await self.begin()
         await self.execute(f"SET LOCAL cursor_tuple_fraction = 1; DECLARE esb_rows NO SCROLL CURSOR FOR {query}", ())
         sql = f"FETCH {count} FROM esb_rows"
-        with self._errors():
+        async with self._errors:
             names = [column.name for column in (await self._connection.prepare(sql, name="")).get_attributes()]
         while True:
             yield Rows(names, (await self.fetch(sql, (), count)).values)
@@ -162,7 +191,7 @@ class Postgresql:
 
     async def begin(self, *, lazily: bool = False) -> None:
         self._copied = None
-        with self._errors():
+        async with self._errors:
             await self._connection.execute(self._begin)
 
     async def commit(self) -> None:
@@ -174,14 +203,18 @@ class Postgresql:
     async def _end(self, statement: str) -> None:
         """A query may have run without a transaction."""
         if self._connection.is_closed() or self._connection.is_in_transaction():
-            with self._errors():
+            async with self._errors:
                 await self._connection.execute(statement)
+
+    async def ping(self) -> None:
+        async with self._errors:
+            await self._connection.execute("SELECT 1")
 
     async def close(self) -> None:
         """The server runs a statement to its end, with its locks, even if its client has gone. So the driver gets a
         moment to cancel the statement."""
         try:
-            if (task := asyncio.current_task()) and task.cancelling():
+            if self._errors.was_cancelled:
                 with suppress(OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
                     await asyncio.wait_for(self._connection.close(), CANCEL_TIMEOUT_S)
         finally:
@@ -190,7 +223,7 @@ class Postgresql:
     async def listen(self, channel: str, on_notification: Callable[[str], None], on_end: Callable[[], None]) -> None:
         """Calls `on_notification` with each payload, and `on_end` when the connection has ended."""
         self._connection.add_termination_listener(lambda connection: on_end())
-        with self._errors():
+        async with self._errors:
             await self._connection.add_listener(channel, lambda connection, pid, name, text: on_notification(text))
 
     async def gets_notifications(self, other: Postgresql) -> bool:
@@ -201,14 +234,14 @@ class Postgresql:
         def on_notification(*_: object) -> None:
             arrived.set()
 
-        with self._errors():
+        async with self._errors:
             await self._connection.add_listener(channel, on_notification)
         if not await other.execute(f"SELECT FROM pg_listening_channels() AS name WHERE name = '{channel}'", ()):
             await other.execute(f"NOTIFY {channel}", ())
             with suppress(TimeoutError):
                 await asyncio.wait_for(arrived.wait(), ECHO_TIMEOUT_S)
         has_arrived = arrived.is_set()  # the next statement may get the session again, and with it the notification
-        with self._errors():
+        async with self._errors:
             await self._connection.remove_listener(channel, on_notification)
         return has_arrived
 
@@ -232,11 +265,14 @@ class Postgresql:
             self._statements[sql] = _numbered(sql, casts), [described.column for described in types]
         return self._statements[sql]
 
-    @asynccontextmanager
-    async def _session(self) -> AsyncIterator[None]:
+    def _session(self) -> AbstractAsyncContextManager[None]:
         """Keeps one session of the server for the block."""
-        with self._errors():
-            if not self.is_pooled or self._connection.is_in_transaction():
+        return self._pooled_session() if self.is_pooled else self._errors
+
+    @asynccontextmanager
+    async def _pooled_session(self) -> AsyncIterator[None]:
+        async with self._errors:
+            if self._connection.is_in_transaction():
                 yield
                 return
             await self._connection.execute(self._begin)
@@ -247,18 +283,6 @@ class Postgresql:
                     await self._connection.execute("ROLLBACK")
                 raise
             await self._connection.execute("COMMIT")
-
-    @contextmanager
-    def _errors(self) -> Iterator[None]:
-        try:
-            yield
-        except asyncpg.PostgresError as error:
-            raise _error_of(error) from error
-        except (OSError, asyncpg.InterfaceError, asyncpg.InternalClientError) as error:
-            if isinstance(error, OSError) or self._connection.is_closed():
-                raise ConnectionLost(error) from error
-            hint = "; cast the column to text in a view or a query" if "cannot decode type" in str(error) else ""
-            raise Unavailable(f"the driver cannot run the statement: {error}{hint}") from error
 
 
 async def connect_postgresql(

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Sequence
 from typing import Final, Literal
 
 from esb_plugins.adapters.sql.address import parse_address
 from esb_plugins.adapters.sql.options import SqlSource, SqlTarget, only_reads
-from esb_plugins.adapters.sql.statements import tokens_of
+from esb_plugins.adapters.sql.statement_columns import change_of
+from esb_plugins.adapters.sql.statements import bind_names, tokens_of
 
 Sharing = Literal["shared", "private", "reserved"]
 
@@ -21,22 +23,22 @@ _CHANGES_OF_ROWS: Final = frozenset(("INSERT", "UPDATE", "DELETE", "MERGE", "REP
 def sharing_of(options: SqlSource | SqlTarget) -> Sharing:
     """A reset would take the state away that a procedure has left for its next call. ODBC has no reset."""
     if isinstance(options, SqlSource):
-        if keeps_session(options):
+        if options.listen is not None or keeps_session(options):
             return "reserved"
     elif options.connections is not None:
         return "reserved"
-    elif _runs_program(options) or _names_session(options):
+    elif _runs_program(options) or names_session(options):
         return "private"
     is_odbc = parse_address(options.sql).kind == "odbc"
     return "private" if is_odbc and not leaves_no_state(options) else "shared"
 
 
 def keeps_session(options: SqlSource | SqlTarget) -> bool:
-    """Whether the use may rely on the state of its session, so that it stays open while it is idle."""
+    """Whether the use may rely on the state of its session, so that it stays open however idle or old it is."""
     if isinstance(options, SqlSource):
-        return options.export is None and (options.listen is not None or _names_session(options))
+        return options.export is None and names_session(options)
     has_one = options.connections == 1 or parse_address(options.sql).kind == "sqlite"
-    return options.table is None and (has_one or _runs_program(options) or _names_session(options))
+    return options.table is None and (has_one or _runs_program(options) or names_session(options))
 
 
 def leaves_no_state(options: SqlSource | SqlTarget) -> bool:
@@ -44,11 +46,27 @@ def leaves_no_state(options: SqlSource | SqlTarget) -> bool:
     return isinstance(options, SqlSource) and options.growing is not None and "(" not in _tokens(options)
 
 
+def changed_tables(options: SqlSource | SqlTarget, fold: Callable[[str], str]) -> Sequence[str] | None:
+    """The tables that the use changes; None if they are not known. `fold` gives the case of a name without quotes."""
+    if isinstance(options, SqlSource):
+        return [options.table] if options.table and options.growing is None else []
+    if only_reads(options):
+        return []
+    further = [place.rpartition(".")[0] for place in options.lines.values()]
+    if options.id_table is not None:
+        further.append(options.id_table)
+    if options.table is not None:
+        return [options.table, *further]
+    kind = parse_address(options.sql).kind
+    change = change_of(bind_names(options.statement or "", kind)[0], kind, fold)
+    return None if change is None or change.is_call else [change.name, *further]
+
+
 def _runs_program(options: SqlTarget) -> bool:
     return options.table is None and not only_reads(options) and _CHANGES_OF_ROWS.isdisjoint(_tokens(options)[:1])
 
 
-def _names_session(options: SqlSource | SqlTarget) -> bool:
+def names_session(options: SqlSource | SqlTarget) -> bool:
     tokens = _tokens(options)
     has_variable = parse_address(options.sql).kind == "mariadb" and "@" in tokens
     return has_variable or any(map(_OF_THE_SESSION.fullmatch, tokens))

@@ -95,6 +95,7 @@ class RowSource:
         self._every = context.every or DEFAULT_EVERY_S
         self.connections = Connections(options, replace(context, every=self._every))  # the pool knows a poll by it
         self._notified = asyncio.Event()
+        self._has_warned_of_pooler = False
         self._notifications = Notifications(context, options.listen or "")
 
     async def run(self, accept: Accept) -> None:
@@ -110,11 +111,21 @@ class RowSource:
             await self._context.clock.sleep(delay)
 
     async def _connect_and_read(self, reader: Reader, accept: Accept) -> None:
+        while self._options.listen is not None:
+            await self._listen(reader, accept)
         async with self._borrow() as database:
             await self._prepare(database)
-            if self._options.listen is not None:
-                await self._read_forever(reader, lambda: nullcontext(database), accept)
-        await self._read_forever(reader, self._borrow, accept)
+        await self._read_until(lambda: False, reader, self._borrow, accept)
+
+    async def _listen(self, reader: Reader, accept: Accept) -> None:
+        """Returns when the session is too old. A source without rows keeps it, because it would lose notifications."""
+        has_rows = reader is not self._notifications
+        async with self.connections.borrow() as loan:
+            database = loan.client.database
+            await self._prepare(database)
+            await self._read_until(
+                lambda: has_rows and loan.is_too_old(), reader, lambda: nullcontext(database), accept
+            )
 
     @asynccontextmanager
     async def _borrow(self) -> AsyncIterator[Database]:
@@ -150,18 +161,24 @@ class RowSource:
         problem = "the pooler passes no notification on: connect to the server itself, or in session mode"
         if self._options.table is None and self._options.query is None:
             raise Unavailable(problem)
-        self._context.logger("sql").warning("%s: %s; rows are read by polls only", self._context.name, problem)
+        if not self._has_warned_of_pooler:
+            self._has_warned_of_pooler = True
+            self._context.logger("sql").warning("%s: %s; rows are read by polls only", self._context.name, problem)
 
     def _on_notification(self, payload: str) -> None:
         if self._options.table is None and self._options.query is None:
             self._notifications.add(payload)
         self._notified.set()
 
-    async def _read_forever(
-        self, reader: Reader, borrow: Callable[[], AbstractAsyncContextManager[Database]], accept: Accept
+    async def _read_until(
+        self,
+        is_over: Callable[[], bool],
+        reader: Reader,
+        borrow: Callable[[], AbstractAsyncContextManager[Database]],
+        accept: Accept,
     ) -> None:
         clock, next_poll = self._context.clock, 0.0
-        while True:
+        while not is_over():
             self._notified.clear()
             is_poll = not 0 < next_poll - clock.now() <= self._every
             async with borrow() as database:

@@ -113,6 +113,10 @@ class Dialect(Struct, frozen=True):
     """Like `self_reference`. It gives the columns that are declared as JSON."""
     in_json_list: str = ""
     """Follows a column, and compares it with the items of the parameter `field`. `sign` is IN or NOT IN."""
+    triggers: str = ""
+    """Like `self_reference`. It gives a text for each trigger that a change of the table may run. Triggers with the
+    same code have the same text."""
+    ping: str = "SELECT 1"
     nests_queries: bool = True
     """A query in FROM may have WITH and ORDER BY."""
     compares_rows: bool = True

@@ -8,10 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from datetime import datetime
 from itertools import islice, takewhile
+from threading import Thread
 from typing import Any, Final, Protocol, TypeVar
 
 from esb_plugins.adapters.sql.columns import Column
-from esb_plugins.adapters.sql.database import NoResult, Rows, TooLarge, Trait, Values
+from esb_plugins.adapters.sql.database import ConnectionLost, NoResult, Rows, TooLarge, Trait, Values
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect
 
 from esb import DeliveryError
@@ -65,6 +66,7 @@ class ThreadedDatabase:
         self._cursor: Any = None
         self._must_begin = False
         self._is_closed = False
+        self._was_cancelled = False
         self._max_bytes: int | None = None
 
     async def open(self) -> ThreadedDatabase:
@@ -154,16 +156,31 @@ class ThreadedDatabase:
     async def rollback(self) -> None:
         await self._call(lambda: self._end(self._connection.rollback))
 
+    async def ping(self) -> None:
+        """No statement suits every product, but a refusal is an answer too."""
+        try:
+            await self.execute(self.dialect.ping, ())
+        except DeliveryError as error:
+            if isinstance(error, ConnectionLost):
+                raise
+
     async def close(self) -> None:
         self._is_closed = True
-        is_busy = self._connection is None or self._cursor is not None
-        if (cursor := self._cursor) is not None:
-            with suppress(self._driver.error):
-                self._driver.interrupt(self._connection, cursor)
+        is_busy = self._was_cancelled or self._connection is None or self._cursor is not None
+        # A driver may connect to its server to end a statement, which would block the event loop.
+        interruption = Thread(target=self._interrupt, name="esb-sql-cancel", daemon=True)
+        interruption.start()
+        self._thread.submit(interruption.join)
         closed = self._thread.submit(self._close)
         self._thread.shutdown(wait=False)
         if not is_busy:  # a call that ignores the interruption must not hold up the caller
             await asyncio.shield(asyncio.wrap_future(closed))
+
+    def _interrupt(self) -> None:
+        cursor = self._cursor
+        if cursor is not None:
+            with suppress(self._driver.error):
+                self._driver.interrupt(self._connection, cursor)
 
     def _begin(self) -> None:
         self._driver.verify(self._connection)
@@ -197,6 +214,9 @@ class ThreadedDatabase:
     async def _call(self, call: Callable[[], T]) -> T:
         try:
             return await asyncio.get_running_loop().run_in_executor(self._thread, call)
+        except asyncio.CancelledError:
+            self._was_cancelled = True
+            raise
         except self._driver.error as error:
             raise self._driver.error_of(error) from error
 

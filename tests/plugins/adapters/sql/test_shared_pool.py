@@ -12,7 +12,14 @@ from esb_plugins.formats.json import esb_codecs
 from support.bus_process import BusProcess
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of
 from support.ports import free_port
-from support.servers.databases import PASSWORD, by_psqlodbc, mariadb_server, pgbouncer_server, postgresql_server
+from support.servers.databases import (
+    PASSWORD,
+    by_odbc,
+    by_psqlodbc,
+    mariadb_server,
+    pgbouncer_server,
+    postgresql_server,
+)
 from support.sql_targets import delivery, response
 from support.waiting import be_slow, until
 
@@ -33,21 +40,32 @@ CREATE VIEW state AS SELECT pg_backend_pid() AS pid, current_setting('TimeZone')
 (SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()) AS locks,
 (SELECT count(*) FROM pg_listening_channels()) AS channels"""
 STATE = "SELECT * FROM state, one"
+STAMPED = """CREATE TABLE noted (n int, clerk text DEFAULT current_setting('shop.clerk', true));
+CREATE PROCEDURE note(n int) LANGUAGE sql AS 'INSERT INTO noted VALUES (n)';
+CREATE TABLE heads (id serial PRIMARY KEY, n int); CREATE TABLE stamped (n int, head int REFERENCES heads);
+CREATE VIEW shown AS SELECT * FROM stamped;
+CREATE TABLE parted (n int) PARTITION BY LIST (n); CREATE TABLE part PARTITION OF parted DEFAULT;
+CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN SET LOCAL shop.clerk = 'Ann'; RETURN NEW; END$$;
+CREATE TRIGGER stamp BEFORE INSERT ON stamped FOR EACH ROW EXECUTE FUNCTION stamp();
+CREATE TRIGGER stamp BEFORE INSERT ON part FOR EACH ROW EXECUTE FUNCTION stamp();"""
+WAYS = ["direct", pytest.param("pooler", marks=pytest.mark.pgbouncer), pytest.param("odbc", marks=pytest.mark.psqlodbc)]
 
 
 @pytest.fixture(scope="module")
 def postgresql():
     with postgresql_server() as server:
-        server.run(TABLES + UNTIDY)
+        server.run(TABLES + STAMPED + UNTIDY)
         yield server
 
 
 class Uses(AsyncExitStack):
     """The sources and targets of one bus."""
 
-    def __init__(self, db):
+    def __init__(self, db, way="direct"):
         super().__init__()
-        self.db = db
+        self.db = by_psqlodbc(db) if way == "odbc" else db
+        if way == "pooler":
+            self.db = self.enter_context(pgbouncer_server(db, "session"))
         self.services = FakeServices(secrets={"db": PASSWORD})
 
     async def open(self, name, component=TARGET, timeout=30.0, **options):
@@ -59,16 +77,15 @@ class Uses(AsyncExitStack):
         return await self.enter_async_context(component.open(given, context))
 
 
-@pytest.mark.parametrize(
-    "way",
-    ["direct", pytest.param("pooler", marks=pytest.mark.pgbouncer), pytest.param("odbc", marks=pytest.mark.psqlodbc)],
-)
+@pytest.mark.parametrize("way", WAYS)
 async def test_nothing_of_a_trigger_passes_to_the_next_use(postgresql, way):
-    async with Uses(by_psqlodbc(postgresql) if way == "odbc" else postgresql) as uses:
-        if way == "pooler":
-            uses.db = uses.enter_context(pgbouncer_server(postgresql, "session"))
+    """A function writes the row, so that esb does not see the trigger."""
+    postgresql.run(
+        "CREATE OR REPLACE FUNCTION hidden() RETURNS int LANGUAGE sql AS 'INSERT INTO untidy VALUES (1) RETURNING n'"
+    )
+    async with Uses(postgresql, way) as uses:
         reader = await uses.open("reader", statement=STATE)
-        writer = await uses.open("writer", table="untidy")
+        writer = await uses.open("writer", statement="INSERT INTO plain VALUES (:n + hidden())")
         before = await response(reader, {})
         await writer.deliver(delivery({"n": 1}))
         assert await response(reader, {}) == before
@@ -225,3 +242,58 @@ route.patient = {{ from.http = "POST /patient", to = ["patient"] }}
         await bus.ready()
         await until(count_outcomes)
         assert await count_outcomes() == {"locked": (0, 1), "patient": (3, 0)}
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("options", [{"table": "noted"}, {"table": "stamped"}, {"statement": "CALL note(:n)"}])
+async def test_more_targets_than_connections_need_no_further_login(postgresql, way, options):
+    async with Uses(postgresql, way) as uses:
+        pools = await ServerPools.of(uses.services)
+        pools.set_sizes({"t0": 3})
+        targets = [await uses.open(f"t{number}", **options) for number in range(5)]
+        for target in targets:
+            await target.deliver(delivery({"n": 1}))
+        uses.services.secrets["db"] = "a login would fail"
+        for target in targets * 2:
+            await target.deliver(delivery({"n": 1}))
+        assert uses.services.open_connections <= 3
+
+
+@pytest.mark.parametrize(
+    ("way", "options"),
+    [
+        ("direct", {"table": "stamped"}),
+        ("direct", {"table": "parted"}),
+        ("direct", {"table": "shown"}),
+        ("direct", {"table": "heads", "lines": {"items": "stamped.head"}}),
+        ("direct", {"statement": "INSERT INTO Stamped VALUES (:n)"}),
+        ("direct", {"statement": "WITH new AS (INSERT INTO stamped VALUES (:n)) SELECT 1"}),
+        pytest.param("odbc", {"table": "stamped"}, marks=pytest.mark.psqlodbc),
+    ],
+)
+async def test_the_setting_of_a_trigger_stays_unknown_to_other_tables_in_a_full_pool(postgresql, way, options):
+    postgresql.run("TRUNCATE noted")
+    row = {"n": 1, "items": [{"n": 1}]} if "lines" in options else {"n": 1}
+    async with Uses(postgresql, way) as uses:
+        pools = await ServerPools.of(uses.services)
+        pools.set_sizes({"other": 1})
+        stamped = await uses.open("stamped", **options)
+        other = await uses.open("other", table="noted")
+        for _ in range(2):
+            await stamped.deliver(delivery(row))
+            await other.deliver(delivery({"n": 1}))
+    assert postgresql.run("SELECT clerk FROM noted") == ["NULL", "NULL"]
+
+
+@pytest.mark.mariadb
+@pytest.mark.maodbc
+async def test_the_variable_of_a_trigger_stays_unknown_to_other_tables_through_odbc():
+    with mariadb_server() as db:
+        db.run(f"""{TABLES} CREATE TRIGGER litter BEFORE INSERT ON untidy FOR EACH ROW SET @seen = 7;
+CREATE TRIGGER note BEFORE INSERT ON plain FOR EACH ROW SET NEW.n = @seen""")
+        async with Uses(by_odbc(db)) as uses:
+            pools = await ServerPools.of(uses.services)
+            pools.set_sizes({"plain": 1})
+            for target in [await uses.open(table, table=table) for table in ("untidy", "plain")] * 2:
+                await target.deliver(delivery({"n": 1}))
+        assert db.run("SELECT n FROM plain") == ["NULL", "NULL"]
