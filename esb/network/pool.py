@@ -88,6 +88,7 @@ class ConnectionPool:
             delivery.exchange.is_unsent = True
         async with self._slots:
             connection = self._take_idle() or await self._connect()
+            began = asyncio.get_running_loop().time()
             attempt = _Attempt(deliveries)
             connection.on_send = attempt.mark_sent
             try:
@@ -95,6 +96,8 @@ class ConnectionPool:
             except BaseException as error:
                 attempt.note_skipped(connection)
                 self._release(connection, is_sound=isinstance(error, DeliveryError) and type(error) is not MaybeSent)
+                if isinstance(error, (OSError, asyncio.CancelledError)):
+                    self._discard_idle(before=began)
                 if isinstance(error, (OSError, BrokenFrame, EncodeError)):
                     raise attempt.failure(self._options.address, error) from error
                 raise
@@ -112,6 +115,14 @@ class ConnectionPool:
                 return connection
             self._discard(connection)
         return None
+
+    def _discard_idle(self, *, before: float) -> None:
+        """A firewall that has dropped one connection has probably dropped all that were idle with it."""
+        for connection, idle_since in list(self._idle.items()):
+            if idle_since <= before:
+                del self._idle[connection]
+                self._is_stale(connection)  # lets `on_unasked` read a late answer
+                self._discard(connection)
 
     def _is_stale(self, connection: Connection) -> bool:
         if not (connection.is_stale or connection.outside):

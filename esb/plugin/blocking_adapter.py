@@ -198,7 +198,8 @@ class BlockingAccept:
 
 class BlockingTarget:
     """A pool of instances of one target, each with its thread and one delivery at a time. It grows while all are busy,
-    so the number of concurrent deliveries bounds it. An instance whose delivery is cancelled leaves the pool."""
+    so the number of concurrent deliveries bounds it. An instance whose delivery is cancelled leaves the pool, and so do
+    the idle ones: a firewall may have dropped all their connections."""
 
     def __init__(self, first: ComponentThread, new_thread: Callable[[], ComponentThread], context: Context) -> None:
         self._new_thread = new_thread
@@ -219,9 +220,11 @@ class BlockingTarget:
         try:
             receipt: Receipt | None = await thread.call("deliver", with_body)
         except asyncio.CancelledError:
-            self._threads.discard(thread)
+            leaving = [thread, *self._idle]
+            self._idle.clear()
+            self._threads.difference_update(leaving)
             self._changed.set()
-            await thread.close()
+            await asyncio.gather(*(one.close() for one in leaving))
             raise
         finally:
             if thread in self._threads:

@@ -180,9 +180,11 @@ class Client:
         if connection is None:
             connection = await self._connect(origin, seconds)
             seconds -= loop.time() - began
-        response = await connection.exchange(head, body, seconds=seconds, limit=limit, bodyless=method == "HEAD")
-        connection.keep_alive_s = keep_alive_of(response)
-        self.release(origin, connection)
+        try:
+            response = await connection.exchange(head, body, seconds=seconds, limit=limit, bodyless=method == "HEAD")
+            connection.keep_alive_s = keep_alive_of(response)
+        finally:
+            self.release(origin, connection)
         return unpack(response, limit, method, keeps_content=self._settings.keeps_content)
 
     async def check_connection(self, root: str, seconds: float) -> None:
@@ -227,7 +229,12 @@ class Client:
         return None
 
     def release(self, origin: Origin, connection: ClientConnection) -> None:
-        """Keeps a connection for the next request, if it is still open."""
+        """Keeps a connection for the next request, if it is still open. After a failure those that were idle even
+        longer are closed: a firewall may have dropped them all."""
+        if connection.has_failed:
+            idle = self._idle.get(origin)
+            while idle and idle[0].idle_since <= connection.idle_since:
+                idle.popleft().abort()
         if not connection.is_usable:
             return
         loop = asyncio.get_running_loop()

@@ -102,6 +102,7 @@ class ClientConnection(asyncio.Protocol):
         self._tls: ssl.SSLObject | None = None
         self.idle_since = 0.0
         self.keep_alive_s = 0.0
+        self.has_failed = False
         self._loop = asyncio.get_running_loop()
         self._parser = httptools.HttpResponseParser(self)
         self._response: asyncio.Future[Response] | None = None
@@ -156,6 +157,7 @@ class ClientConnection(asyncio.Protocol):
                 await self._stream(head, body, future)
             return await future
         except BaseException:  # also a cancellation just after the response: nobody would release the connection
+            self.has_failed = True
             self.abort()
             if not future.cancel() and not future.cancelled():
                 future.exception()  # asyncio would log an error that nobody has read
