@@ -220,24 +220,26 @@ class RowTarget:
     async def _deliver_waiting(self, items: Sequence[Item], *, is_probe: bool = False) -> None:
         """Writes the items in their order, in as few transactions as the time allows. After a timeout one item goes
         alone: if the table is locked, halving down to that item would hide the lock for many timeouts."""
+        needs_timer = not self._is_plain_query or self.keeps_timeout(len(items))  # else that of the bus is enough
         try:
             while waiting := [item for item in items if item.result is None]:
                 if self._closing is not None and self.keeps_timeout(len(items)):
                     raise self._closing
-                is_probe = not await self._is_in_time(waiting[: 1 if is_probe else self._size.most])
+                count = 1 if is_probe else self._size.most
+                is_probe = not await self._is_in_time(waiting[:count], needs_timer=needs_timer)
         except MaybeSent:
             for item in items:
                 if item.result is None and item.is_unsent:
                     item.result = Unavailable("not sent, because the transaction before it has an unknown outcome")
             raise
 
-    async def _is_in_time(self, items: Sequence[Item]) -> bool:
+    async def _is_in_time(self, items: Sequence[Item], *, needs_timer: bool = True) -> bool:
         """Tries one transaction. Returns False if it has run out of time, and can be tried again in halves. Items that
         the database may have are never tried again here: their retry policy decides."""
         loop, timeout = asyncio.get_running_loop(), self._context.timeout
         started, count = loop.time(), sum([item.count for item in items])
         try:
-            async with asyncio.timeout(timeout) as timer:
+            async with asyncio.timeout(timeout if needs_timer else None) as timer:
                 started = await self._deliver(items, timer)
         except (TimeoutError, OutOfTime) as cause:
             error = self._error_of_timeout(items, cause)
