@@ -16,19 +16,19 @@ from pathlib import Path
 
 import aiohttp
 import asyncpg
-from aiohttp import web
-from aiohttp.test_utils import RawTestServer
 
 HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE / "peers"), str(HERE.parent / "tests")]
 
 from queues import Queues, connected  # noqa: E402
 from support.bus_process import BusProcess, Peer  # noqa: E402
+from support.fault_proxy import Proxy  # noqa: E402
 from support.ports import free_port  # noqa: E402
 from support.releases import unpack_source  # noqa: E402
 from support.servers.databases import PASSWORD, postgresql_server  # noqa: E402
 from support.servers.rabbit import Rabbit, rabbit  # noqa: E402
 from support.servers.sshd import Sshd, running_sshd  # noqa: E402
+from support.waiting import until  # noqa: E402
 from trial import cpu_seconds, peak_memory  # noqa: E402
 
 BASELINE = "643adb00"
@@ -50,7 +50,8 @@ BARS = {
     "PostgreSQL connections, idle again": 5,
     "SFTP connections": 8,
     "SFTP logins refused": 0,
-    "wrong logins in the first minute": 4,
+    "wrong logins in a minute, PostgreSQL": 4,
+    "wrong logins in a minute, SFTP": 4,
     "processor time of 0.7.0, idle": 0.5,
     "processor time of 0.7.0, idle again": 0.5,
     "messages not delivered": 0,
@@ -65,14 +66,6 @@ http = "127.0.0.1:{port}"
 owner = "bench@example.org"
 [secrets]
 password = "env:BENCH_PASSWORD"
-"""
-REFUSING_CONNECTION = """
-[auth.erp]
-basic = "esb"
-password = "secret:password"
-[connection.erp]
-http = "http://127.0.0.1:{port}"
-auth = "erp"
 """
 
 
@@ -223,28 +216,42 @@ async def measure_traffic(site: Site) -> None:
 
 
 async def measure_wrong_logins(site: Site) -> None:
-    """A second bus has one message for each target, and their server refuses the password."""
-    refused_at: list[float] = []
+    folder = site.folder.with_suffix(".logins")
+    for server, count in (await count_wrong_logins(folder, site.environment)).items():
+        site.figures[f"wrong logins in a minute, {server}"] = count
 
-    async def refuse(_: web.BaseRequest) -> web.Response:
-        refused_at.append(time.monotonic())
-        return web.Response(status=401)
 
-    port = free_port()
-    names = [f"erp_{number}" for number in range(REFUSED_TARGETS)]
-    bus = BusProcess(site.folder.with_suffix(".logins"), env=site.environment, fork=False)
-    bus.folder.mkdir()
-    async with RawTestServer(refuse, host="127.0.0.1") as server:
-        text = HEAD.format(port=port) + REFUSING_CONNECTION.format(port=server.port)
-        for name in names:
-            request = f'http = "POST /{name}"'
-            text += write_route(name, source=[request], target=[request, 'connection = "erp"'])
-        bus.table.write_text(text)
-        async with bus.running(port):
-            await asyncio.gather(*(post(port, name, BODIES[:1]) for name in names))
-            await asyncio.sleep(60)
-    end = refused_at[0] + 60
-    site.figures["wrong logins in the first minute"] = sum(moment < end for moment in refused_at)
+async def count_wrong_logins(folder: Path, environment: dict[str, str]) -> dict[str, int]:
+    """A second bus has ten targets at each server, and an open session. Then the servers refuse its password and its
+    key, and each target gets a message a second. So each further connection is a wrong login."""
+    async with AsyncExitStack() as stack:
+        database = stack.enter_context(postgresql_server())
+        database.run("CREATE TABLE orders (id int)")
+        sshd = stack.enter_context(running_sshd())
+        uploads = sshd.folder()
+        to_database = await stack.enter_async_context(Proxy(database.port).serving())
+        to_sshd = await stack.enter_async_context(Proxy(sshd.port).serving())
+        database_url = database.url.replace(f":{database.port}/", f":{to_database.port}/")
+        sftp_url = sshd.url(uploads, to_sshd.port)
+        table = [f'sql = "{database_url}"', 'password = "secret:password"', 'table = "orders"']
+        remote = [f'sftp = "{sftp_url}"', f'host_key = "{sshd.host_key}"', 'key = "secret:key"']
+        targets = {f"sql_{number}": table for number in range(REFUSED_TARGETS)}
+        targets |= {f"sftp_{number}": remote for number in range(REFUSED_TARGETS)}
+        routes = [write_route(name, [f'http = "POST /{name}"'], target) for name, target in targets.items()]
+        port = free_port()
+        bus = BusProcess(folder, env=environment, fork=False)
+        folder.mkdir()
+        bus.table.write_text(HEAD.format(port=port) + f'key = "file:{sshd.key}"\n' + "".join(routes))
+        await stack.enter_async_context(bus.running(port))
+
+        await asyncio.gather(post(port, "sql_0", BODIES[:1]), post(port, "sftp_0", BODIES[:1]))
+        await until(lambda: any(uploads.iterdir()) and database.run("SELECT id FROM orders"))
+        database.run("ALTER USER esb PASSWORD 'another'")
+        sshd.key.with_suffix(".pub").write_text("")
+        to_database.accepted = to_sshd.accepted = 0
+        for _ in range(60):
+            await asyncio.gather(asyncio.sleep(1), *(post(port, name, BODIES[:1]) for name in targets))
+        return {"PostgreSQL": to_database.accepted, "SFTP": to_sshd.accepted}
 
 
 async def compare(old: Site, new: Site) -> None:

@@ -10,6 +10,7 @@ import secrets as randomness
 from base64 import b64encode
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import nullcontext
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -39,7 +40,7 @@ from esb.network.callers.passwords import Passwords
 from esb.network.callers.plugin_check import PluginCheck
 from esb.network.callers.provider import Outage, ProviderEndpoint, Report
 from esb.plugin.callers import Authenticator, Caller, Credentials
-from esb.plugin.context import Auth, PostForm
+from esb.plugin.context import Auth, Context, LoginGuard, PostForm
 
 log = logging.getLogger("esb.auth")
 
@@ -142,8 +143,15 @@ class OAuth2Login(_Login):
     """The login of one component. All components share the tokens, and each fetches them with its own client.
     With `refused` it has `responses`, and a `session` for the HTTP adapters."""
 
-    def __init__(self, tokens: Tokens, responses: LoginResponses | None, post: PostForm | None = None) -> None:
+    def __init__(
+        self,
+        tokens: Tokens,
+        responses: LoginResponses | None,
+        post: PostForm | None = None,
+        guard: LoginGuard = nullcontext,
+    ) -> None:
         super().__init__(tokens.spec)
+        self._guard = guard
         self.tokens = tokens
         self.responses = responses
         self.session = None if responses is None else TokenSession(self, tokens, responses)
@@ -156,15 +164,17 @@ class OAuth2Login(_Login):
         self.tokens.invalidate()
 
     async def headers(self) -> Mapping[str, str]:
-        return {"Authorization": f"Bearer {await self.tokens.get(self._post_form or self.tokens.last_client)}"}
+        token = await self.tokens.get(self._post_form or self.tokens.last_client, self._guard)
+        return {"Authorization": f"Bearer {token}"}
 
 
 class CallLogin(_Login):
     """The kind login, for one component. All components share the tickets, and each sends the login call with its own
     client. `base` is the login that `auth` names."""
 
-    def __init__(self, tickets: Tickets, base: Auth | None) -> None:
+    def __init__(self, tickets: Tickets, base: Auth | None, guard: LoginGuard = nullcontext) -> None:
         super().__init__(tickets.spec)
+        self._guard = guard
         self.tickets = tickets
         self.base = base
         self.keeps_cookies = tickets.spec.call.cookies
@@ -191,7 +201,7 @@ class CallLogin(_Login):
             raise Unauthorized(reason, code="D432")
         base = {} if self.base is None else await self.base.headers()
         try:
-            ticket = await self.tickets.get(self._send, base)
+            ticket = await self.tickets.get(self._send, base, self._guard)
         except Unauthorized:
             if self.base is not None:
                 self.base.invalidate_token()
@@ -466,11 +476,16 @@ def _open_token_check(
     return Introspection(endpoint, rules, clock, read_client)
 
 
-def for_component(auth: Auth | None) -> Auth | None:
+def for_component(auth: Auth | None, guard: LoginGuard = nullcontext) -> Auth | None:
     """The login as one component gets it: its token client has the component's certificates and proxy."""
     if isinstance(auth, CallLogin):
-        return CallLogin(auth.tickets, for_component(auth.base))
-    return OAuth2Login(auth.tokens, auth.responses) if isinstance(auth, OAuth2Login) else auth
+        return CallLogin(auth.tickets, for_component(auth.base), guard)
+    return OAuth2Login(auth.tokens, auth.responses, guard=guard) if isinstance(auth, OAuth2Login) else auth
+
+
+def with_login_guard(context: Context, guard: LoginGuard) -> Context:
+    """The context of a source or target that opens its sessions, and asks for its tokens, within the guard."""
+    return replace(context, logging_in=guard, auth=for_component(context.auth, guard))
 
 
 async def finish_auth(auth: Auth) -> None:

@@ -29,6 +29,7 @@ from esb.errors import DeliveryError, ExpressionError, MissingField, Unauthorize
 from esb.expressions import Environment
 from esb.expressions.secret_references import REFERENCE
 from esb.message.message import CaselessHeaders
+from esb.plugin.context import LoginGuard
 from esb.plugin.option_types import Duration
 from esb.redaction import MIN_SECRET_CHARS, one_line
 
@@ -118,13 +119,13 @@ class Tickets:
         self._environment = self.responses.environment
         self._running: asyncio.Task[Ticket] | None = None
 
-    async def get(self, send: SendCall, base: Mapping[str, str]) -> Ticket:
+    async def get(self, send: SendCall, base: Mapping[str, str], guard: LoginGuard) -> Ticket:
         """A valid ticket. `base` are the headers of the login that `auth` names. Raises Unauthorized or Unavailable."""
         if self.current is not None and self._clock.now() < self.current.renew_at:
             return self.current
         if self._running is None:
             # A task of its own: the other callers go on waiting when the first one has given up.
-            self._running = asyncio.create_task(self._log_in(send, base))
+            self._running = asyncio.create_task(self._log_in(send, base, guard))
             self._running.add_done_callback(self._end_login)
         return await asyncio.shield(self._running)
 
@@ -142,7 +143,11 @@ class Tickets:
         if not login.cancelled():
             login.exception()
 
-    async def _log_in(self, send: SendCall, base: Mapping[str, str]) -> Ticket:
+    async def _log_in(self, send: SendCall, base: Mapping[str, str], guard: LoginGuard) -> Ticket:
+        async with guard():
+            return await self._fetch_ticket(send, base)
+
+    async def _fetch_ticket(self, send: SendCall, base: Mapping[str, str]) -> Ticket:
         texts, requested_at = SecretTexts(self._resolve), self._clock.now()
         method, url, headers, body = _build_request(self.spec, texts, base)
         hidden = {*texts.values, *(value.split(" ", 1)[-1] for value in base.values())}

@@ -8,7 +8,7 @@ import logging
 import os
 from base64 import b64encode
 from collections.abc import AsyncIterator, Collection, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
@@ -23,7 +23,7 @@ from esb.config.durable_write import fsync_folder, try_lock
 from esb.config.model import AuthSpec
 from esb.config.sealed_files import read_sealed, seal_for
 from esb.errors import DeliveryError, StoreError, Unauthorized, Unavailable
-from esb.plugin.context import PostForm
+from esb.plugin.context import LoginGuard, PostForm
 from esb.redaction import MIN_SECRET_CHARS, one_line
 
 log = logging.getLogger("esb.auth")
@@ -128,12 +128,13 @@ class Tokens:
         self._files: dict[str, GrantFile] = {}
         self._renewals: set[asyncio.Task[str]] = set()
         self._is_secret_in_form = False
+        self._has_logged_in = False
         self._sends_scope = True
 
     def invalidate(self) -> None:
         self._refused = self._token
 
-    async def get(self, post: PostForm | None) -> str:
+    async def get(self, post: PostForm | None, guard: LoginGuard = nullcontext) -> str:
         """A valid access token. Raises Unauthorized or Unavailable."""
         if self._token is not None and self._is_valid(self._token):
             return self._token.text
@@ -141,7 +142,7 @@ class Tokens:
             raise Unavailable(f"[auth.{self.spec.name}]: no adapter that speaks HTTP is open", code="D433")
         await self._lock.acquire()
         # A task of its own: the response may hold the only valid refresh token, also when the caller has given up.
-        renewal = asyncio.create_task(self._renew(post))
+        renewal = asyncio.create_task(self._renew(post, guard))
         self._renewals.add(renewal)
         renewal.add_done_callback(self._end_renewal)
         return await asyncio.shield(renewal)
@@ -170,14 +171,15 @@ class Tokens:
     def _is_valid(self, token: AccessToken) -> bool:
         return token != self._refused and self._clock.now() < token.renew_at
 
-    async def _renew(self, post: PostForm) -> str:
+    async def _renew(self, post: PostForm, guard: LoginGuard) -> str:
         if self._token is None or not self._is_valid(self._token):
             if self.spec.keeps_refresh_token:
-                self._token = await self._refresh(post)
+                self._token = await self._refresh(post, guard)
             else:
                 requested_at = self._clock.now()
                 grant = "client_credentials" if self.spec.token_request.grant is None else JWT_GRANT
-                self._token = _read_token(await self._ask(post, {"grant_type": grant}), requested_at)
+                async with guard():
+                    self._token = _read_token(await self._ask(post, {"grant_type": grant}), requested_at)
             self.recent = (*self.recent[-1:], self._token.text)
         return self._token.text
 
@@ -187,7 +189,7 @@ class Tokens:
         consent = f"consent {spec.name} {spec.value} {spec.id}"
         return self._files.setdefault(configured, GrantFile(self._folder, configured, consent))
 
-    async def _refresh(self, post: PostForm) -> AccessToken:
+    async def _refresh(self, post: PostForm, guard: LoginGuard) -> AccessToken:
         """Takes the token of another worker, or asks for one. A new refresh token is on disk before this returns."""
         file, request = self._grant_file(), self.spec.token_request
         more = "".join(f" {name}={value}" for name, value in {**request.api_fields, **request.form}.items())
@@ -200,7 +202,8 @@ class Tokens:
             if token is not None and self._is_valid(token):
                 return token
             requested_at, tokens = self._clock.now(), dict(grant.access_tokens)
-            fields = await self._ask(post, {"grant_type": "refresh_token", "refresh_token": grant.refresh_token})
+            async with guard():
+                fields = await self._ask(post, {"grant_type": "refresh_token", "refresh_token": grant.refresh_token})
             try:
                 tokens[purpose] = _read_token(fields, requested_at)
             finally:
@@ -210,7 +213,7 @@ class Tokens:
     async def _ask(self, post: PostForm, grant: Mapping[str, str]) -> Mapping[str, Any]:
         """The fields of a response that is no refusal. Providers want the client's login in a header or in the form, so
         the other place is tried after a refusal: at once if the refusal names a field of the client, or if no later
-        request follows."""
+        request follows. Once a place has worked, the other one waits for the next request: each refusal counts."""
         texts = SecretTexts(self._resolve)
         for _ in range(2):
             status, body = await self._post(post, grant, texts, with_scope=self._sends_scope)
@@ -218,11 +221,12 @@ class Tokens:
                 status, body = await self._post_without_scope(post, grant, texts)
             fields = _fields_of(body)
             if status == 200 and ("error" not in fields or fields.get("access_token")):
+                self._has_logged_in = True
                 return fields
             if status not in (400, 401) or self.spec.secret is None or fields.get("error") == "invalid_grant":
                 break
             self._is_secret_in_form = not self._is_secret_in_form
-            if b"client_" not in body and "code" not in grant:
+            if self._has_logged_in or (b"client_" not in body and "code" not in grant):
                 break
         raise _refusal(status, body, texts.values)
 

@@ -18,6 +18,7 @@ from esb.clock import cancel_and_wait
 from esb.errors import DeliveryError, MessageError, OverLimit, Refusal, StoreError, Unavailable, cause_code, describe
 from esb.network.broker_session import BrokerSession, Item
 from esb.network.consumer_health import ConsumerHealth, Stalled
+from esb.network.pooled_client import logged_in
 from esb.plugin.context import Context
 from esb.plugin.sources import Accept, Accepted, Incoming, PipelinedAccept
 from esb.redaction import quoted
@@ -68,7 +69,7 @@ class Consumer(Generic[Item]):
         while True:
             begun, self._flow = context.clock.now(), None
             try:
-                async with self._connect() as session:
+                async with logged_in(self._connect, context) as session:
                     health.begin_session()
                     self._flow = _Flow(session, accept, context, self._name, self._batch, health)
                     await self._flow.run()

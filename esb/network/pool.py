@@ -137,7 +137,7 @@ class ConnectionPool:
         self._context.count_connections(1)
         try:
             if self._login is not None:
-                async with asyncio.timeout(self._options.connect):
+                async with self._context.logging_in(), asyncio.timeout(self._options.connect):
                     await self._login(connection)
         except BaseException as error:
             self._discard(connection)

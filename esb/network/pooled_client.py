@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import Any, Final
 
 from esb.errors import Unavailable, describe
@@ -14,6 +14,15 @@ CLOSE_TIMEOUT_S: Final = 2.0
 """A client that takes longer to close is cancelled."""
 
 Connect = Callable[[], AbstractAsyncContextManager[Any]]
+
+
+@asynccontextmanager
+async def logged_in(connect: Connect, context: Context) -> AsyncIterator[Any]:
+    """Opens a session for the block. Only its opening counts as a login."""
+    async with AsyncExitStack() as stack:
+        async with context.logging_in():
+            session = await stack.enter_async_context(connect())
+        yield session
 
 
 class PooledClient:
@@ -42,7 +51,7 @@ class PooledClient:
 
     async def _hold(self, connect: Connect) -> None:
         try:
-            async with connect() as client:
+            async with logged_in(connect, self._context) as client:
                 if self.opened.cancelled():
                     return
                 self.opened.set_result(client)

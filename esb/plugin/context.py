@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, MutableMapping, Sequence
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import Any, Literal, Protocol
 
@@ -31,6 +31,7 @@ from esb.plugin.sources import AcceptedFormat, Events, Lag, RefusedRows, Share, 
 
 PostForm = Callable[[str, Mapping[str, str], Mapping[str, str]], Awaitable[tuple[int, bytes]]]
 """Posts a form with headers to a URL and returns status and body. Raises DeliveryError. Used for token endpoints."""
+LoginGuard = Callable[[], AbstractAsyncContextManager[None]]
 
 
 @renamed(use="set_token_client", refused="invalidate_token")
@@ -187,6 +188,9 @@ class Context(Struct, frozen=True, kw_only=True):
     """The option `timeout` of a target, in seconds."""
     auth: Auth | None = None
     """The login of `auth = "NAME"`."""
+    logging_in: LoginGuard = nullcontext
+    """Stands around the login of a session, so that refusals count for the account. Raises Unauthorized while another
+    refusal could lock it."""
     time_zone: str = "UTC"
     """The time zone of the bus."""
     config_format: ConfigFormat = field(default_factory=ConfigFormat)

@@ -23,6 +23,7 @@ class Proxy:
         self.black_hole = False
         self.deaf = False
         self.frames = 0
+        self.accepted = 0
         self.cut_at: int | None = None
         self._writers: set[asyncio.StreamWriter] = set()
         self._forgotten: set[asyncio.StreamWriter] = set()
@@ -58,6 +59,7 @@ class Proxy:
         except OSError:
             writer.transport.abort()
             return
+        self.accepted += 1
         self._writers |= {writer, out}
         try:
             await asyncio.gather(self._pipe(reader, out, to_server=True), self._pipe(upstream, writer, to_server=False))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from base64 import b64encode
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -20,7 +21,7 @@ AUTH = 'auth = "erp"'
 
 
 class Erp:
-    """Accepts one token. `closed` has the status of the paths to which it gives no right."""
+    """Accepts one token, also as a password. `closed` has the status of the paths to which it gives no right."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -35,7 +36,8 @@ class Erp:
         (self.folder / "token").write_text(token)
 
     async def respond(self, request: web.BaseRequest) -> web.Response:
-        if request.headers["Authorization"] != f"Bearer {self.token}":
+        basic = b64encode(f"esb:{self.token}".encode()).decode()
+        if request.headers["Authorization"] not in (f"Basic {basic}", f"Bearer {self.token}"):
             self.wrong += 1
             return web.Response(status=401)
         status = self.closed.get(request.path[1:], 200)
@@ -45,7 +47,8 @@ class Erp:
 
     def write_config(self, *, login: str = AUTH, probe: str = "5m", sources: int = 0) -> Path:
         text = (
-            'esb = 2\ndefaults.owner = "it@example.org"\nsecrets.erp = "file:token"\nauth.erp.bearer = "secret:erp"\n'
+            'esb = 2\ndefaults.owner = "it@example.org"\nsecrets.erp = "file:token"\n'
+            'auth.erp = { basic = "esb", password = "secret:erp" }\nauth.key.bearer = "secret:erp"\n'
             f'retry.patient = {{ transient = {{ first = "10ms" }}, auth = {{ probe = "{probe}" }} }}\n'
             f'route.all = {{ from = {{ memory = "all" }}, to = {NAMES} }}\n'
         )

@@ -18,6 +18,7 @@ class Postbox:
 
     def __init__(self) -> None:
         self.port = 0
+        self.logins = 0
         self.envelopes: list[Any] = []
         self.refusals: dict[str, str] = {}
         self.answers: list[str] = []
@@ -53,6 +54,7 @@ async def smtp_server(
     box = Postbox()
 
     def check_login(server: Any, session: Any, envelope: Any, mechanism: str, given: Any) -> AuthResult:
+        box.logins += 1
         return AuthResult(success=given.password == password.encode(), handled=False)
 
     def session() -> SMTP:

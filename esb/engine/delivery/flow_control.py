@@ -250,7 +250,7 @@ class FlowControl:
         else:
             self._probe_at(self._clock.now())
 
-    def resume(self) -> None:
+    def resume(self, *, releases_login: bool = True) -> None:
         """Ends the pause, and resets the failure counts."""
         was_refused = self.pause is not None and self.pause.is_for_login
         if self.pause is not None:
@@ -263,7 +263,7 @@ class FlowControl:
         self.apply_opening_hours()
         if self.pause is None:
             self._resumed.set()
-        if was_refused:
+        if was_refused and releases_login:
             self.login.release()
 
     def probe_interval(self, cause: Cause, policy: RetryPolicy) -> float:
@@ -339,7 +339,7 @@ class FlowControl:
             self._refused_before_success.extend(set(self._refused_logins).difference(self._refused_before_success))
         if self.pause is not None and self.pause.probe is not None:
             log.info("target %s works again: resumed", self._name, extra={"event": "target.recovered"})
-            self.resume()
+            self.resume(releases_login=not self.login.refuses_sessions)
             self._pause_store.clear_pause("target", self._name, by="bus")
         else:
             if self._owes_recovery_line:  # not the count of failures: a resume resets that

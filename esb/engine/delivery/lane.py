@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from functools import partial
 from itertools import repeat
 from typing import Any, Protocol
@@ -137,24 +138,23 @@ class Lane:
     async def _connect(self) -> None:
         """Opens the adapter, and tries again until that succeeds."""
         login = self.flow.login
-        was_refused = False
+        probe_s = float(self.settings.policy.auth.probe)
+        may_log_in = not self.spec.component.trusted  # a plugin may log in when it is opened
         while True:
-            if not self.spec.component.trusted:  # a plugin may log in when it is opened
+            if may_log_in:
                 await self._wait_for_login()
             await self._wait_for_connection()
             try:
-                await self.connection.connect()
+                async with login.guard(self.flow, probe_s=probe_s) if may_log_in else nullcontext():
+                    await self.connection.connect()
             except FAULTS as error:
-                was_refused = isinstance(error, Unauthorized) and error.is_about_login
-                if was_refused:
+                if isinstance(error, Unauthorized) and error.is_about_login:
                     reason = f"login refused: {cause_code(error)} at target.{self.name}"
-                    login.record_refusal(self.flow, reason, float(self.settings.policy.auth.probe))
+                    login.record_refusal(self.flow, reason, probe_s)
                 login.release_permit(self.flow)
                 await self._back_off(error)
             else:
                 login.release_permit(self.flow)
-                if was_refused:
-                    login.record_success(self.flow)
                 self._context.health(f"target.{self.name}", "up", "")
                 return
 

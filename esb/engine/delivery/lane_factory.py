@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 
+from esb.auth.auths import with_login_guard
 from esb.config.model import Config, TargetSpec
 from esb.engine.delivery.batch_body import joiner_for
 from esb.engine.delivery.batch_deliveries import BatchDeliveries
@@ -64,6 +65,8 @@ def make_lane(
         zone=context.zone,
         login=login,
     )
+    guard = partial(login.guard, flow, probe_s=float(settings.policy.auth.probe), timeout_s=component_context.timeout)
+    component_context = with_login_guard(component_context, guard)
     open_target = partial(blocking_adapter.open_component, spec.component, spec.options, component_context)
     connection = TargetConnection(
         spec,

@@ -11,6 +11,7 @@ from typing import Final, Protocol, runtime_checkable
 import msgspec
 from msgspec.structs import replace
 
+from esb.auth.auths import with_login_guard
 from esb.clock import Clock, cancel_and_wait, sleep_or_event
 from esb.config.contracts.export import export_contract
 from esb.config.model import Config, RouteSpec, SourceSpec
@@ -416,6 +417,8 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
         is_spare_worker=is_spare_worker(runner.worker, state.spec),
         runs_on_other_nodes=state.spec.node is None and runner.config().bus.broker != "embedded",
     )
+    if state.login is not None:
+        context = with_login_guard(context, state.login.guard)
     if is_polling(state.spec):
         state.watch = PollWatch(state.name, state.spec, context.clock)
         context = replace(context, clock=state.watch.clock)

@@ -8,9 +8,9 @@ from contextlib import suppress
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
-from esb.config.model import Config, SourceSpec, TargetSpec
+from esb.config.model import AuthSpec, Config, SourceSpec, TargetSpec
 from esb.expressions.secret_references import REFERENCE
 from esb.plugin.context import Context
 from esb.plugin.remote import Remote
@@ -25,6 +25,8 @@ class Account(Struct, frozen=True):
     servers: frozenset[str]
     users: frozenset[str]
     secrets: frozenset[str]
+    is_key: bool = False
+    """Requests carry a key or a token, and no user whose account could be locked."""
 
     @classmethod
     def of(cls, address: str, remotes: Iterable[Remote], *settings: object) -> Account:
@@ -32,11 +34,10 @@ class Account(Struct, frozen=True):
         servers = [str(remote) for remote in remotes if remote.host and remote.option != "proxy"]
         users = [getattr(item, key, None) for item in settings for key in _USER_KEYS]
         users += _USER_IN_URL.findall(address)
-        references = [found for text in _list_texts(settings) for found in REFERENCE.finditer(text)]
         return cls(
             servers=frozenset(servers or [address]),
             users=frozenset(str(user) for user in users if user),
-            secrets=frozenset(found["braced"] or found["bare"] for found in references),
+            secrets=_find_secrets(settings),
         )
 
 
@@ -52,7 +53,24 @@ def find_account(spec: SourceSpec | TargetSpec, config: Config, context: Context
         with suppress(Exception):  # the adapter reports a fault of its options when it is opened
             remotes = list(component.calls(spec.options, context))
     account = Account.of(address, remotes, spec.options, auth)
-    return account if account.secrets else None
+    if not account.secrets:
+        return None
+    return replace(account, is_key=_sends_only_keys(account, address, spec.options, auth))
+
+
+def _sends_only_keys(account: Account, address: str, options: object, auth: AuthSpec | None) -> bool:
+    """Whether each secret is sent in a header or in the address, or only serves to get a token."""
+    if auth is not None and (auth.kind in ("basic", "ntlm") or auth.base is not None):
+        return False
+    headers = getattr(options, "headers", None)
+    if account.users or any(text.lower().startswith("basic ") for text in _list_texts(headers)):
+        return False
+    return account.secrets <= _find_secrets([address, headers, auth])
+
+
+def _find_secrets(settings: object) -> frozenset[str]:
+    references = [found for text in _list_texts(settings) for found in REFERENCE.finditer(text)]
+    return frozenset(found["braced"] or found["bare"] for found in references)
 
 
 def _list_texts(value: object) -> Iterator[str]:

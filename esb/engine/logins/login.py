@@ -1,21 +1,34 @@
 """Counts the refusals of one login, and decides which of its uses may try it.
 
-Three refusals without a success hold the uses that were refused. They may only lack a right, so one other use may still
-try. Its refusal holds all uses. Then one attempt in each interval is the probe for all."""
+Three refusals without a success hold the uses that were refused. They may only lack a right, so other uses may still
+try. When these are refused too, all are held. Then one attempt in each interval is the probe for all.
+
+A protocol with sessions logs in within `Login.guard`. After a refusal there, only a login proves the password. Uses
+with an open session go on working, and the guard refuses the others in place of the server."""
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
 from time import monotonic
 from typing import Final, Protocol
 
 from esb.clock import Clock, sleep_or_event, wait_for_event
 from esb.engine.logins.news import LoginPeers
+from esb.errors import Unauthorized
+
+log = logging.getLogger("esb.auth")
 
 REFUSED_LOGINS_LIMIT: Final = 3
 """More refusals without a success between them could lock the account."""
+REFUSED_USES_LIMIT: Final = 3
+"""If fewer uses had their requests refused, they may only lack a right to their paths."""
+TIMEOUT_SHARE: Final = 0.15
+"""The part of its timeout that a login may wait for other logins. Adapters take most of the rest to connect."""
 PROOF_S: Final = 1.0
 """For this time after a success, any number of attempts may begin."""
 REFUSAL_WITHIN_S: Final = 4.0
@@ -24,6 +37,9 @@ PROBE_STAGGER: Final = 0.01
 """The part of the interval by which a use lets those probe first that were refused before it, or never."""
 MEMBER_STAGGER_S: Final = 0.25
 """After a refusal the workers and nodes try this far apart, so that each knows the refusals of the others."""
+
+_OUTER_LOGIN: Final[ContextVar[object]] = ContextVar("outer_login", default=None)
+"""A login within another one, such as the request for its token, is a part of that."""
 
 
 class Use(Protocol):
@@ -39,14 +55,18 @@ class Use(Protocol):
 
 
 class Login:
-    """One account at one server. `read_secrets` returns a value that changes with its secrets."""
+    """One account at one server. `read_secrets` returns a value that changes with its secrets. A key has no
+    account that could be locked, so with `is_key` a use is held only after a refusal of its own."""
 
-    def __init__(self, clock: Clock, peers: LoginPeers, read_secrets: Callable[[], object] | None = None) -> None:
+    def __init__(
+        self, clock: Clock, peers: LoginPeers, read_secrets: Callable[[], object] | None = None, *, is_key: bool = False
+    ) -> None:
         self.uses: list[Use] = []
         self.has_secrets = read_secrets is not None
         self.reason = ""
         self.holds_all = False
         self.probe_s = math.inf
+        self._is_key = is_key
         self._clock = clock
         self._peers = peers
         self._read_secrets = read_secrets or tuple
@@ -58,6 +78,11 @@ class Login:
         self._proven_until = 0.0
         self._quiet_until = 0.0
         self._permits: dict[object, float] = {}
+        self._logins: dict[object, float] = {}
+        self._logged_in_at = 0.0
+        self._session_refusal: Unauthorized | None = None
+        """The last refusal within `guard`, until a login succeeds."""
+        self._without_session: set[Use] = set()
         self._changed = asyncio.Event()
 
     def leave(self, use: Use) -> None:
@@ -69,13 +94,23 @@ class Login:
         return self._refusals > 0
 
     @property
+    def refuses_sessions(self) -> bool:
+        return self._session_refusal is not None
+
+    @property
     def needs_permit(self) -> bool:
         """Whether an attempt must call `acquire_permit` first."""
-        return len(self.uses) > 1 and monotonic() >= self._proven_until
+        return len(self.uses) > 1 and monotonic() >= self._proven_until and self._session_refusal is None
 
     def due_at(self, use: Use) -> float:
-        """The time from which the use may try the login."""
-        if self._refusals < REFUSED_LOGINS_LIMIT or len(self.uses) < 2:
+        """The time from which the use may make an attempt."""
+        if self._session_refusal is None:
+            return self._login_due_at(use) if len(self.uses) > 1 else 0.0
+        may_be_open = self._logged_in_at > 0 or self._peers.count > 1
+        return 0.0 if may_be_open and use not in self._without_session else self._login_due_at(use)
+
+    def _login_due_at(self, use: Use) -> float:
+        if self._refusals < REFUSED_LOGINS_LIMIT:
             return 0.0
         if use in self._refused:
             return self._probe_at + (self._refused.index(use) + 1) * PROBE_STAGGER * self.probe_s
@@ -90,21 +125,26 @@ class Login:
         patient_until = monotonic() + (0.0 if is_urgent else REFUSAL_WITHIN_S)
         while not self.is_holding(use):
             now = monotonic()
-            ends = [end for end in self._permits.values() if end > now]
-            has_room = len(ends) < max(1, (REFUSED_LOGINS_LIMIT - self._refusals) // self._peers.count)
-            if self._refusals and now < self._quiet_until:
-                has_room = False
-                ends = [self._quiet_until]
-            if has_room or not self.needs_permit or (now >= patient_until and not self._refusals):
+            wait_s = self._seconds_until_room(self._permits)
+            if not wait_s or not self.needs_permit or (now >= patient_until and not self._refusals):
                 self._permits[attempt] = now + REFUSAL_WITHIN_S
                 return True
-            await wait_for_event(self._changed, min(ends) - now)
+            await wait_for_event(self._changed, wait_s)
         use.hold()
         return False
 
+    def _seconds_until_room(self, under_way: dict[object, float]) -> float:
+        """Zero if the remaining refusals allow one more attempt beside these."""
+        now = monotonic()
+        if self._refusals and now < self._quiet_until:
+            return self._quiet_until - now
+        ends = [end for end in under_way.values() if end > now]
+        room = max(1, (REFUSED_LOGINS_LIMIT - self._refusals) // self._peers.count)
+        return 0.0 if len(ends) < room else min(ends) - now
+
     async def wait_for_permit(self, use: Use, clock: Clock) -> None:
         """Like `acquire_permit` for a use with one attempt at a time, but also waits while it is held."""
-        while self.needs_permit and not await self.acquire_permit(use, use):
+        while (self.needs_permit or self.is_holding(use)) and not await self.acquire_permit(use, use):
             await sleep_or_event(clock, self.due_at(use) - clock.now(), self._changed)
 
     def release_permit(self, attempt: object) -> None:
@@ -115,29 +155,115 @@ class Login:
         self._changed.set()
         self._changed = asyncio.Event()
 
-    def record_success(self, use: Use, *, is_local: bool = True) -> None:
+    @asynccontextmanager
+    async def guard(self, use: Use, *, probe_s: float, timeout_s: float = math.inf) -> AsyncIterator[None]:
+        """Stands around the opening of a session. Raises Unauthorized while the password must not be sent."""
+        if not self.has_secrets or _OUTER_LOGIN.get() in self._logins:
+            yield
+            return
+        self.check_secrets()
+        await self._wait_for_turn(use, min(REFUSAL_WITHIN_S, timeout_s * TIMEOUT_SHARE))
+        attempt = object()
+        self._logins[attempt] = monotonic() + REFUSAL_WITHIN_S
+        outer = _OUTER_LOGIN.set(attempt)
+        try:
+            yield
+        except Unauthorized as error:
+            if error.is_about_login:
+                self._record_refused_session(use, error, probe_s)
+            raise
+        else:
+            self._logged_in_at = monotonic()
+            if self._session_refusal is not None:
+                self._share_proof(use)
+        finally:
+            _OUTER_LOGIN.reset(outer)
+            del self._logins[attempt]
+            self._notify()
+
+    async def _wait_for_turn(self, use: Use, patience_s: float) -> None:
+        """Waits while the logins under way could use up the remaining refusals, or until one has succeeded."""
+        since = monotonic()
+        while True:
+            wait_s = self._seconds_until_room(self._logins)
+            left_s = since + patience_s - monotonic()
+            refusal = self._session_refusal
+            if refusal is None:
+                if left_s <= 0 or self._logged_in_at > since:
+                    return
+            elif left_s <= 0 or self._clock.now() < self._login_due_at(use):
+                raise _copy_refusal(refusal)
+            if not wait_s:
+                return
+            await wait_for_event(self._changed, min(wait_s, left_s))
+
+    def _record_refused_session(self, use: Use, error: Unauthorized, probe_s: float) -> None:
+        if self._lacks_right(use):
+            return
+        if self._logged_in_at and self._session_refusal is None:
+            text = "%s: a new login is refused (%s); sessions that are open go on working"
+            log.warning(text, use.component, error.code, extra={"component": use.component, "code": error.code})
+        reason = f"login refused: {error.code} at {use.component}"
+        self._peers.send(use.component, reason, probe_s, session_code=error.code)
+        self.count_refusal(use, reason, probe_s, of_session=_copy_refusal(error))
+
+    def record_success(self, use: Use) -> None:
+        """Records a delivery or a poll. After a refused session it proves nothing, because it may have an older one."""
+        if self._session_refusal is None:
+            self._share_proof(use)
+        else:
+            self._without_session.discard(use)
+            self._lacking_rights.discard(use)
+
+    def _share_proof(self, use: Use) -> None:
+        if self._refusals and (len(self.uses) > 1 or self._session_refusal is not None):
+            self._peers.send(use.component)
+        self.accept_proof(use)
+
+    def accept_proof(self, use: Use) -> None:
         """The refusals of other uses were not about the login then, and do not count until these have succeeded."""
         self._proven_until = monotonic() + PROOF_S
         if self._refusals:
-            if is_local and len(self.uses) > 1:
-                self._peers.send(use.component)
-            self._lacking_rights.update(self._refused)
+            failed = self._refused if self._session_refusal is None else self._without_session
+            self._lacking_rights.update(other for other in self._refused if other in failed)
             self.release()
         if self._lacking_rights:
             self._lacking_rights.discard(use)
 
-    def record_refusal(self, use: Use, reason: str, probe_s: float, *, is_local: bool = True) -> None:
-        if use in self._lacking_rights and not self.holds_all:
+    def record_refusal(self, use: Use, reason: str, probe_s: float) -> None:
+        """Records a delivery or a poll that has failed for its login."""
+        if self._session_refusal is not None:
+            self._without_session.add(use)
+            if self.is_holding(use):
+                use.hold()
+                return
+            if self._refusals < REFUSED_LOGINS_LIMIT:
+                return  # the guard has counted it
+        if self._lacks_right(use):
             return
-        if is_local and len(self.uses) > 1:
+        if len(self.uses) > 1:
             self._peers.send(use.component, reason, probe_s)
-        if use in self._refused:
-            self._refused.remove(use)
-        elif self._refusals >= REFUSED_LOGINS_LIMIT:
-            self.holds_all = True
-        self._refused.append(use)
+        self.count_refusal(use, reason, probe_s)
+
+    def _lacks_right(self, use: Use) -> bool:
+        return use in self._lacking_rights and not self.holds_all
+
+    def count_refusal(self, use: Use, reason: str, probe_s: float, *, of_session: Unauthorized | None = None) -> None:
+        """Counts a refusal of this or of another worker or node."""
+        if self._lacks_right(use):
+            return
+        self._session_refusal = of_session or self._session_refusal
+        is_first_of_use = use not in self._refused
+        self._refused = [other for other in self._refused if other is not use] + [use]
         self._refusals += 1
+        if is_first_of_use and self._refusals > REFUSED_LOGINS_LIMIT and self._is_account_at_risk():
+            self.holds_all = True
         self._hold_uses(reason, probe_s, self._clock.now() + min(self.probe_s, probe_s))
+
+    def _is_account_at_risk(self) -> bool:
+        if self._session_refusal is not None:
+            return True
+        return not self._is_key and len(self._refused) >= REFUSED_USES_LIMIT
 
     def hold_all(self, reason: str, probe_s: float, until: float) -> None:
         """Takes over the state of an earlier run, or of another worker or node."""
@@ -159,7 +285,8 @@ class Login:
 
     def release(self) -> None:
         """Forgets the refusals, and lets the uses continue that were held for them."""
-        held = self.uses if self.holds_all else [use for use in self.uses if use in self._refused]
+        failed = self._without_session.union(self._refused)
+        held = [use for use in self.uses if self.holds_all or use in failed]
         self._reset()
         for use in held:
             use.proceed(is_renewed=False)
@@ -175,6 +302,8 @@ class Login:
     def _reset(self) -> None:
         self._refusals = 0
         self._refused = []
+        self._session_refusal = None
+        self._without_session.clear()
         self.holds_all = False
         self.probe_s = math.inf
         self._notify()
@@ -187,3 +316,8 @@ class Login:
     def check_secrets(self) -> None:
         if self._refused_secrets is not None and self._read_secrets() != self._refused_secrets:
             self.renew()
+
+
+def _copy_refusal(error: Unauthorized) -> Unauthorized:
+    """The copy has no traceback, which would keep the refused client alive."""
+    return Unauthorized(str(error), code=error.code, evidence=error.evidence)

@@ -21,6 +21,8 @@ class LoginNews(Struct, frozen=True):
     component: str
     reason: str
     probe_s: float
+    session_code: str = ""
+    """The code of the error, if the opening of a session was refused."""
 
 
 class LoginPeers:
@@ -43,9 +45,9 @@ class LoginPeers:
             return 0
         return 1 + sum(other < group.local_id for other in group.other_ids)
 
-    def send(self, component: str, reason: str = "", probe_s: float = 0.0) -> None:
+    def send(self, component: str, reason: str = "", probe_s: float = 0.0, *, session_code: str = "") -> None:
         if self.group is not None and self.group.other_ids:
-            news = LoginNews(self.group.local_id, component, reason, float(probe_s))
+            news = LoginNews(self.group.local_id, component, reason, float(probe_s), session_code)
             task = asyncio.create_task(_broadcast(self.group, news))
             self._sending.add(task)
             task.add_done_callback(self._sending.discard)

@@ -12,7 +12,7 @@ from esb.engine.logins.account import Account
 from esb.engine.logins.login import Login, Use
 from esb.engine.logins.news import MESSAGE_KIND, LoginPeers
 from esb.engine.peers import Peers
-from esb.errors import SecretMissing
+from esb.errors import SecretMissing, Unauthorized
 from esb.redaction import Secrets
 
 
@@ -39,16 +39,18 @@ class Logins:
         if use is None:
             return
         if news.reason:
-            self._joined[use].record_refusal(use, news.reason, news.probe_s, is_local=False)
+            refusal = Unauthorized(news.reason, code=news.session_code) if news.session_code else None
+            self._joined[use].count_refusal(use, news.reason, news.probe_s, of_session=refusal)
         else:
-            self._joined[use].record_success(use, is_local=False)
+            self._joined[use].accept_proof(use)
 
     def find(self, account: Account | None, secrets: Secrets) -> Login:
         """The login of an account. Without one, a login that is not shared."""
         if account is None:
             return Login(self._clock, self._peers)
-        key = (account.servers, account.users, frozenset(map(secrets.location_of, account.secrets)))
-        return self._shared.setdefault(key, Login(self._clock, self._peers, partial(_hash_secrets, account, secrets)))
+        key = (account.servers, account.users, account.is_key, frozenset(map(secrets.location_of, account.secrets)))
+        login = Login(self._clock, self._peers, partial(_hash_secrets, account, secrets), is_key=account.is_key)
+        return self._shared.setdefault(key, login)
 
     @contextmanager
     def joined(self, use: Use, login: Login) -> Iterator[None]:

@@ -9,7 +9,7 @@ import asyncio
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractAsyncContextManager, contextmanager
 
 from esb.clock import Clock, sleep_or_event
 from esb.config.policies.retry import AuthPolicy
@@ -57,6 +57,9 @@ class SourceLogin:
             yield
         finally:
             self._is_running = False
+
+    def guard(self) -> AbstractAsyncContextManager[None]:
+        return self._login.guard(self, probe_s=float(AuthPolicy().probe))
 
     def _on_health(self, state: str) -> None:
         if threading.get_ident() == self._thread:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import ExitStack, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 
 from esb.config.policies.retry import AuthPolicy
 from esb.config.sections.lookups import POSTGRES_PREFIXES, LookupQuery, postgres_servers
@@ -35,23 +35,18 @@ class LookupLogin:
     @asynccontextmanager
     async def attempt(self) -> AsyncIterator[None]:
         """Stands around a reading. Raises Unauthorized while the login must not be tried."""
-        if not await self._login.acquire_permit(self, self):
-            self._has_failed = True
-            raise Unauthorized(self._login.reason)
+        probe_s = float(AuthPolicy().probe)
         try:
-            yield
+            async with self._login.guard(self, probe_s=probe_s):
+                with _translate_refusal():
+                    yield
+                self._has_failed = False
         except EsbError as error:
             self._has_failed = True
             if _is_refused_login(error):
-                reason = f"login refused: {Unauthorized.code} at {self.component}"
-                self._login.record_refusal(self, reason, float(AuthPolicy().probe))
-                raise Unauthorized(str(error)) from error
+                self._login.record_refusal(self, f"login refused: {Unauthorized.code} at {self.component}", probe_s)
             raise
-        else:
-            self._has_failed = False
-            self._login.record_success(self)
-        finally:
-            self._login.release_permit(self)
+        self._login.record_success(self)
 
 
 class LookupLogins:
@@ -81,6 +76,16 @@ def _find_account(query: LookupQuery) -> Account | None:
             servers = postgres_servers(url)
     account = Account.of(url, servers, query.options)
     return account if account.secrets else None
+
+
+@contextmanager
+def _translate_refusal() -> Iterator[None]:
+    try:
+        yield
+    except EsbError as error:
+        if _is_refused_login(error):
+            raise Unauthorized(str(error)) from error
+        raise
 
 
 def _is_refused_login(error: BaseException) -> bool:

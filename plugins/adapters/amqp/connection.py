@@ -118,7 +118,7 @@ async def open_client(options: ConnectionOptions, context: Context) -> AsyncIter
     """Opens a client that is logged in. Raises Unauthorized or Unavailable; the text never contains the password."""
     client = Client()
     try:
-        async with translate_setup_errors(options.url, context, is_login=True):
+        async with context.logging_in(), translate_setup_errors(options.url, context, is_login=True):
             await client.open(_read_login(options, context))
         yield client
     finally:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import nullcontext
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Final, Protocol, runtime_checkable
 from weakref import WeakSet
 
@@ -43,6 +43,7 @@ class Session:
         login: NtlmAuth | None,
         calls: LoginSession | None = None,
         *,
+        context: Context,
         takes_cookies: bool = True,
         passed: Sequence[str] = (),
     ) -> None:
@@ -50,6 +51,8 @@ class Session:
         self._jar_of_login = lru_cache(MAX_JARS)(lambda login: None if cookies is None else type(cookies)())
         self._takes_cookies = takes_cookies
         self._calls = calls
+        self._context = context
+        self._last_status: int | None = None
         self._client = client
         self._cookies = cookies
         self._login = login
@@ -75,24 +78,53 @@ class Session:
         if self._login is not None and not isinstance(body, bytes):
             body = b"".join([chunk async for chunk in body])
         request = Request(method, url, headers, body, size, asyncio.get_running_loop().time() + seconds, limit)
-        if self._calls is None:
-            return await self._send(request)
-        return await self._calls.send(self._send, request)
+        if self._calls is not None:
+            return await self._calls.send(self._send, request)
+        if self._logs_in_for_cookie(request):
+            return await self._send_as_login(partial(self._send, request))
+        return await self._send(request)
+
+    def _logs_in_for_cookie(self, request: Request) -> bool:
+        """Whether the request has esb's own password, and no cookie that a server could take in its place."""
+        if self._cookies is None or not self._takes_cookies or self._passed_logins:
+            return False
+        is_first = self._last_status is None and not self._cookies.values()
+        has_password = request.headers.get("Authorization", "").startswith("Basic ")
+        return has_password and (is_first or self._last_status == 401)
+
+    async def _send_as_login(self, send: Callable[[], Awaitable[Response]]) -> Response:
+        """A 401 counts as a refused login, and is returned. Raises Unauthorized if the password must not be sent."""
+        response = None
+        try:
+            async with self._context.logging_in():
+                response = await send()
+                if response.status == 401:
+                    raise Unauthorized("the login was answered with 401")
+        except Unauthorized:
+            if response is None:
+                raise
+        assert response is not None
+        return response
 
     async def _send(self, request: Request) -> Response:
         connection = await self._acquire(request)
+
+        async def log_in(login: NtlmAuth) -> Response:
+            nonlocal connection
+            for _ in range(2):
+                if not connection.is_usable:
+                    connection = await self._acquire(request)
+                response, is_over = await self._log_in(login, connection, request)
+                if is_over:
+                    break
+            return self._last(response, request)
+
         try:
             if self._login is None or connection in self._logged_in:
                 response = await self._exchange(connection, request)
                 if self._login is None or response.status != 401:
                     return self._last(response, request)
-            for _ in range(2):
-                if not connection.is_usable:
-                    connection = await self._acquire(request)
-                response, is_over = await self._log_in(self._login, connection, request)
-                if is_over:
-                    break
-            return self._last(response, request)
+            return await self._send_as_login(partial(log_in, self._login))
         finally:
             self._client.release(parse_url(request.url)[0], connection)
 
@@ -104,6 +136,7 @@ class Session:
         return self._jar_of_login(login) if login else self._cookies
 
     def _last(self, response: Response, request: Request) -> Response:
+        self._last_status = response.status
         if response.status == 401 and (jar := self._jar_of(request)) is not None and self._takes_cookies:
             jar.clear()
             jar.store(response, request.url)
@@ -164,9 +197,9 @@ async def open_session(
         return (
             None
             if login is None and calls is None
-            else Session(client, None, login, calls, takes_cookies=takes_cookies)
+            else Session(client, None, login, calls, context=context, takes_cookies=takes_cookies)
         )
     from esb_plugins.adapters.http.cookies import Cookies
 
     jar = Cookies() if cookies is True else await context.shared(("cookies", cookies), lambda: nullcontext(Cookies()))
-    return Session(client, jar, login, calls, takes_cookies=takes_cookies, passed=passed)
+    return Session(client, jar, login, calls, context=context, takes_cookies=takes_cookies, passed=passed)

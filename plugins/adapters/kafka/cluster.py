@@ -85,7 +85,13 @@ class Cluster:
         self._has_answered = False
 
     async def open(self) -> None:
-        """Reads secrets and certificates as they are now. The first question connects."""
+        """Reads secrets and certificates as they are now, and logs in. Without a login the first question connects."""
+        async with self._context.logging_in():
+            await self._create_client()
+            if "sasl.mechanism" in self.settings:
+                await self.log_in()
+
+    async def _create_client(self) -> None:
         options, context = self._options, self._context
         if options.extensions and context.auth is None:
             raise Unauthorized(f'{context.name} has extensions, which need auth = "NAME"', code="D910")
@@ -98,6 +104,8 @@ class Cluster:
             if options.user is None and (context.auth is not None or options.mechanism):
                 await self._use_tokens()
             settings: dict[str, Any] = {**self.settings, "error_cb": self._faults.add}
+            if "sasl.password" in settings:  # the client must be closed before it repeats a refused password
+                settings["reconnect.backoff.ms"] = settings["reconnect.backoff.max.ms"]
             self._admins.append(await asyncio.to_thread(AdminClient, settings))
         except KafkaException as error:
             text = error.args[0].str()
@@ -217,8 +225,8 @@ class Cluster:
         try:
             while not (await asyncio.wait([answers], timeout=step_s))[0]:
                 waited_s += step_s
-                for admin in self._admins:
-                    admin.poll(0)
+                if self._admins:  # a variable would let the traceback keep the client, which goes on logging in
+                    self._admins[0].poll(0)
                 if (refusal := faults.refusal) is not None:
                     faults.clear()
                     self.refuse_token()

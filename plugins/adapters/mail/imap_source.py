@@ -74,11 +74,12 @@ class Session:
 
 @asynccontextmanager
 async def _open_session(options: ImapSource, context: Context) -> AsyncIterator[Session]:
-    token = "" if context.auth is None else await access_token(context, options.tls)
     session = Session(options, context)
     context.count_connections(1)
     try:
-        await session.call(session.mailbox.open, token)
+        async with context.logging_in():
+            token = "" if context.auth is None else await access_token(context, options.tls)
+            await session.call(session.mailbox.open, token)
         yield session
         await session.call(session.mailbox.log_out)
     except Unauthorized:

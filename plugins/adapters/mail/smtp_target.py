@@ -7,10 +7,10 @@ import base64
 import re
 import socket
 from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from typing import Final
 
-from aiosmtplib import SMTP, SMTPException, SMTPResponse, SMTPResponseException
+from aiosmtplib import SMTP, SMTPAuthenticationError, SMTPException, SMTPResponse, SMTPResponseException
 from esb_plugins.adapters.mail.compose import Composer, Mail
 from esb_plugins.adapters.mail.oauth import TokenLogin, token_login
 from esb_plugins.adapters.mail.options import SmtpTarget
@@ -210,10 +210,28 @@ class MailSender:
         if not client.supported_auth_methods:
             raise Unauthorized(f"{self._server} offers no login by PLAIN, LOGIN or CRAM-MD5")
         try:
-            await client.login(user, self._context.secret(password))
+            await self._send_password(client, user, self._context.secret(password))
         except SMTPResponseException as error:
             kind = Unauthorized if error.code >= 500 else Unavailable
             raise kind(f"{self._server} refused the login of {user}: {_reason(error)}") from None
+
+    async def _send_password(self, client: SMTP, user: str, password: str) -> None:
+        """Tries each mechanism, because a server may offer one that does not work. Once one has worked, no other is
+        tried: each refusal counts against the account."""
+        key = ("smtp mechanisms", str(self._server), user)
+        proven: set[str] = await self._context.shared(key, lambda: nullcontext(set()))
+        calls = {"cram-md5": client.auth_crammd5, "plain": client.auth_plain, "login": client.auth_login}
+        offered = [name for name in calls if name in client.supported_auth_methods]
+        mechanisms = [name for name in offered if name in proven] or offered
+        for name in mechanisms:
+            try:
+                await calls[name](user, password)
+            except SMTPAuthenticationError:
+                if name == mechanisms[-1]:
+                    raise
+            else:
+                proven.add(name)
+                return
 
     async def _log_in_by_token(self, client: SMTP, token: str) -> None:
         """A refused token is discarded, so that the next attempt has a new one."""

@@ -442,7 +442,7 @@ async def open_client(
     seconds = min(CONNECT_TIMEOUT_S, context.timeout * 0.8)
     try:
         try:
-            async with asyncio.timeout(seconds):
+            async with context.logging_in(), asyncio.timeout(seconds):
                 await client.open(request, seconds)
         except OSError as error:
             raise unreachable(error, options.url, seconds, host=split_url(options.url)[0]) from error

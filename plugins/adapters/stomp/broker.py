@@ -110,7 +110,7 @@ async def open_client(options: BrokerOptions, context: Context, client_id: str =
         raise Unauthorized(f"{options.url}: {error}", code="D480") from error
     tls = (options.tls or Tls()) if options.url.startswith("stomps:") else None
     async with AsyncExitStack() as stack:
-        async with setup_time_limit(options.url, context):
+        async with context.logging_in(), setup_time_limit(options.url, context):
             connection = await connect(options.address, Frames(), tls=tls, folder=context.folder)
             client = Client(connection, options.url, options.max_body)
             context.count_connections(1)

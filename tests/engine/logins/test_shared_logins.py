@@ -23,9 +23,8 @@ async def erp(tmp_path: Path) -> AsyncIterator[Erp]:
         yield partner
 
 
-@pytest.mark.parametrize("login", [AUTH, 'headers = { Authorization = "Bearer {secret:erp}" }'])
-async def test_ten_targets_send_four_wrong_logins_and_continue_with_a_new_secret_r17(erp: Erp, login: str) -> None:
-    async with running(erp.write_config(login=login)) as bus:
+async def test_ten_targets_send_four_wrong_logins_and_continue_with_a_new_secret_r17(erp: Erp) -> None:
+    async with running(erp.write_config()) as bus:
         await pause_all(bus)
         await bus.pauses.pause("target", "t9", "by hand")
         erp.write_secret(erp.token)
@@ -64,6 +63,21 @@ async def test_a_missing_right_pauses_only_its_use(erp: Erp, count: int) -> None
         for served in (1, 2, 3):
             await until(lambda served=served: erp.served.count("t9") == served and paused(bus) == NAMES[:count])
             await send(bus, "t9")
+
+
+@pytest.mark.parametrize(
+    ("login", "count"), [(AUTH, 2), ('auth = "key"', 6), ('headers = { Authorization = "Bearer {secret:erp}" }', 6)]
+)
+async def test_a_use_that_was_never_refused_is_tried_after_refused_paths(erp: Erp, login: str, count: int) -> None:
+    erp.token = "first-token"
+    erp.closed = dict.fromkeys(NAMES[:count], 401)
+    async with running(erp.write_config(login=login)) as bus:
+        for name in erp.closed:
+            await send(bus, name)
+            await until(lambda name=name: name in paused(bus))
+        assert paused(bus) == NAMES[:count]
+        await send(bus, "t9")
+        await until(lambda: erp.served == ["t9"])
 
 
 async def test_a_restart_tries_the_login_once(erp: Erp) -> None:

@@ -20,6 +20,7 @@ from support.certificates import Authority
 from support.file_bus import file_bus
 from support.http_peer import answer, peer
 from support.plugin_context import FakeServices, make_context, options_of
+from support.shared_login import NAMES, Erp, paused, running, send
 from support.waiting import until
 
 from esb import Delivery, Unauthorized
@@ -229,3 +230,19 @@ async def test_a_poll_sends_the_cookie_of_a_page_with_the_next_one(tmp_path):
         async with file_bus(tmp_path, POLL.replace("URL", there.url()).replace("OPTIONS", options)):
             await until(lambda: len(there.seen) > 1)
     assert there.seen[1].headers["cookie"] == "id=1"
+
+
+async def test_ten_targets_send_at_most_four_wrong_logins_by_ntlm(tmp_path):
+    erp = Erp(tmp_path)
+    erp.write_secret(PASSWORD)
+    async with serving(Iis()) as iis:
+        erp.url = iis.url
+        file = erp.write_config()
+        file.write_text(file.read_text().replace('basic = "esb"', "ntlm = 'PLANT\\esb'"))
+        async with running(file) as bus:
+            await send(bus, "t0")
+            await until(lambda: iis.done)
+            (tmp_path / "accounts").write_text("PLANT:esb:another")
+            await send(bus, "all")
+            await until(lambda: paused(bus) == NAMES[1:] and len(iis.done) == 2)
+    assert iis.refused <= 4
