@@ -150,7 +150,8 @@ class LossyHandler(logging.StreamHandler):  # type: ignore[type-arg]
 
 
 def configure_logging(form: str, service: str = "esb") -> None:
-    """Logs to standard error: esb and its plugins from INFO, other libraries from WARNING."""
+    """Logs to standard error: esb and its plugins from INFO, other libraries from WARNING. A level that a plugin has
+    set stays."""
     # Our lines show neither thread nor source line, so that logging need not find them (see its optimization guide).
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
     logging._srcfile = None
@@ -160,5 +161,6 @@ def configure_logging(form: str, service: str = "esb") -> None:
     handler.addFilter(is_live_record)
     logging.basicConfig(level=logging.WARNING, handlers=[handler], force=True)
     for name in ("esb", "esb_local"):
-        logging.getLogger(name).setLevel(logging.INFO)
+        logger = logging.getLogger(name)
+        logger.setLevel(logger.level or logging.INFO)
     logging.getLogger("esb.delivery.attempts").setLevel(logging.WARNING)
