@@ -159,6 +159,7 @@ BusOption = Literal[
     "file",
     "timeout",
     "answer_timeout",
+    "until",
 ]
 """An option of a component that the bus reads too, whichever component has it. `BUS_OPTIONS` has the meanings."""
 BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
@@ -180,6 +181,7 @@ BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
     "file": "steps: a template that may read any header",
     "timeout": "steps that undo: `esb check` compares it with the wait of `ask_first`",
     "answer_timeout": "sources that poll: a shorter wait is no problem",
+    "until": "steps that gather: `esb check` reads its `count` and `when`",
 }
 
 OverwrittenKey = Sequence[Template] | Callable[[bytes], str | None] | ListKey

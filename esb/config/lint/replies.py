@@ -12,7 +12,14 @@ from esb.config.route_graph import Edge, RouteGraph
 from esb.config.sections.callable_routes import has_answers_step, has_reply_step
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.part_keys import has_order, part_once
-from esb.config.sections.stateful import can_refuse_late, first_stored_step, is_stateful, joins_parts, runs_from_store
+from esb.config.sections.stateful import (
+    can_refuse_late,
+    first_stored_step,
+    is_stateful,
+    joins_messages,
+    joins_parts,
+    runs_from_store,
+)
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_after_do, steps_of, targets_of, with_inner_steps
 from esb.expressions.program import root_of
@@ -135,7 +142,7 @@ class ReplyRules:
         edges: tuple[Edge, ...] = ("handover",) if name is None else ("handover", "response")
         paths = RouteGraph(self._config.routes, edges).reached([self._route.name])
         self._check_target_is_reached(reply, place, paths)
-        if any(_joins_messages(step) for path in paths[1:] for step in path.do):
+        if any(joins_messages(step) for path in paths[1:] for step in path.do):
             message = (
                 f"{self._prefix}a later route gathers messages of several senders, so there is no reply for a "
                 f"single one"
@@ -252,11 +259,6 @@ class ReplyRules:
         hint = f'write "quarantine" or "dead", or add a check before the {self._first_stored_name}'
         hint += self._advise_waiting()
         self._diagnostics.add_for_step(place, "E176", message, hint, is_inner=is_inner)
-
-
-def _joins_messages(step: StepSpec) -> bool:
-    """Whether the step makes one message of the messages of several senders."""
-    return step.component.stateful and step.effect.body == "tree" and not joins_parts(step)
 
 
 def _hands_over(items: Sequence[RecipientSpec]) -> bool:

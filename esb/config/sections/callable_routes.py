@@ -8,10 +8,10 @@ from typing import Any
 
 from esb.config.model import Config, Place, RouteSpec, StepSpec
 from esb.config.route_graph import RouteGraph
-from esb.config.sections.stateful import is_stateful
+from esb.config.sections.stateful import is_stateful, joins_messages
 from esb.config.sections.unavailable import required_places
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import BY_STEPS, steps_of
+from esb.config.ways import BY_STEPS, steps_of, with_inner_steps
 from esb.plugin.remote_steps import ROUTE_PREFIX
 
 _SOURCE_STATUS = re.compile(r"\bsource\W{1,4}status\b")
@@ -78,8 +78,39 @@ def check_calls(config: Config, diagnostics: Diagnostics) -> None:
                 code, message = "E621", f"it calls itself: {' -> '.join(cycle)}"
                 hint = "call a route that does not lead back to this one"
             else:
+                _warn_of_group(config, route, called, place, diagnostics)
                 continue
             diagnostics.add(place, code, f'route "{route.name}": {message}', hint)
+
+
+def _warn_of_group(
+    config: Config, caller: RouteSpec, called: RouteSpec, place: Place, diagnostics: Diagnostics
+) -> None:
+    """A call ends without a reply as soon as its message waits in a group."""
+    if called.call_reply.kind != "from" and not _can_reply(config, called):
+        message = f'route "{caller.name}": route "{called.name}" replies only behind a group, for which no call waits'
+        diagnostics.warn(place, "W625", message, "put the reply before the step that gathers")
+
+
+def _can_reply(config: Config, route: RouteSpec, passed: tuple[RouteSpec, ...] = ()) -> bool:
+    """Whether a message that has `passed` these routes can reach a reply without waiting in a group."""
+    is_split = any(step.effect.body == "parts" for entered in (*passed, route) for step in entered.do)
+    for index, step in enumerate(route.do):
+        if _waits_in_group(step, is_split=is_split):
+            return has_reply_step(with_inner_steps(route.do[:index]))
+    if has_reply_step(steps_of(route, config.targets, without=BY_STEPS)):
+        return True
+    following = (config.routes[to.route] for to in route.recipients if to.route and to.route in config.routes)
+    return any(_can_reply(config, other, (*passed, route)) for other in following if other not in passed)
+
+
+def _waits_in_group(step: StepSpec, *, is_split: bool) -> bool:
+    """Whether one call is certainly too little to complete a group of this step."""
+    until = step.option("until", None)
+    if not joins_messages(step) or step.condition or until is None or getattr(until, "when", None):
+        return False
+    count = getattr(until, "count", "")
+    return count is None or (not is_split and str(count).isdecimal() and int(count) > 1)
 
 
 def _first_stateful_route(config: Config, name: str) -> str:

@@ -32,6 +32,11 @@ def joins_parts(step: StepSpec) -> bool:
     return step.component.stateful and str(step.main_value) == PARTS_KEY
 
 
+def joins_messages(step: StepSpec) -> bool:
+    """Whether the step makes one message of the messages of several senders."""
+    return step.component.stateful and step.effect.body == "tree" and not joins_parts(step)
+
+
 def is_stateful(route: RouteSpec) -> bool:
     """Whether messages of this route must meet other messages of it, whichever node received them."""
     return any(step.component.stateful and not joins_parts(step) for step in route.do)

@@ -21,6 +21,7 @@ from support.released_orders import (
     release,
     reply,
 )
+from support.small_configs import found
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import discard_held
@@ -190,3 +191,44 @@ async def test_the_not_found_of_a_group_is_not_replaced_by_the_reply_to_an_empty
         await release(bus, uid, choice="from-start")
         first, second = bus.targets["create"].bodies
         assert first == second
+
+
+async def test_a_reply_that_comes_during_a_release_from_the_start_is_used_without_a_second_call() -> None:
+    text = config_text(FIND, call("a"), a=f"{IDLE_GROUP}, {WRITES}")
+    async with open_harness(text) as bus:
+        uid = await refused(bus)
+        bus.targets["confirm"].forget()
+        bus.targets["confirm"].answer(reply(), reply())
+        await bus.bus.pauses.pause("target", "find", "holds the released caller before its call")
+        await release(bus, uid, choice="from-start")
+        await bus.advance(700)
+        await bus.bus.pauses.resume("target", "find")
+        await bus.advance(700)
+        assert counts(bus) == [1, 1, 1]
+        assert await is_finished(bus, uid)
+
+
+REPLY = '{ reply = "early" }'
+GROUP_OF_TWO = GROUP_OF_ONE.replace('"1"', '"2"')
+HANDOVER = '[route.a]\nfrom = { route = true }\nto = ["route:b"]\n'
+GROUPS = {
+    "idle": (config_text(call("a"), a=IDLE_GROUP), False),
+    "two": (config_text(call("a"), a=GROUP_OF_TWO), False),
+    "idle parts": (config_text(call("a"), a=f"{SPLIT}, {IDLE_GROUP}"), False),
+    "handover": (config_text(call("a"), b=IDLE_GROUP) + HANDOVER, False),
+    "one": (config_text(call("a"), a=GROUP_OF_ONE), True),
+    "two parts": (config_text(call("a"), a=f"{SPLIT}, {GROUP_OF_TWO}"), True),
+    "own parts": (config_text(call("a"), a=f'{SPLIT}, {{ gather = "split" }}'), True),
+    "reply first": (config_text(call("a"), a=f"{REPLY}, {IDLE_GROUP}"), True),
+}
+
+
+@pytest.mark.parametrize(("text", "gets_reply"), GROUPS.values(), ids=GROUPS)
+async def test_the_check_warns_of_exactly_the_calls_that_a_group_leaves_without_a_reply(
+    text: str, gets_reply: bool
+) -> None:
+    async with open_harness(text) as bus:
+        await bus.send("r", json.dumps({"lines": [ORDER, ORDER]}))
+        await bus.advance(4000)
+        assert counts(bus, "out") == [gets_reply]
+        assert any(warning.code == "W625" for warning in found(text)) != gets_reply
