@@ -88,6 +88,11 @@ class Partner:
             return ""
         return self.check_empty(places[0], {name for path in _find_paths(others) for name in path})
 
+    def list_new_fields(self, tree: Any, items: str) -> list[tuple[str, Any]]:
+        """The names and values that no good document had, of a page that `check_items` finds unexpected."""
+        fields = find_list(tree, _find_paths(items)[0]).other_fields()
+        return [field for digest, field in fields.items() if digest not in (self._evidence.names or ())]
+
     def check_empty(self, place: ListPlace, read_names: Collection[str] = (), *, is_record: bool = False) -> str:
         """Checks a document without items. An error may have an empty list too, so it adds to no evidence."""
         if not self.has_list and place.is_plainly_empty():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Literal, TypedDict
+from typing import Final, Literal, TypedDict
 
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.unapplied_files import describe_unapplied
@@ -19,6 +19,9 @@ from esb.admin.serializers import InformationJson, ProblemJson
 from esb.config.locations import rejection_reason
 from esb.errors import counted
 from esb.hooks import call_hook, esb_status
+
+DOUBT_CODES: Final = ("D541", "D543", "D544", "D552")
+"""A source suspects that it would miss items. Another node or a restart would have the same doubt."""
 
 
 class Health(TypedDict):
@@ -38,12 +41,13 @@ async def read_health(control: ControlBus, request: NoParameters) -> Health:
 
 async def read_readiness(control: ControlBus, request: NoParameters) -> Readiness:
     """Whether this node should get messages; "degraded" with the reasons when one of its parts does not run. Problems
-    of the broker and of other nodes are reported too, but leave this one ready. So does a paused connection."""
+    of the broker and of other nodes are reported too, but leave this one ready. So do a paused connection and a
+    doubt."""
     bus, problems = control.bus, _component_problems(control)
     shared = () if bus is None else {name for part in call_hook(esb_status) for name in part.group_components(bus)}
     sources = () if bus is None else bus.inbound.sources
     excused = {*shared, *(source.name for source in sources if source.connection_pause and source.paused is None)}
-    is_ready = all(problem["component"] in excused for problem in problems)
+    is_ready = all(problem["component"] in excused or problem.get("code") in DOUBT_CODES for problem in problems)
     return {"state": "ready" if is_ready else "degraded", "problems": [*problems, *_peer_problems(control)]}
 
 

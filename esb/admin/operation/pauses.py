@@ -16,6 +16,7 @@ from esb.admin.request_types import Action, PauseRequest, ResumeRequest
 from esb.admin.serializers import WithNext
 from esb.config.model import RouteSpec, TargetSpec
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
+from esb.engine.ingress.stored_problems import acknowledge_problem
 from esb.engine.store.notice_table import acknowledge_notice
 from esb.errors import EsbError
 
@@ -78,6 +79,8 @@ async def _acknowledge(control: ControlBus, request: ResumeRequest) -> Resumed:
     name = request.get("name", "")
     action = parse_action(request, "acknowledge")
     was_stored = await control.access.commit(partial(acknowledge_notice, name=name, action=action))
+    if not was_stored:
+        was_stored = await control.access.commit(partial(acknowledge_problem, name=name, action=action))
     if not was_stored:
         raise NotFound(f"there is no notice {name!r:.60}; esb status --all shows the names")
     if control.bus is not None:

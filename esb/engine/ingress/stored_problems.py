@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 
 from esb.clock import Clock
+from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.store import Store
@@ -47,6 +48,29 @@ def save_problems(transaction: Transaction, found: Sequence[StoredProblem], ende
         cursor_table.save(transaction.db, _OWNER, problem.id, msgspec.json.encode(problem))
 
 
+def acknowledge_problem(transaction: Transaction, name: str, action: OperatorAction) -> bool:
+    """Turns the problem `notice NAME` into the information `acknowledged NAME`, which its source reads and ends.
+    Returns whether there was such a problem."""
+    problem = next((item for item in read_problems(transaction.db) if item.key == f"notice {name}"), None)
+    if problem is None:
+        return False
+    key = f"acknowledged {name}"
+    acknowledged = msgspec.structs.replace(
+        problem,
+        id=_id_of((problem.source, problem.adapter), key),
+        key=key,
+        state="up",
+        reason=f"notice {name} is acknowledged, which takes effect at the next poll",
+    )
+    save_problems(transaction, found=[acknowledged], ended=[problem])
+    log_action(transaction, action, problem.key)
+    return True
+
+
+def _id_of(origin: tuple[str, str], key: str) -> str:
+    return hashlib.sha256(repr((origin, key)).encode()).hexdigest()[:16]
+
+
 class StoredProblems(SourceProblems):
     """The problems of one source in the store of this process."""
 
@@ -62,7 +86,7 @@ class StoredProblems(SourceProblems):
     async def report(self, key: str, state: str, title: str, reason: str) -> None:
         source, adapter = self._origin
         problem = StoredProblem(
-            id=self._id_of(key),
+            id=_id_of(self._origin, key),
             source=source,
             adapter=adapter,
             key=key,
@@ -74,10 +98,7 @@ class StoredProblems(SourceProblems):
         await self._store.write(lambda transaction: save_problems(transaction, found=[problem], ended=()))
 
     async def end(self, key: str) -> None:
-        problem_id = self._id_of(key)
+        problem_id = _id_of(self._origin, key)
         saved = await self._store.sources.checkpoint(_OWNER, problem_id)
         if saved is not None:
             await self._store.write(lambda transaction: cursor_table.delete(transaction.db, _OWNER, problem_id))
-
-    def _id_of(self, key: str) -> str:
-        return hashlib.sha256(repr((self._origin, key)).encode()).hexdigest()[:16]

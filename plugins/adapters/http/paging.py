@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from string import punctuation
-from typing import Any
+from typing import Any, Literal
 from urllib.parse import quote, urljoin
 
 from esb_plugins.adapters.http.address import split_url
@@ -17,7 +17,29 @@ from msgspec import Struct
 from esb import Codec, MessageError, Rejected, element_text
 
 
-class Progress(Struct, frozen=True):
+class DoubtedPoll(Struct, frozen=True, omit_defaults=True):
+    """A poll that got an unexpected page of this `form`, and is repeated from its `position`."""
+
+    position: Progress
+    form: str
+    since: float
+    asked_at: float
+    repeats: int = 0
+    api: Literal["unknown", "is back", "was back"] = "unknown"
+    """Whether the API has given an expected page since. After the next repeat it "was back"."""
+
+
+class Doubts(Struct, frozen=True, omit_defaults=True):
+    """The unexpected pages that a source has passed."""
+
+    polls: tuple[DoubtedPoll, ...] = ()
+    given_up: Mapping[str, Mapping[str, str]] = {}
+    """For each form, the values for a reset to the first poll that is no longer repeated."""
+    confirmed: frozenset[str] = frozenset()
+    """The forms that an operator has confirmed as empty."""
+
+
+class Progress(Struct, frozen=True, omit_defaults=True):
     """The position of a source, which is committed with the last item of each page."""
 
     count: int = 0
@@ -45,11 +67,12 @@ class Progress(Struct, frozen=True):
     window: Window | None = None
     window_start: str | None = None
     """The beginning of the first window, if an operator has set it."""
+    doubts: Doubts = Doubts()
 
     def restarted(self) -> Progress:
         """Returns the position at the beginning of this poll. Items that were accepted already are recognised by their
         ids."""
-        return Progress(count=self.first, state=self.begun, reset=self.reset, window=self.window)
+        return Progress(count=self.first, state=self.begun, reset=self.reset, window=self.window, doubts=self.doubts)
 
 
 def next_address(url: str, address: Any) -> str:

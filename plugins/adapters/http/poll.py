@@ -20,7 +20,7 @@ from esb import Component, Context, Reach, Remote, Sample, Source
 async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Source]:
     from esb_plugins.adapters.http.client import Client, post_form
     from esb_plugins.adapters.http.client_settings import read_settings
-    from esb_plugins.adapters.http.poller import HttpPoller
+    from esb_plugins.adapters.http.poll_rounds import PollRounds
     from esb_plugins.adapters.http.session import open_session
     from esb_plugins.adapters.http.source_client import SourceClient
 
@@ -31,11 +31,11 @@ async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Sour
             context.auth.set_token_client(partial(post_form, settings=settings))
         own = await open_session(client, options.cookies, context) or client
         source_client = SourceClient(options.poll, options, context, own, plain, fields=options.secrets)
-        yield HttpPoller(options, context, source_client)
+        yield PollRounds(options, context, source_client)
 
 
 def _describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
-    from esb_plugins.adapters.http.poller import describe_position
+    from esb_plugins.adapters.http.poll_position import describe_position
 
     return describe_position(options, checkpoint, reset)
 

@@ -71,6 +71,15 @@ class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
         return self.poll[:4].upper() == "POST"
 
     @property
+    def request_texts(self) -> str:
+        return " ".join((self.poll, self.body or "", *self.headers.values()))
+
+    @property
+    def sends_window_end(self) -> bool:
+        """Whether a later repeat of a request leaves out the items that have come since."""
+        return "period.end" in _USES_WINDOW.findall(self.request_texts)
+
+    @property
     def has_overlap(self) -> bool:
         """Whether two windows may give the same item."""
         return self.period is not None and self.period.overlap > 0
@@ -103,7 +112,7 @@ def _check_body(options: HttpPoll) -> None:
 
 
 def _check_window(options: HttpPoll) -> None:
-    texts = " ".join((options.poll, options.body or "", *options.headers.values()))
+    texts = options.request_texts
     if (window := options.period) is None:
         if _USES_WINDOW.search(texts):
             raise OptionError("poll", "the request uses period, which is not set", 'write period = { overlap = "1m" }')

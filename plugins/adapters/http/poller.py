@@ -1,16 +1,13 @@
-"""Requests an API at an interval, page by page, and creates a message from each item."""
+"""Requests an API page by page, and creates a message from each item."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from datetime import UTC
 from decimal import Decimal
 from functools import partial
 from typing import Any, Final
-from zoneinfo import ZoneInfo
 
-import msgspec
+from esb_plugins.adapters.http import poll_doubts
 from esb_plugins.adapters.http.call_url import check_filled
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import (
@@ -21,18 +18,19 @@ from esb_plugins.adapters.http.outcome import (
     format_of,
     media_type_of,
 )
-from esb_plugins.adapters.http.paging import Progress, next_address, parse_response, source_message_ids
-from esb_plugins.adapters.http.poll_documents import PollDocuments
+from esb_plugins.adapters.http.paging import (
+    DoubtedPoll,
+    Doubts,
+    Progress,
+    next_address,
+    parse_response,
+    source_message_ids,
+)
+from esb_plugins.adapters.http.poll_documents import PollDocuments, UnexpectedPage
 from esb_plugins.adapters.http.poll_options import HttpPoll
 from esb_plugins.adapters.http.poll_request import PollRequests
-from esb_plugins.adapters.http.poll_state import kind_of, state_after, state_after_empty_page, uses_item, went_back
+from esb_plugins.adapters.http.poll_state import state_after, state_after_empty_page, uses_item, went_back
 from esb_plugins.adapters.http.poll_window import (
-    WindowOptions,
-    after_clock_change,
-    as_time,
-    first_window,
-    opened,
-    parse_time,
     time_of_header,
 )
 from esb_plugins.adapters.http.rate_limits import is_limited
@@ -70,62 +68,15 @@ from esb import (
     note_guess,
 )
 
-_decode: Final = msgspec.json.Decoder(float_hook=Decimal).decode
-
 RETRY_DELAY_S: Final = 1.0
 """Wait before items that were refused temporarily are submitted again."""
 MAX_BATCH_ITEMS: Final = 200
 """Maximum number of items in one commit."""
 
-MAX_CLOCK_DIFFERENCE_S: Final = 60
-"""A clock that is further behind the last window is reported."""
-
-
-class Reset(msgspec.Struct, frozen=True):
-    """The checkpoint "reset". Each worker saves it with the same `id` and its own time `at`, in milliseconds."""
-
-    id: str
-    at: int
-    values: dict[str, str]
-
-
-def read_progress(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> Progress:
-    """Returns the position to continue from. Raises ValueError for a reset with a wrong name or value."""
-    saved = Progress(state=options.start) if checkpoint is None else msgspec.convert(_decode(checkpoint), Progress)
-    wanted = None if reset is None else msgspec.json.decode(reset, type=Reset)
-    if wanted is None or wanted.id == saved.reset[0] or wanted.at < saved.reset[1]:
-        return saved
-    known = {**dict.fromkeys(options.state), **options.start, **saved.state}
-    texts = dict(wanted.values)
-    if (start := None if options.period is None else texts.pop("period", None)) is not None:
-        parse_time(start, UTC)
-    values = {name: _parse_value(name, text, known) for name, text in texts.items()}
-    # The count goes on, because it is a part of the source message ids.
-    return Progress(
-        count=saved.count, state={**options.start, **values}, reset=(wanted.id, wanted.at), window_start=start
-    )
-
-
-def _parse_value(name: str, text: str, known: dict[str, Any]) -> Any:
-    """Returns a typed text as a value of the kind that the state has."""
-    if name not in known:
-        raise ValueError(f'the state has no "{name:.40}"; it has {", ".join(known) or "no values"}')
-    current, value = known[name], text
-    if isinstance(current, (int, float, Decimal)):
-        with suppress(msgspec.DecodeError):
-            value = _decode(text)
-    if (kind := kind_of(current)) and kind_of(value) != kind:
-        raise ValueError(f'{name} is a {kind} such as {current}, not "{text:.40}"')
-    return value
-
-
-def describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
-    """Returns the state, and the page behind the last one that had items."""
-    progress = read_progress(options, checkpoint, reset)
-    page = {"following page": progress.url} if progress.url else {}
-    start = progress.window_start if progress.window is None else f"{as_time(progress.window.start):%FT%TZ}"
-    window = {"period": start} if options.period and start else {}
-    return {name: str(value) for name, value in progress.state.items()} | window | page
+MAX_GROWTH_S: Final = 86400
+"""Without `longest`, a window with an unexpected page grows up to this length."""
+MAX_EQUAL_STATES: Final = 3
+"""An unexpected page moves the state when it has given the same new one so often. The time in an error differs."""
 
 
 class Page(Struct, frozen=True):
@@ -137,13 +88,14 @@ class Page(Struct, frozen=True):
     digests: tuple[str, ...]
     next_url: str
     problem: Rejected | None = None
+    unexpected: UnexpectedPage | None = None
 
 
 class HttpPoller:
     """Polls an API. A page is requested again until its last item is on disk; the source message ids of its items
     prevent duplicates."""
 
-    def __init__(self, options: HttpPoll, context: Context, client: SourceClient) -> None:
+    def __init__(self, options: HttpPoll, context: Context, client: SourceClient, documents: PollDocuments) -> None:
         self._options = options
         self._context = context
         self._client = client
@@ -155,114 +107,90 @@ class HttpPoller:
         is_counted = options.page is not None and options.cursor is None
         self._numbers = page_numbers(options.page or "", options.first, options.step) if is_counted else None
         self._requests = PollRequests(options, context)
-        self._documents = PollDocuments(options, context)
+        self._documents = documents
         self._state = {name: context.expression(text) for name, text in options.state.items()}
         self._has_positions = self._items is not None and any(uses_item(program) for program in self._state.values())
         self._codecs = {name: context.codec(name) for name in ("json", "xml")}
-        self._progress = Progress(state=options.start)
+        self.progress = Progress(state=options.start)
         self._has_warned = self._has_gone_back = self._has_seen_repeat = False
         self._is_announced = False
         self._longest_page = 0
         self._end = end_statuses(options)
-        self._is_first_window = True
-        self._is_window_unread = False
+        # An item with its own position is the same item in every page and poll.
+        self._is_known_by_content = self._has_positions or (options.has_overlap and self._items is not None)
+        self._offered_states: list[Mapping[str, Any]] = []
+        self._regular: Progress | None = None
+        """The position of the source, while `progress` is that of a repeat."""
+        self.current_forms: set[str] = set()
+        """The forms of the unexpected pages since the latest regular poll began."""
+        self.is_window_unread = False
 
-    async def run(self, accept: Accept) -> None:
-        checkpoint, reset = await self._context.checkpoint(), await self._context.checkpoint("reset")
-        self._progress = read_progress(self._options, checkpoint, reset)
-        while True:
-            pause = self._context.every or 60.0
-            try:
-                if self._options.period is None:
-                    await self._poll(accept)
-                elif await self._poll_window(accept, self._options.period):
-                    pause = 0.0
-                self._context.health("up")
-            except (DeliveryError, MessageError, StoreError) as error:
-                self._context.health("down", f"{error.code} {error}", code=error.code)
-                if isinstance(error, Throttled) and error.after is not None:
-                    pause = max(pause, error.after)
-            await self._context.clock.sleep(pause)
-
-    async def _poll_window(self, accept: Accept, options: WindowOptions) -> bool:
-        """Reads the unfinished window, or a new one. Returns whether another one is waiting."""
-        now = self._context.clock.now()
-        await self._open_window(options, now)
-        window = self._progress.window
-        assert window is not None
-        if window.end is None:
-            if window.start > max(now + MAX_CLOCK_DIFFERENCE_S, window.earliest):
-                reason = f"the clock is behind the end of the last window, {as_time(window.start):%FT%TZ}"
-                raise Rejected(f"{reason}; the next poll waits for that time", code="D542")
-            return False
-        try:
-            await self._poll(accept)
-        except Rejected as error:
-            # The page may be the API's way to say "empty", and then only a longer window gets another answer.
-            if error.code == "D543" and self._is_window_unread:
-                await self._save(replace(self._progress, window=replace(window, end=None)))
-            raise
-        if self._progress.url:
-            return False
-        await self._save(self._with_closed_window(self._progress))
-        after = self._progress.window
-        return after is not None and after.start == window.end and window.end < int(now - options.delay)
-
-    async def _open_window(self, options: WindowOptions, now: float) -> None:
-        """Saves a new window before its first request, so that it is the same after a failure or a crash."""
-        progress, zone = self._progress, ZoneInfo(self._context.time_zone)
-        saved = progress.window or first_window(progress.window_start or options.start, options, zone, now)
-        if saved.end is not None:
-            return
-        window = after_clock_change(saved, options, now)
-        if window != saved:
-            self._context.logger("http").warning(
-                "%s: the clock was set back; polling again from %s", self._context.name, as_time(window.start)
-            )
-        if self._is_first_window:
-            window = replace(window, before_run=window.start)
-        await self._save(replace(progress, url="", window=opened(window, options, now)))
-        self._is_first_window = False
-        self._is_window_unread = True
-
-    def _with_closed_window(self, progress: Progress) -> Progress:
+    def with_closed_window(self, progress: Progress) -> Progress:
+        """The position behind a complete poll."""
         if progress.window is None or self._options.period is None:
             return progress
         return replace(progress, window=progress.window.closed(self._options.period))
 
-    async def _save(self, progress: Progress) -> None:
+    async def save(self, progress: Progress) -> None:
+        """Commits a position without a message."""
         await self._context.save_checkpoint(self._checkpoint(progress))
-        self._progress = progress
+        self.progress = progress
 
     def _checkpoint(self, progress: Progress) -> bytes:
-        return self._codecs["json"].encode(to_builtins(progress, builtin_types=(Decimal,)))
+        return self._codecs["json"].encode(to_builtins(self._regular or progress, builtin_types=(Decimal,)))
 
-    async def _poll(self, accept: Accept) -> None:
+    async def poll(self, accept: Accept) -> None:
         """Reads all pages, beginning where the last poll was interrupted."""
-        scope: dict[str, Any] = {"state": dict(self._progress.state)}
-        if self._progress.window is not None and self._options.period is not None:
-            scope["period"] = self._progress.window.variables(self._options.period)
+        self.current_forms.clear()
+        await self._read_pages(accept)
+
+    async def repeat(self, accept: Accept, poll: DoubtedPoll) -> DoubtedPoll | None:
+        """Reads a doubted poll again, and returns its unread rest. The position of the source stays. Raises Throttled
+        and StoreError; any other failure concerns only this poll."""
+        regular = self._regular = self.progress
+        self.progress = replace(poll.position, doubts=Doubts(confirmed=regular.doubts.confirmed))
+        try:
+            await self._read_pages(accept)
+            is_complete = not self.progress.url
+        except Throttled:
+            raise
+        except (DeliveryError, MessageError) as error:
+            self._context.logger("http").warning("%s: a repeated poll failed with %s", self._context.name, error.code)
+            is_complete = False
+        finally:
+            reached = self.progress
+            self.progress = regular
+            self._regular = None
+        if reached.doubts.polls:
+            return reached.doubts.polls[0]
+        return None if is_complete else replace(poll, position=replace(reached, doubts=Doubts()))
+
+    async def _read_pages(self, accept: Accept) -> None:
+        scope: dict[str, Any] = {"state": dict(self.progress.state)}
+        if self.progress.window is not None and self._options.period is not None:
+            scope["period"] = self.progress.window.variables(self._options.period)
         pages = self._begin_poll()
-        url = self._progress.url or self._first_url(scope)
+        url = self.progress.url or self._first_url(scope)
         seen = {url}
         for _ in range(pages):
             response = await self._fetch_page(url, scope)
             if response is None:
                 return
             page = self._read_page(url, response, scope)
-            next_url = page.next_url
-            if next_url == url and self._cursor is not None and not page.items:
-                next_url = ""  # some APIs repeat their last cursor when there is nothing more
-            if next_url in seen:
-                self._context.logger("http").warning(
-                    "%s: a page leads back to one of this round: %s", self._context.name, next_url[:200]
-                )
-                next_url = ""
+            next_url = self._unseen_next_url(page, url, seen)
+            if page.unexpected is None:
+                self._offered_states.clear()
+                if not self.progress.url:
+                    self.progress = replace(self.progress, doubts=poll_doubts.after_expected_page(self.progress.doubts))
+            else:
+                await self._report(page.unexpected, response)
+                if not await self._pass_unexpected(page, scope, has_next=bool(next_url)):
+                    return
             # The ETag of a first page does not cover the following pages.
-            has_no_tag = next_url or len(seen) > 1 or self._options.is_post or self._options.period
+            has_no_tag = next_url or len(seen) > 1 or self._options.is_post or self._options.period or page.unexpected
             tagged, tag = ("", "") if has_no_tag else (url, response.headers.get("etag", ""))
             items = digests_of(["".join(page.digests).encode()])[0] if tag else ""
-            progress = self._progress
+            progress = self.progress
             is_known = (tagged, tag, items) == (progress.tagged, progress.tag, progress.tagged_items)
             if tag and is_known and page.problem is None and not progress.url:
                 return  # the API ignores If-None-Match
@@ -274,9 +202,9 @@ class HttpPoller:
             await self._commit_page(accept, page, response, progress)
             scope["state"] = progress.state
             if page.problem is not None:
-                self._progress = progress.restarted()
+                self.progress = progress.restarted()
                 raise page.problem
-            self._progress = progress
+            self.progress = progress
             if not next_url:
                 return
             seen.add(next_url)
@@ -285,16 +213,80 @@ class HttpPoller:
             "%s: more than %d pages; the next round goes on", self._context.name, self._options.pages
         )
 
+    def _unseen_next_url(self, page: Page, url: str, seen: set[str]) -> str:
+        if page.next_url == url and self._cursor is not None and not page.items:
+            return ""  # some APIs repeat their last cursor when there is nothing more
+        if page.next_url in seen:
+            self._context.logger("http").warning(
+                "%s: a page leads back to one of this round: %s", self._context.name, page.next_url[:200]
+            )
+            return ""
+        return page.next_url
+
+    async def _report(self, page: UnexpectedPage, response: Response) -> None:
+        """Reports an unexpected page. With `strict` it keeps the position, and raises Rejected."""
+        self.current_forms.add(page.form)
+        try:
+            await self._documents.report(page, response)
+        except Rejected:
+            await self._stay()
+            await self._documents.update_problems((self._regular or self.progress).doubts, self.current_forms)
+            raise
+
+    async def _stay(self) -> None:
+        """Lets the next poll begin where this one did, since the address of a later page may expire. A window without
+        items gets a new end: if its page means "empty", only a longer one has another answer."""
+        self.progress = self.progress.restarted()
+        window = self.progress.window
+        if window is not None and self.is_window_unread and self._regular is None:
+            await self.save(replace(self.progress, window=replace(window, end=None)))
+
+    async def _pass_unexpected(self, page: Page, scope: Mapping[str, Any], *, has_next: bool) -> bool:
+        """Returns whether the position moves past an unexpected page. The poll is then saved for a repeat."""
+        assert page.unexpected is not None
+        progress = self.progress
+        is_repeat = self._regular is not None
+        if not (is_repeat or self._state or self._options.period):
+            return True  # each poll reads the whole list
+        self._offered_states = [*self._offered_states, self._state_after(page, scope)][-MAX_EQUAL_STATES:]
+        if not (is_repeat or has_next) and self._is_covered_by_next_poll():
+            await self._stay()
+            return False
+        now = self._context.clock.now()
+        position = progress if self._numbers is not None else progress.restarted()
+        position = replace(position, first=progress.first, begun=progress.begun, tag="", doubts=Doubts())
+        poll = DoubtedPoll(position, page.unexpected.form, since=now, asked_at=now)
+        if is_repeat or self._is_known_by_content or self._options.sends_window_end:
+            doubts = poll_doubts.with_poll(progress.doubts, poll)
+        else:  # a repeat would bring the items of later polls a second time
+            doubts = poll_doubts.give_up(progress.doubts, poll)
+        await self.save(replace(progress, doubts=doubts))
+        if not has_next:  # the pages of the repeat need their own counts for the ids of their items
+            self.progress = replace(self.progress, count=progress.count + self._options.pages)
+        return True
+
+    def _is_covered_by_next_poll(self) -> bool:
+        """Whether a poll from the same beginning also brings the later items."""
+        progress = self.progress
+        window = progress.window
+        if window is None or window.end is None or self._options.period is None:
+            offered = self._offered_states[-1]
+            leads_on = offered != progress.state and self._offered_states.count(offered) == MAX_EQUAL_STATES
+            return progress.state == progress.begun and not leads_on
+        has_room = window.end - window.start < int(self._options.period.longest or MAX_GROWTH_S)
+        is_endless = not self._options.sends_window_end and self._options.period.longest is None
+        return self.is_window_unread and (has_room or is_endless)
+
     def _count_after(self, page: Page, next_url: str) -> int:
         """A position from another node may be below the counts that this store knows. So a complete poll moves on to a
         number that no node has used."""
-        count = self._progress.count + bool(page.items)
-        is_complete = count > self._progress.first and not next_url and page.problem is None
+        count = self.progress.count + bool(page.items)
+        is_complete = count > self.progress.first and not next_url and page.problem is None
         unused = int(self._context.clock.now() * 1e6) if is_complete and self._context.runs_on_other_nodes else 0
         return max(count, unused)
 
     def _state_after(self, page: Page, scope: Mapping[str, Any]) -> Mapping[str, Any]:
-        before = self._progress
+        before = self.progress
         if page.items:
             return state_after(self._state, scope, page.items, before.begun)
         if self._numbers is not None and before.url:
@@ -306,23 +298,23 @@ class HttpPoller:
         # Without the next page the following poll begins where this one did, so that no page is omitted.
         position = progress if page.problem is None else progress.restarted()
         if not progress.url and page.problem is None:
-            position = self._with_closed_window(position)
+            position = self.with_closed_window(position)
         if page.items:
-            self._is_window_unread = False  # in a longer window, these items could get other ids
-            count = self._progress.count + 1
+            self.is_window_unread = False  # in a longer window, these items could get other ids
+            count = self.progress.count + 1
             await self._accept_all(accept, self._messages(page, progress.last_url, response, count, position))
             self._warn_of_going_back(progress)
-        elif (progress.state, progress.count) != (self._progress.state, self._progress.count):
+        elif page.unexpected or (progress.state, progress.count) != (self.progress.state, self.progress.count):
             await self._context.save_checkpoint(self._checkpoint(position))
 
     def _begin_poll(self) -> int:
         """Sets the position at which a poll begins. Returns how many pages it may request."""
-        position = self._progress
+        position = self.progress
         if not position.url:
-            self._progress = replace(position, first=position.count, begun=position.state, last_page=())
+            self.progress = replace(position, first=position.count, begun=position.state, last_page=())
         elif self._numbers is not None and self._has_positions and position.last_url:
             # The last page may have got more items. The state of a later page would pass over them.
-            self._progress = replace(position, url=position.last_url, last_page=())
+            self.progress = replace(position, url=position.last_url, last_page=())
             return self._options.pages + 1
         return self._options.pages
 
@@ -338,15 +330,15 @@ class HttpPoller:
         page is refused, its address may have expired: the poll then restarts at the first page, so that none is
         omitted."""
         try:
-            response = await self._request_page(url, scope, conditional=not self._progress.url)
+            response = await self._request_page(url, scope, conditional=not self.progress.url)
         except Rejected:
-            self._progress = self._progress.restarted()
+            self.progress = self.progress.restarted()
             raise
         if response is None:
-            self._progress = replace(self._progress, url="")
-        elif (window := self._progress.window) is not None and not self._progress.url:
+            self.progress = replace(self.progress, url="")
+        elif (window := self.progress.window) is not None and not self.progress.url:
             api_time = time_of_header(response.headers.get("date", ""))
-            self._progress = replace(self._progress, window=replace(window, api_time=api_time))
+            self.progress = replace(self.progress, window=replace(window, api_time=api_time))
         return response
 
     def _first_url(self, scope: Mapping[str, Any]) -> str:
@@ -361,8 +353,8 @@ class HttpPoller:
         of any other outcome."""
         headers = {"Accept": "application/json"}
         headers |= {name: fill_header(text, scope) for name, text in self._headers.items()}
-        if conditional and self._progress.tagged == url and self._progress.tag:
-            headers["If-None-Match"] = self._progress.tag
+        if conditional and self.progress.tagged == url and self.progress.tag:
+            headers["If-None-Match"] = self.progress.tag
         auth = None if isinstance(self._context.auth, NtlmAuth) else self._context.auth
         if auth is not None:
             headers |= await auth.headers()
@@ -374,12 +366,12 @@ class HttpPoller:
             raise delivery_error(response, "throttled", self._context.clock.now())
         if response.status == 304:
             return None
-        if self._progress.url and self._is_behind_last_page(response.status):
+        if self.progress.url and self._is_behind_last_page(response.status):
             self._context.logger("http").info(
                 "%s: answered %d behind the last page: %s", self._context.name, response.status, url[:200]
             )
             return None
-        if self._progress.url and response.status in END_STATUSES:
+        if self.progress.url and response.status in END_STATUSES:
             advice = f"if the API answers so behind its last page, write end = [{response.status}]"
             raise Rejected(
                 f"answered {response.status} for the next page; {advice}", evidence=response.body[:MAX_EVIDENCE_BYTES]
@@ -406,10 +398,10 @@ class HttpPoller:
     def _method_and_body(self, url: str, scope: Mapping[str, Any]) -> tuple[str, bytes]:
         """All pages of a poll have the same body, with the state at its beginning."""
         options = self._options
-        is_link = options.next is not None and self._progress.url
+        is_link = options.next is not None and self.progress.url
         if not (options.next_method == "POST" if is_link else options.is_post):
             return "GET", b""
-        return "POST", self._requests.body(url, {**scope, "state": self._progress.begun})
+        return "POST", self._requests.body(url, {**scope, "state": self.progress.begun})
 
     async def _send_confirmed(self, method: str, url: str, headers: dict[str, str], body: bytes) -> Response:
         """Requests a page twice when nothing shows that it is whole: a cut does not hit the same byte again."""
@@ -430,12 +422,12 @@ class HttpPoller:
         scope |= {"status": response.status, "header": headers, "body": parse_response(response, self._codecs)}
         scope["Link"] = next_link(response.headers.get("link", ""))
         items = self._extract_items(scope, response)
-        try:
-            self._documents.require_expected(response, scope["body"], has_items=bool(items))
-        except Rejected:
-            if self._progress.url:  # the address of a later page may have expired
-                self._progress = self._progress.restarted()
-            raise
+        unexpected = self._documents.find_unexpected(response, scope["body"], has_items=bool(items))
+        page = self._build_page(url, response, scope, () if unexpected else items)
+        is_confirmed = unexpected is not None and unexpected.form in self.progress.doubts.confirmed
+        return page if is_confirmed else replace(page, unexpected=unexpected)
+
+    def _build_page(self, url: str, response: Response, scope: Mapping[str, Any], items: Sequence[Any]) -> Page:
         json = self._codecs["json"]
         bodies = [response.body for _ in items] if self._items is None else [json.encode(item) for item in items]
         digests = digests_of(bodies)
@@ -445,7 +437,7 @@ class HttpPoller:
             except Rejected as problem:
                 return Page(items, bodies, digests, "", problem)
         else:
-            is_new, number = self._numbers.next_page(self._requests.number(url), digests, self._progress.last_page)
+            is_new, number = self._numbers.next_page(self._requests.number(url), digests, self.progress.last_page)
             next_url = "" if number is None else self._requests.address(url, number)
             self._is_announced = bool(further_page(response.status, response.headers, response.body, is_paged=True))
             self._warn_of_repeat(digests, is_last=number is None)
@@ -456,7 +448,7 @@ class HttpPoller:
     def _warn_of_repeat(self, digests: Sequence[str], *, is_last: bool) -> None:
         """A full page that comes twice may be the last one, but the API may also ignore or limit the parameter."""
         self._longest_page = max(self._longest_page, len(digests))
-        is_repeat = is_last and digests and digests == self._progress.last_page
+        is_repeat = is_last and digests and digests == self.progress.last_page
         if is_repeat and len(digests) == self._longest_page and not self._has_seen_repeat:
             self._has_seen_repeat = True
             self._context.logger("http").warning(
@@ -502,7 +494,7 @@ class HttpPoller:
 
     def _warn_without_list(self, error: MissingField) -> None:
         """Logs once that a page has no list, if no page had one before: `items` may be misspelt."""
-        if not self._progress.count and not self._has_warned:
+        if not self.progress.count and not self._has_warned:
             self._has_warned = True
             self._context.logger("http").warning("%s: the answer has no items: %s", self._context.name, error)
 
@@ -535,9 +527,7 @@ class HttpPoller:
         """Creates a message from each item of page `count`. The last one carries the new position as its checkpoint."""
         json = self._codecs["json"]
         media = response.headers.get("content-type", "") if self._items is None else json.media_type
-        # An item with its own position is the same item in every page and poll.
-        is_known_by_content = self._has_positions or (self._options.has_overlap and self._items is not None)
-        prefix = self._context.name if is_known_by_content else f"{self._context.name} {count}"
+        prefix = self._context.name if self._is_known_by_content else f"{self._context.name} {count}"
         ids = source_message_ids(prefix, page.digests)
         about = {"url": url.partition("#")[0], "count": len(page.bodies)}
         messages = [

@@ -144,6 +144,11 @@ class GrowingColumn:
         self._problem = ""
         self._has_logged_update = False
 
+    @property
+    def is_doubtful(self) -> bool:
+        """Whether the table may have been restored or filled anew."""
+        return self._position.is_doubtful
+
     async def read(self, database: Database, accept: Accept, *, is_poll: bool) -> str:
         """Hands over all new rows; after a notification only the rows from the latest value on. Returns the description
         of rows that need attention."""

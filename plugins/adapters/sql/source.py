@@ -199,7 +199,8 @@ class RowSource:
             if not isinstance(error, OverLimit):
                 self._context.health("degraded", f"{error.code} {error}", code=error.code)
             return False
-        self._context.health("degraded" if problem else "up", problem)
+        is_doubt = isinstance(reader, GrowingColumn) and reader.is_doubtful
+        self._context.health("degraded" if problem else "up", problem, code="D544" if is_doubt else "")
         return True
 
     async def _is_notified_within(self, seconds: float) -> bool:

@@ -11,9 +11,9 @@ from xml.etree import ElementTree
 
 import pytest
 from esb_plugins.adapters.http.poll_options import HttpPoll
+from esb_plugins.adapters.http.poll_position import describe_position
 from esb_plugins.adapters.http.poll_state import state_after_empty_page
 from esb_plugins.adapters.http.poll_window import WindowOptions
-from esb_plugins.adapters.http.poller import describe_position
 from support.list_apis import Response, serving
 from support.small_configs import errors
 from support.waiting import until

@@ -131,7 +131,7 @@ async def test_strict_holds_each_unexpected_response_also_after_a_restart(tmp_pa
     ids=["error", "null", "xml", "page", "always pages", "omitted", "no results", "waived"],
 )
 @pytest.mark.soak(ci_step=3)
-async def test_an_unexpected_page_moves_no_position(tmp_path, items, good, other, health):
+async def test_with_strict_an_unexpected_page_moves_no_position(tmp_path, items, good, other, health):
     async with peer(good, other, other, good) as there, run(tmp_path, POLLS + items + "\n", there) as bus:
         assert [await poll(bus, there, count) for count in (1, 2, 3, 4)] == ["up", health, health, "up"]
         assert (windows(there)[1][0] == windows(there)[3][0]) == (health == "down")
@@ -139,7 +139,7 @@ async def test_an_unexpected_page_moves_no_position(tmp_path, items, good, other
 
 async def test_a_window_grows_past_an_empty_page_with_names_of_its_own(tmp_path):
     empty = document('{"hinweis": "keine Treffer"}')
-    async with peer(GOOD, empty, GOOD) as there, run(tmp_path, POLLS + 'items = "body.data"', there) as bus:
+    async with peer(GOOD, empty, GOOD) as there, run(tmp_path, STRICT + POLLS + 'items = "body.data"', there) as bus:
         assert [await poll(bus, there, count) for count in (1, 2, 3)] == ["up", "down", "up"]
     _, (start, end), (next_start, next_end) = windows(there)
     assert next_start == start
@@ -148,7 +148,7 @@ async def test_a_window_grows_past_an_empty_page_with_names_of_its_own(tmp_path)
 
 async def test_a_window_keeps_its_end_once_it_has_given_items(tmp_path):
     first = document('{"data": [{"id": 1}], "next": "/second"}')
-    text = POLLS + 'items = "body.data"\nnext = "body.next"'
+    text = STRICT + POLLS + 'items = "body.data"\nnext = "body.next"'
     async with peer(first, ERROR, ERROR, ERROR) as there, run(tmp_path, text, there) as bus:
         await until(lambda: "D543" in str(bus.bus.services.healths.get("route.r")))
         await poll(bus, there, 3)
@@ -176,7 +176,7 @@ async def test_strict_holds_a_list_of_enrich_that_ends_with_an_unexpected_page(t
 
 
 async def test_the_advice_of_a_poll_names_all_keys_of_a_waiver(tmp_path):
-    async with peer(GOOD, PAGE) as there, run(tmp_path, POLLS, there) as bus:
+    async with peer(GOOD, PAGE) as there, run(tmp_path, STRICT + POLLS, there) as bus:
         await poll(bus, there, 1)
         await poll(bus, there, 2)
         assert 'code = "W481", at = "route.r.from", reason and until' in str(bus.bus.services.healths["route.r"])

@@ -39,6 +39,8 @@ from esb import (
     Unauthorized,
     Unavailable,
 )
+from esb.admin.control_bus import create_control_bus
+from esb.admin.monitoring.health import read_readiness
 from esb.admin.store import source_positions
 from esb.cli import esb
 from esb.engine import standalone
@@ -165,6 +167,18 @@ async def test_a_growing_column_gives_each_row_once_with_equal_values_at_the_edg
         await poll(bus)
         assert taken(bus) == [0, 1, 2, 3, 4, 5, 6, 7, 8, 8, 9]
         assert health(bus) == "up"
+
+
+@pytest.mark.slow
+@on_sqlite
+async def test_a_table_that_may_be_filled_anew_leaves_the_bus_ready(db: Server) -> None:
+    db.run("CREATE TABLE t (id integer PRIMARY KEY, note text); INSERT INTO t VALUES (1, 'a'), (2, 'a'), (3, 'a')")
+    async with reading(db, growing="id") as bus:
+        db.run("DELETE FROM t; INSERT INTO t VALUES (1, 'b'), (2, 'b'), (3, 'b')")
+        await poll(bus, 2)
+        readiness = await read_readiness(create_control_bus(bus.bus), {})
+    assert readiness["state"] == "ready"
+    assert [problem["code"] for problem in readiness["problems"]] == ["D544"]
 
 
 @on_postgresql

@@ -1,0 +1,211 @@
+"""Without `strict` an unexpected page stops no poll, and the items behind an error still arrive once."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from datetime import datetime
+from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
+
+import pytest
+from esb_plugins.adapters.http import poll_doubts
+from esb_plugins.adapters.http.paging import DoubtedPoll, Doubts, Progress
+from esb_plugins.adapters.http.poll_window import Window, as_time
+from support.http_peer import Peer, answer, peer
+from support.small_configs import registry
+from support.waiting import until
+
+from esb.admin.control_bus import create_control_bus
+from esb.admin.monitoring.health import list_problems, read_readiness
+from esb.admin.operation.pauses import resume
+from esb.clock import VirtualClock
+from esb.config.loader import load
+from esb.testing.harness import open_config_harness, write_config
+
+pytestmark = pytest.mark.slow
+
+EVERY_S = 1001
+HEAD = f"""esb = 2
+defaults.owner = "a"
+target.out.memory = "out"
+[route.r]
+to = ["out"]
+[route.r.from]
+every = "{EVERY_S}s"
+items = "body.data"
+"""
+WINDOW = 'poll = "GET URL?from={period.start}&to={period.end}"\nperiod = { start = "START", longest = "1001s" }\n'
+STATE = 'poll = "GET URL?after={state.n}"\nstart.n = 0\nstate.n = "item.n"\n'
+COUNTED = 'page = "page"\nfirst = 1\n'
+POLLS = {
+    "window": WINDOW,
+    "growing window": WINDOW.replace(', longest = "1001s"', ""),
+    "window without an end": WINDOW.replace(', longest = "1001s"', "").replace("&to={period.end}", ""),
+    "counted window": WINDOW + COUNTED,
+    "state": STATE,
+    "counted state": STATE + COUNTED,
+}
+each_poll = pytest.mark.parametrize("source", POLLS.values(), ids=POLLS)
+
+
+class Shop:
+    """An API that gives the newest order first, and a bus that polls it. Requests with the text `failing` fail."""
+
+    def __init__(self, there: Peer, folder: Path) -> None:
+        self.there = there
+        self.folder = folder
+        self.clock = VirtualClock()
+        self.start = int(self.clock.now()) - EVERY_S
+        self.orders = {1: self.start}
+        self.failing: str | None = None
+        self.received: list[int] = []
+        there.script = [self.respond] * 500
+
+    def add_order(self) -> None:
+        self.orders[len(self.orders) + 1] = int(self.clock.now()) + 1
+
+    def build_page(self, query: dict[str, str]) -> dict[str, object]:
+        start = datetime.fromisoformat(query.get("from", "2000-01-01")).timestamp()
+        end = datetime.fromisoformat(query.get("to", "2100-01-01")).timestamp()
+        after = int(query.get("after", 0))
+        found = [{"n": n} for n, at in reversed(self.orders.items()) if start <= at < end and n > after]
+        if "page" in query:
+            found = found[int(query["page"]) - 1 :][:1]
+        return {"data": found} if found else {"note": f"Nichts da, Anfrage {len(self.there.seen)}"}
+
+    async def respond(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        line = self.there.seen[-1].line
+        page = self.build_page(dict(parse_qsl(urlsplit(line.split()[1]).query)))
+        if self.failing is not None and self.failing in line:
+            page = {"note": "Sitzung abgelaufen"}
+        writer.write(answer(200, json.dumps(page), content_type="application/json", Connection="close"))
+
+    @asynccontextmanager
+    async def running(self, source: str, defaults: str = "") -> AsyncIterator[None]:
+        source = source.replace("URL", self.there.url()).replace("START", as_time(self.start).isoformat())
+        config = load(write_config(self.folder, defaults + HEAD + source, {}), registry())
+        async with open_config_harness(config, registry(), self.folder, clock=self.clock, sources=True) as self.bus:
+            self.control = create_control_bus(self.bus.bus)
+            await self.finish_poll()
+            yield
+            self.received += [json.loads(body)["n"] for body in self.bus.targets["out"].bodies]
+
+    async def finish_poll(self) -> None:
+        await until(lambda: self.clock.now() + EVERY_S in self.clock.due_times())
+        await self.bus.settled()
+        assert (await read_readiness(self.control, {}))["state"] == "ready"
+
+    async def poll(self, count: int = 1) -> None:
+        for _ in range(count):
+            self.clock.advance(EVERY_S)
+            await self.finish_poll()
+
+    async def problems(self) -> str:
+        return "\n".join(problem["reason"] for problem in await list_problems(self.control))
+
+    async def confirm(self) -> None:
+        (name,) = set(re.findall(r"esb resume notice (\w+)", await self.problems()))
+        await resume(self.control, {"scope": "notice", "name": name})
+
+
+@pytest.fixture
+async def shop(tmp_path: Path) -> AsyncIterator[Shop]:
+    async with peer() as there:
+        yield Shop(there, tmp_path)
+
+
+@each_poll
+async def test_a_quiet_time_stops_no_poll_and_repeats_no_item(shop: Shop, source: str) -> None:
+    async with shop.running(source):
+        await shop.poll(2)
+        shop.add_order()
+        await shop.poll(3)
+    assert shop.received == [1, 2]
+
+
+@each_poll
+async def test_the_items_behind_an_error_arrive_once_after_a_restart(shop: Shop, source: str) -> None:
+    async with shop.running(source):
+        shop.failing = "page=2" if COUNTED in source else ""
+        shop.add_order()
+        shop.add_order()
+        await shop.poll(2)
+        assert "abgelaufen" in await shop.problems()
+    shop.failing = None
+    async with shop.running(source):
+        shop.add_order()
+        await shop.poll(4)
+        assert "abgelaufen" not in await shop.problems()
+    assert sorted(shop.received) == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("defaults", ["", "defaults.strict = true\n"], ids=["lenient", "strict"])
+async def test_a_confirmed_page_stays_empty_and_an_error_with_its_names_does_not(shop: Shop, defaults: str) -> None:
+    async with shop.running(WINDOW, defaults):
+        await shop.poll(2)
+        await shop.confirm()
+        await shop.poll()
+    async with shop.running(WINDOW, defaults):
+        requests = len(shop.there.seen)
+        await shop.poll(2)
+        assert await shop.problems() == ""
+        assert len(shop.there.seen) == requests + 2
+        shop.failing = ""
+        await shop.poll()
+        assert "abgelaufen" in await shop.problems()
+
+
+async def test_a_whole_list_with_counted_pages_comes_with_each_poll(shop: Shop) -> None:
+    async with shop.running('poll = "GET URL"\n' + COUNTED):
+        await shop.poll(2)
+    assert shop.received == [1, 1, 1]
+
+
+async def test_a_quiet_page_that_names_the_next_state_is_passed_with_the_way_back(shop: Shop) -> None:
+    pages = [{"data": [{"n": 1}]}, {"note": "Nichts da"}, {"data": [{"n": 2}]}, {"data": []}]
+    shop.build_page = lambda query: pages[int(query["after"])] | {"following": int(query["after"]) + 1}
+    async with shop.running(STATE.replace("item.n", "body.following")):
+        await shop.poll(4)
+        assert "esb sources reset r --set n=1" in await shop.problems()
+        await shop.confirm()
+        await shop.poll()
+        assert await shop.problems() == ""
+    assert shop.received == [1, 2]
+
+
+async def test_the_time_in_an_error_moves_no_state(shop: Shop) -> None:
+    shop.build_page = lambda query: {"data": [{"n": 1}], "now": 1}
+    async with shop.running(STATE.replace("item.n", "body.now")):
+        shop.build_page = lambda query: {"note": "Wartung", "now": int(shop.clock.now())}
+        await shop.poll(5)
+    assert "after=1 " in shop.there.seen[-1].line
+
+
+def doubted(start: int) -> DoubtedPoll:
+    return DoubtedPoll(Progress(window=Window(start, start + 1)), "form", since=0, asked_at=0)
+
+
+def test_repeats_have_a_bound_and_the_last_one_waits_for_the_end_of_an_outage() -> None:
+    doubts = Doubts(polls=(doubted(0),))
+    for now in range(5000):
+        (poll,) = doubts.polls
+        if poll_doubts.is_due(poll, now, every=1):
+            doubts = poll_doubts.after_repeat(doubts, poll, poll, now)
+    doubts = poll_doubts.after_expected_page(doubts)
+    (poll,) = doubts.polls
+    assert poll.repeats == poll_doubts.MAX_REPEATS
+    assert poll_doubts.is_due(poll, 5000, every=1)
+    given_up = {"form": {"period": "1970-01-01T00:00:00Z"}}
+    assert poll_doubts.after_repeat(doubts, poll, poll, 5000) == Doubts(given_up=given_up)
+
+
+def test_of_too_many_polls_the_beginning_of_the_oldest_is_kept() -> None:
+    doubts = Doubts()
+    for start in range(poll_doubts.MAX_POLLS + 2):
+        doubts = poll_doubts.with_poll(doubts, doubted(start))
+    assert len(doubts.polls) == poll_doubts.MAX_POLLS
+    assert doubts.given_up == {"form": {"period": "1970-01-01T00:00:00Z"}}
