@@ -15,7 +15,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.errors import MessageError
+from esb.errors import DecodeError, EncodeError
 from esb.message.guesses import WORK, Guess, Work, call_with, ignore_guess, noting_guesses
 from esb.message.shapes.shape import Shape
 from esb.message.xml_namespaces import Naming, NewPrefixes, Renamer, start_tag
@@ -28,6 +28,8 @@ _MAX_KEPT_BYTES: Final = 4_000_000
 _ENTRY_BYTES: Final = 300
 _MAX_NEW_PLACES: Final = 200
 """For one document. The next one goes on with the others."""
+_TAGS_PER_NEW_PLACE: Final = 100
+"""A large document may add more places, since the parser would take longer for it."""
 _MAX_PATH_BYTES: Final = 4000
 _MAX_ORDERS: Final = 1000
 _MAX_KEPT_CHILDREN: Final = 100
@@ -117,9 +119,9 @@ class KnownTags:
             self._sort(pieces, steps, unsorted)
         return b"".join(pieces)
 
-    def _walk(self, tags: Iterable[bytes], naming: Naming) -> list[_Step]:
+    def _walk(self, tags: Sequence[bytes], naming: Naming) -> list[_Step]:
         document = self._documents.setdefault(naming, _Place())
-        walk = _Walk(naming, most_places=self._place_count + _MAX_NEW_PLACES)
+        walk = _Walk(naming, most_places=self._place_count + _MAX_NEW_PLACES + len(tags) // _TAGS_PER_NEW_PLACE)
         step = _Step(b"", document, document, document.after_start)
         steps = self._follow(step, tags, walk)
         if steps[-1].inside is not document:
@@ -189,7 +191,7 @@ class KnownTags:
         try:
             with noting_guesses(_refuse_guess):  # it must not hold the message either
                 place = call_with(WORK, Work(ignore_guess), self._find_place, parent, form, naming)
-        except (expat.ExpatError, MessageError):
+        except (expat.ExpatError, DecodeError, EncodeError):
             raise UnusualDocument from None
         self._place_count += 1
         self._kept_bytes += 3 * _ENTRY_BYTES + len(form) + len(place.start)

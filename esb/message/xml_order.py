@@ -10,12 +10,15 @@ from typing import Any, Final, Literal
 
 from esb.errors import DecodeError
 from esb.message.shapes.xsd_shapes import xsd_shape
+from esb.message.time_limit import extra_time
 from esb.message.xml_known_tags import KnownTags
 from esb.message.xml_namespaces import Naming, NewPrefixes, Renamer
 from esb.message.xml_pieces import UnusualDocument
 from esb.message.xml_sorter import Sorter
 from esb.message.xsd_content import SchemaContents
 
+_MAX_S_PER_BYTE: Final = 2e-5
+"""The time that ordering may take beyond `step_timeout`. The parser needs several seconds for a megabyte."""
 _DECLARED_ENCODING: Final = re.compile(rb"""<\?xml\s[^>]*?encoding\s*=\s*["']([\w.-]+)""")
 
 
@@ -49,7 +52,8 @@ class ElementOrder:
             text = document.decode(encoding)
             is_utf_8 = encoding.lower() == "utf-8"
             given = document if is_utf_8 else text.encode()
-            ordered = self._in_order(given, Naming(declared_as, namespaces, is_new))
+            with extra_time(len(given) * _MAX_S_PER_BYTE):
+                ordered = self._in_order(given, Naming(declared_as, namespaces, is_new))
         except (expat.ExpatError, UnicodeError, LookupError) as error:
             raise DecodeError(f"not XML: {error}", code="M210") from None
         if ordered == given:

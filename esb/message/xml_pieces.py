@@ -7,8 +7,6 @@ from typing import Final
 
 JOINT: Final = b"\2"
 """Stands for `><` in a run of tags. XML does not allow this character."""
-_MAX_BYTES: Final = 4_000_000
-"""The pieces take about twenty times the memory of the document."""
 _PROLOG: Final = re.compile(rb'(?:<\?xml version="1\.0" encoding="[A-Za-z][\w-]*"\?>\n?)?')
 _LETTERS: Final = b"\t\n\r" + bytes(range(0x20, 0x100)).translate(None, b"<>!?&\xef")
 """The bytes that need no closer look. U+FFFE and U+FFFF, which XML does not allow, begin with 0xEF."""
@@ -28,8 +26,6 @@ def split_document(document: bytes, *, joins_tags: bool = False) -> list[bytes]:
     """Texts and tags in turn, with a text at both ends. A tag is without its brackets. Comments and the like count as
     text. The texts and values are well-formed; the tags and their nesting may not be. With `joins_tags` a run of
     tags without a text may be one piece. Raises UnusualDocument."""
-    if len(document) > _MAX_BYTES:
-        raise UnusualDocument
     prolog = _PROLOG.match(document)
     assert prolog is not None
     root = document[prolog.end() :]

@@ -18,7 +18,7 @@ from contextlib import contextmanager, suppress
 from itertools import takewhile
 from typing import Any, NamedTuple, ParamSpec, TypeVar
 
-from esb.errors import StepTimeout
+from esb.message.time_limit import EXTRA_S_PER_BYTE, LIMIT, StepStopped, extra_time
 from esb.plugin.loop_affinity import GivenUp
 from esb.plugin.loop_budget import BUDGET_S, LoopBudget, can_give_up
 from esb.plugin.process_clock import ProcessClock, ThreadClock
@@ -38,13 +38,10 @@ KILL_AFTER_S = 30.0
 """Code that still runs this long after its time limit cannot be stopped, so the process is ended. The next start knows
 the cause."""
 
-EXTRA_S_PER_BYTE = 1e-6
-"""Additional time of a thread for each byte that it processes: one second for a megabyte."""
-
 P = ParamSpec("P")
 R = TypeVar("R")
 _thread_state = threading.local()
-"""`call` is the GuardedCall that this thread runs; `slow_code` is set by `name_if_slow`."""
+"""`slow_code` is set by `name_if_slow`."""
 
 
 class Times(NamedTuple):
@@ -107,18 +104,9 @@ def name_if_slow(name: str, call: Callable[P, R], *arguments: P.args, **options:
 
 @contextmanager
 def allow_waiting(seconds: float) -> Iterator[None]:
-    """Extends the time limit of this thread's code by the time that it waits in the block, at most `seconds`. Code on
-    the event loop gets no more time. The poll of a source may stand still for so long."""
-    call: GuardedCall | None = getattr(_thread_state, "call", None)
-    started = 0.0 if call is None else call.meter.used_s
-    if call is not None:
-        call.extend(seconds)
-    try:
-        with expected_wait(seconds):
-            yield
-    finally:
-        if call is not None:
-            call.extend(min(0.0, call.meter.used_s - started - seconds))
+    """Gives a block that waits its `extra_time`. The poll of a source may stand still for so long."""
+    with extra_time(seconds), expected_wait(seconds):
+        yield
 
 
 def raise_in_thread(thread: int, error: type[BaseException] | None) -> None:
@@ -136,13 +124,6 @@ def raise_in_thread(thread: int, error: type[BaseException] | None) -> None:
 
 class _Withdrawn(BaseException):
     """Takes the place of an error that has not arrived in its thread."""
-
-
-class StepStopped(StepTimeout):
-    """Raised in a thread from outside. Python creates it there without arguments, so it brings its own text."""
-
-    def __init__(self) -> None:
-        super().__init__("computed for longer than step_timeout allows and was stopped")
 
 
 class Stall(NamedTuple):
@@ -335,14 +316,14 @@ class Watchdog:
         guarded = GuardedCall(owner, getattr(call, "__qualname__", repr(call)), self._timeout, size)
         with self._lock:
             self._calls[thread] = guarded
-        before, _thread_state.call = getattr(_thread_state, "call", None), guarded
+        before, LIMIT.call = LIMIT.call, guarded
         try:
             return call(*arguments, **options)
         except (SystemExit, KeyboardInterrupt, GeneratorExit) as error:
             # asyncio passes these from its threads to the loop, which would end, and the bus with it.
             raise RuntimeError(f"{type(error).__name__}: {error}") from error
         finally:
-            _thread_state.call = before
+            LIMIT.call = before
             with self._lock:
                 self._calls.pop(thread, None)
                 if guarded.is_interrupted:
@@ -352,7 +333,7 @@ class Watchdog:
     @property
     def thread_call(self) -> GuardedCall:
         """The guarded call that this thread runs, which renews its limit for each piece of work."""
-        call: GuardedCall = _thread_state.call
+        call: GuardedCall = LIMIT.call
         return call
 
     @contextmanager
@@ -423,7 +404,7 @@ class Watchdog:
         """Signal handler, runs in the main thread between two bytecodes. Stops the code only if it is still guarded."""
         if self._started and self._started == self._overdue:
             self._overdue, self._budget.overdue = 0.0, -1.0
-            raise StepTimeout(f"computed for longer than {self._timeout:g} s and was stopped")
+            raise StepStopped(f"computed for longer than {self._timeout:g} s and was stopped")
         if self._started == self._budget.overdue and frame is not None:
             self._give_up(frame)
 

@@ -14,10 +14,11 @@ from esb import (
     Component,
     ContentType,
     Context,
+    DecodeError,
     ElementOrder,
+    EncodeError,
     Invalid,
     Message,
-    MessageError,
     Problem,
     StepEffect,
     Version,
@@ -26,6 +27,7 @@ from esb import (
 
 log = logging.getLogger("esb.steps")
 MAX_WARNED_SENDERS: Final = 10_000
+_LARGE_BYTES: Final = 16_000
 _FORMATS: Final = ("json", "xml", "csv")
 
 
@@ -77,7 +79,7 @@ class Check:
         if is_misplaced or ordered is not message:
             try:
                 problems = self._problems_of(ordered)
-            except MessageError:
+            except DecodeError:
                 self._problems_of(message)  # an error of the parser names a column of the document as it was written
                 raise
         self._reject_invalid(self.contract.name, problems, ordered)
@@ -88,14 +90,21 @@ class Check:
 
     def _is_misplaced(self, message: Message) -> bool:
         """Whether the XML certainly fails as it is, which spares it a whole check. For valid XML this look would be a
-        second check, so it is taken only if the last message had to be ordered."""
+        second check, so it is taken only if the last message had to be ordered, or if the document is large: a list
+        of faults in all its rows takes quadratic time."""
+        if self.contract.order is None or not (self._target and message.changed):
+            return False
         body = message.body
-        return self._has_ordered_last and type(body) is bytes and self.contract.has_misplaced_element(body)
+        if type(body) is not bytes and message.tree_rules.xml and len(message.raw) > _LARGE_BYTES:
+            body = message.written()
+        if type(body) is not bytes:
+            return False
+        return (self._has_ordered_last or len(body) > _LARGE_BYTES) and self.contract.has_misplaced_element(body)
 
     def _in_order(self, message: Message) -> Message:
         """The XML that the route has made or changed, with the contract's order and namespaces. A sender's stays."""
         if self.contract.order is not None and message.changed:
-            with suppress(MessageError):  # the findings of the check say more
+            with suppress(DecodeError, EncodeError):  # the findings of the check say more
                 written = message.written()
                 if (ordered := self.contract.order.apply(written, namespaces="all")) != written:
                     tree = message.tree if type(message.body) is bytes else message.body

@@ -6,6 +6,7 @@ import cProfile
 import gc
 import random
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from lxml import etree
@@ -104,7 +105,7 @@ def test_known_tags_agree_with_the_parser(seeds: range, monkeypatch: pytest.Monk
         for _ in range(60):
             document = draw_document(chance)
             with monkeypatch.context() as patch:
-                patch.setattr(xml_pieces, "_MAX_BYTES", -1)
+                patch.setattr(xml_known_tags, "split_document", Mock(side_effect=xml_pieces.UnusualDocument))
                 wanted = outcome(order, document, *naming)
             assert outcome(order, document, *naming) == wanted, (seed, document)
 

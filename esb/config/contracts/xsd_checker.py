@@ -26,8 +26,14 @@ from esb.redaction import is_hidden_name, one_line
 
 prepare_lxml()
 _CHUNK_BYTES: Final = 512
-_MISPLACED: Final = ("SCHEMAV_CVC_ELT_1", "SCHEMAV_ELEMENT_CONTENT")
-"""The validator's names for an unknown root, and for an unexpected or missing element."""
+_MISPLACED: Final = (
+    "SCHEMAV_CVC_ELT_1",
+    "SCHEMAV_ELEMENT_CONTENT",
+    "SCHEMAV_CVC_COMPLEX_TYPE_3_2_1",
+    "SCHEMAV_CVC_TYPE_2",
+)
+"""The validator's names for an unknown root, an unexpected or missing element, an unexpected attribute, and a
+missing `xsi:type`."""
 _BARE_ROOT: Final = re.compile(rb'(?:<\?xml [^>]*+>\s*+)?<[\w.-]++(?> (?!xmlns)[\w.-]++="[^"]*+")*+>')
 """The start of a document whose root has no namespace."""
 

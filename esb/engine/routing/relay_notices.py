@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from msgspec.structs import replace
 
 from esb.config.sender_properties import PASS_HINT, SenderProperties
 from esb.engine.store.records import NewDelivery, StoredDelivery
-from esb.errors import MessageError
 from esb.message.delivery_marks import STALE_KEY
 from esb.message.guesses import WORK, call_with, note_guess
 from esb.message.message import Message
+from esb.message.time_limit import suppress_bad_data
 from esb.plugin.expiry import expiry_of
 
 
@@ -25,7 +23,7 @@ def watch_properties(properties: SenderProperties, message: Message, delivery: N
             note_guess(meaning, PASS_HINT, place, is_notice=True, is_information=not omission.ends_replies)
     for field in properties.expirations:
         if source.get(field) not in (None, ""):
-            with suppress(MessageError):  # a route that does not use the expiration must not fail by it
+            with suppress_bad_data():  # a route that does not use the expiration must not fail by it
                 expires_at = expiry_of(source[field], message)
                 if expires_at is not None and (delivery.expires is None or expires_at < delivery.expires):
                     return replace(delivery, values={**delivery.values, STALE_KEY: f"{expires_at:.2f} {field}"})

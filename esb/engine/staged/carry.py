@@ -7,7 +7,6 @@ the number of an order above its lines, it sees the one that the part is in.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from itertools import chain, islice, repeat, takewhile
 from operator import is_not
 from typing import Any, NamedTuple
@@ -22,6 +21,7 @@ from esb.errors import MessageError
 from esb.expressions.body_paths import body_paths
 from esb.expressions.body_reads import Keys
 from esb.message.message import BadPart, Message, Part
+from esb.message.time_limit import suppress_bad_data
 from esb.message.tree_rules import TreeRules
 from esb.plugin.codecs import Codec
 from esb.plugin.members import CodecMembers
@@ -117,7 +117,7 @@ class Carry:
         if depth < 0:
             yield from repeat(tree)
         for branch in branches(tree, self._keys[:depth]):
-            with suppress(MessageError):  # an order without lines
+            with suppress_bad_data():  # an order without lines
                 yield from repeat(branch, len(self._split.items(branch, self._message.format)))
 
     def _with_values(self, parts: Iterable[Part | BadPart], trees: Trees) -> Parts:

@@ -50,6 +50,7 @@ from esb.message.guesses import WORK, Work, call_with, ignore_guess, without_gue
 from esb.message.ids import NumberedUids
 from esb.message.joined_rows import name_part
 from esb.message.message import PROBE_HEADER, BadPart, Message, Part
+from esb.message.time_limit import suppress_bad_data
 from esb.message.tree_types import TreeTypes
 from esb.message.typed_values import tree_for, tree_from
 from esb.plugin.codecs import Codec
@@ -293,7 +294,7 @@ class PartReader:
 
     def _read_ahead(self) -> None:
         """Lets the codec see all rows. An error is reported when the parts get there."""
-        with suppress(MessageError):
+        with suppress_bad_data():
             parts = read_step(self._planner).codec.parts(self._read_again(), self._split.path)
             deque(self._closed_at_end(parts), maxlen=0)
 
@@ -460,7 +461,7 @@ class PartReader:
         read = self._planner.route.steps[(self._planner.route.split_index or 0) - 1]
         if self._split.path in ("", "rows") or not {"rows", "elements"}.isdisjoint(read.codec_traits):
             return False
-        with suppress(MessageError):
+        with suppress_bad_data():
             whole = self._whole_message()
             is_nested = next(branches(whole.body, tuple(self._split.path.split(".")[:-1])), None) is not whole.body
             if is_nested or (whole.types is not None and whole.types.makes_lists):
@@ -528,7 +529,7 @@ class PartReader:
         writes = (step for step in later if step.effect.body == "written" and step.condition is None)
         if getattr(getattr(next(writes, None), "step", None), "format", None) != before.format:
             return None
-        with suppress(MessageError):
+        with suppress_bad_data():
             if before.codec is read_step(self._planner).codec:  # a stored part is read again by that codec
                 parts: list[Any] = list(self._parts_of_bytes(before))
                 if [part.tree if type(part) is Part else None for part in parts] == items:

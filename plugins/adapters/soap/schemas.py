@@ -17,7 +17,7 @@ from esb_plugins.adapters.soap.schema_repair import STANDARD_SCHEMAS, repaired
 from esb_plugins.formats.xml.parser import Element
 from lxml import etree
 
-from esb import ElementOrder, Invalid, MessageError, is_secret, one_line
+from esb import DecodeError, ElementOrder, EncodeError, Invalid, is_secret, one_line
 
 Name = tuple[str, str]
 """The kind of a declaration (`type`, `element`, `group`, ...) and its tag."""
@@ -166,7 +166,7 @@ class Schemas:
         """The element of this literal request or response, with the order and the namespaces of the schemas."""
         try:
             return Payload(payload.tag, self._order.apply(payload.xml, self._declared(shape), "inner"))
-        except MessageError:  # the findings of a check say more
+        except (DecodeError, EncodeError):  # the findings of a check say more
             return payload
 
     def check_values(self, values: bytes) -> None:
