@@ -200,6 +200,7 @@ __all__ = [
     "ValueWriter",
     "Verdict",
     "Version",
+    "XmlDocument",
     "access_token",
     "as_declared",
     "blocking",

@@ -93,6 +93,7 @@ from esb.message.typed_values import (
 from esb.message.value_rules import has_no_value, key_of, note_empty_key
 from esb.message.written_values import misread_number, refuse_misread_numbers, time_of
 from esb.message.xml_doctype import split_doctype
+from esb.message.xml_document import XmlDocument
 from esb.message.xml_order import ElementOrder
 from esb.message.xml_threads import prepare_lxml
 from esb.network.addresses import split_address

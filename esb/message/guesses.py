@@ -78,6 +78,8 @@ class Work(Struct, frozen=True):
     is_sending: bool = False
     """A target runs. `keep_doubt` then takes each problem, also without `is_strict`, to name its deliveries."""
     find_uid: Callable[[], str] = str
+    documents: list[Any] | None = None
+    """Takes each `XmlDocument` that the code reads or writes."""
 
 
 def ignore_guess(guess: Guess) -> None:

@@ -25,6 +25,7 @@ from esb.message.tree_types import TreeTypes, without_types
 from esb.message.typed_keys import TypedFrom
 from esb.message.typed_values import tree_for, with_decimal_mark
 from esb.message.written_values import refuse_misread_numbers
+from esb.message.xml_document import XmlDocument
 
 
 class CaselessHeaders(dict[str, str]):
@@ -220,6 +221,8 @@ class Message(Struct, frozen=True, kw_only=True):
     joining: str = ""
     """The layout that a write has given the bytes: "header" begins with a header of CSV that a file needs once, "rows"
     is CSV to be joined as it is, and "indented" is JSON on several lines. "" is unknown."""
+    documents: tuple[XmlDocument, ...] = ()
+    """Set by the bus: the XML that steps have read and written, if a copy of it can lose something."""
 
     @property
     def types_of_body(self) -> TreeTypes | None:

@@ -21,17 +21,14 @@ class ThreadLimit(threading.local):
     stops = 0
     reason = ""
 
+    def count(self, timeout: StepTimeout) -> StepTimeout:
+        """Counts a timeout that is about to be raised, and returns it."""
+        self.stops += 1
+        self.reason = str(timeout)
+        return timeout
+
 
 LIMIT: Final = ThreadLimit()
-
-
-class StepStopped(StepTimeout):
-    """The watchdog's timeout. In a thread Python creates it without arguments, so it brings its own text."""
-
-    def __init__(self, reason: str = "computed for longer than step_timeout allows and was stopped") -> None:
-        super().__init__(reason)
-        LIMIT.stops += 1
-        LIMIT.reason = reason
 
 
 @contextmanager

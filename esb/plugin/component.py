@@ -82,7 +82,7 @@ Trait = Literal[
     "null cells", "own days", "own numbers", "no days", "accumulates", "whole lists", "typed columns",
     "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
     "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions", "passes requests", "no body",
-    "partitions", "broker", "unstored", "folder", "polls",
+    "partitions", "broker", "unstored", "folder", "polls", "arranges xml",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
@@ -113,6 +113,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "writes": "targets: the options show that a request changes data, so `esb check` does not ask for `only_reads`",
     "ordered": "targets: the receiver relies on the order, so `esb check` asks for `order_by`. "
     "Sources: the options ask for an order, so `esb check` says where it ends",
+    "arranges xml": "sources and targets: gives the XML that it sends the order and the namespaces of a schema",
     "typed columns": "targets: stores a string such as `1.250` as a number, so `esb check` asks for its decimal mark",
     "line": "sources and targets: two with the same main option share one connection, and run in one worker",
     "appends": "trusted targets: writes many deliveries at the cost of one, so that each call of its "

@@ -18,7 +18,8 @@ from contextlib import contextmanager, suppress
 from itertools import takewhile
 from typing import Any, NamedTuple, ParamSpec, TypeVar
 
-from esb.message.time_limit import EXTRA_S_PER_BYTE, LIMIT, StepStopped, extra_time
+from esb.errors import StepTimeout
+from esb.message.time_limit import EXTRA_S_PER_BYTE, LIMIT, extra_time
 from esb.plugin.loop_affinity import GivenUp
 from esb.plugin.loop_budget import BUDGET_S, LoopBudget, can_give_up
 from esb.plugin.process_clock import ProcessClock, ThreadClock
@@ -124,6 +125,14 @@ def raise_in_thread(thread: int, error: type[BaseException] | None) -> None:
 
 class _Withdrawn(BaseException):
     """Takes the place of an error that has not arrived in its thread."""
+
+
+class StepStopped(StepTimeout):
+    """Raised in a thread from outside. Python creates it there without arguments, so it brings its own text."""
+
+    def __init__(self) -> None:
+        super().__init__("computed for longer than step_timeout allows and was stopped")
+        LIMIT.count(self)
 
 
 class Stall(NamedTuple):
@@ -404,7 +413,7 @@ class Watchdog:
         """Signal handler, runs in the main thread between two bytecodes. Stops the code only if it is still guarded."""
         if self._started and self._started == self._overdue:
             self._overdue, self._budget.overdue = 0.0, -1.0
-            raise StepStopped(f"computed for longer than {self._timeout:g} s and was stopped")
+            raise LIMIT.count(StepTimeout(f"computed for longer than {self._timeout:g} s and was stopped"))
         if self._started == self._budget.overdue and frame is not None:
             self._give_up(frame)
 

@@ -96,7 +96,6 @@ EXAMPLES = {
     "some rows of CSV": Example(['{ read = "csv" }', SPLIT, WRITE], "a,b,c\nx,1,50,\n" + "y,2,\n" * 3, good=3),
     '`["#text"]`': _mapped(XML, 'body.R.Note["#text"]', NOTE),
     "`==` compares": _mapped(XML, 'body.R.Note == "Do not"', NOTE),
-    "`set` copies": Example([XML, '{ set = { "body.R.b" = "body.R.a" } }'], '<R><a xml:lang="de">x</a></R>'),
     "a name [has gone]": Example(
         [JSON, '{ map = "m" }', WRITE],
         '{"positions": [{"sku": "A"}]}',

@@ -138,6 +138,7 @@ class CompiledTarget(Struct, frozen=True, kw_only=True):
     has_key_in_body: bool = False
     sends_body: bool = True
     joins_lines: bool = False
+    arranges_xml: bool = False
     takes_rows: bool = False
     takes_repeats: bool = False
     """Whether it overwrites by a key, so that a repeated row changes nothing."""

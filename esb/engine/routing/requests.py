@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Generic, TypeVar
 
 from msgspec import Struct
@@ -23,6 +24,7 @@ from esb.engine.routing.step_runner import (
     PlanContext,
     PlanListener,
 )
+from esb.engine.routing.xml_copies import note_xml_losses
 from esb.engine.store.records import (
     NewDelivery,
     NewMessage,
@@ -123,12 +125,14 @@ def plan_request(
     context = PlanContext(DecisionLog(), message.raw, stored_headers, first_step=number)
     step = planner.route.steps[stop]
     target = step.request_targets[question.target]
-    work = planner.work_on(message.uid, context.decisions.keep_doubt)
+    work = planner.work_on(message.uid, context.decisions.keep_doubt, documents=[])
     if requested_route(question.target) is None:
         call_with(WORK, work, planner.recipients.add_delivery, target, message, context)
         delivery = context.deliveries[0]
     else:
         body, media = call_with(WORK, work, planner.recipients.encode_body, message, context)
+        if body is not None:
+            call_with(WORK, work, partial(note_xml_losses, message, body.data or b"", is_final=False))
         delivery = NewDelivery(target=question.target, body=body, due=message.accepted_at, media=media)
     if delivery.target != question.target:  # the stand-in of a test message accepts deliveries, but does not reply
         delivery = replace(delivery, target=question.target, state="dropped", reason=NOT_SENT)

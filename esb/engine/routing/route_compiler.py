@@ -322,6 +322,7 @@ class RouteCompiler:
                 has_key_in_body=callable(spec.overwrites),
                 sends_body=spec.traits.isdisjoint(("reads", "no body")),
                 joins_lines=spec.joins_lines,
+                arranges_xml="arranges xml" in spec.traits,
                 takes_rows="rows" in spec.traits,
                 list_key=list_key,
                 takes_repeats=takes_repeats(self._config, spec),

@@ -115,6 +115,8 @@ def _message_bytes(message: Message) -> int:
     """Estimates the memory of a message, with the document that its codec has parsed."""
     origin = message.origin
     values = [message.raw, message.body, message.tree, message.local, message.parent, message.headers, message.source]
+    for document in message.documents:
+        values += (document.raw, document.tree)
     if origin is None:
         return _estimate_bytes(values)
     size = _estimate_bytes([origin.tree])

@@ -7,7 +7,7 @@ from itertools import repeat
 from typing import Any, Literal
 
 from esb_plugins.formats.limits import check_size
-from esb_plugins.formats.xml.editor import Editor, OutputForm, ParsedDocument
+from esb_plugins.formats.xml.editor import NAMESPACE_LOSSES, Editor, OutputForm, ParsedDocument
 from esb_plugins.formats.xml.element_stream import ElementStream
 from esb_plugins.formats.xml.jsonml import JsonmlReader
 from esb_plugins.formats.xml.large_document import LARGE_BYTES
@@ -19,7 +19,7 @@ from esb_plugins.formats.xml.simple_reader import NotSimple, SimpleReader
 from esb_plugins.formats.xml.tree_keys import BUILT_IN
 from esb_plugins.formats.xml.writer import WriteOptions, Writer
 
-from esb import Arrays, BadPart, ConfigFormat, Decoded, DecodeError, ElementOrder, Part
+from esb import Arrays, BadPart, ConfigFormat, Decoded, DecodeError, ElementOrder, Part, XmlDocument
 
 
 def _nested(keys: list[str], levels: list[Iterator[dict[str, Any]]], arrays: Arrays) -> Iterator[Any]:
@@ -32,6 +32,16 @@ def _nested(keys: list[str], levels: list[Iterator[dict[str, Any]]], arrays: Arr
         if own is not fields or below is not inner:
             fields, inner, tree = own, below, {keys[0]: arrays.apply(own) | below}
         yield tree
+
+
+def _meant_losses(options: Options) -> list[str]:
+    """The `XmlDocument.lossy` of the documents that are written with these options."""
+    meant = ["order"] if "order" in options.lossy else []
+    if "namespaces" in options.lossy:
+        meant += NAMESPACE_LOSSES
+    elif options.order is not None or options.namespaces.get("default") == "":
+        meant.append("element namespaces")
+    return meant
 
 
 class XmlCodec:
@@ -49,6 +59,7 @@ class XmlCodec:
     ) -> None:
         self._options = options
         self._order = order
+        self._meant_losses = _meant_losses(options)
         self._arrays = Arrays.of((path for path in options.arrays if "." in path), is_xml=True)  # the root is no list
         self._reports_order = "order" not in options.lossy
         all_namespaces = {
@@ -100,6 +111,13 @@ class XmlCodec:
 
     def decode(self, body: bytes, /) -> Decoded:
         """Returns `{root: content}`. `memory` is the parsed document: it has the details that a tree cannot hold."""
+        decoded = self._decode(body)
+        source = decoded.memory.as_source(decoded.tree)
+        if source is not None:
+            source.note()
+        return decoded
+
+    def _decode(self, body: bytes) -> Decoded:
         check_size(body, self._options.max_size, offset=0)
         INTERLEAVING.name = ""
         if len(body) > LARGE_BYTES:
@@ -159,7 +177,18 @@ class XmlCodec:
             written = self._writer.write(tree)
         namespaces: Literal["keep", "inner"] = "keep" if self._options.namespaces.get("default") == "" else "inner"
         is_new = not isinstance(memory, ParsedDocument)
-        return written if self._order is None else self._order.apply(written, namespaces=namespaces, is_new=is_new)
+        if self._order is not None:
+            written = self._order.apply(written, namespaces=namespaces, is_new=is_new)
+        XmlDocument(
+            raw=written,
+            tree=tree,
+            parse=self._parser.parse,
+            lossy=self._meant_losses,
+            is_jsonml=self._options.mode == "jsonml",
+            is_written=True,
+            edits=None if is_new or self._options.root else memory.raw,
+        ).note()
+        return written
 
     def keeps(self, codec: object) -> bool:
         """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
@@ -185,5 +214,5 @@ class XmlCodec:
             interleaved,
             self._simple_reader,
             self._arrays_of(part),
-            reports_spaces="mixed" not in self._options.lossy,
+            lossy=self._options.lossy,
         )

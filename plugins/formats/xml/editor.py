@@ -34,10 +34,11 @@ from lxml import etree
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Arrays, EncodeError, note_guess, split_doctype
+from esb import Arrays, EncodeError, XmlDocument, note_guess, split_doctype
 
 _SPACED: Final = "//*[node()[1][self::*]][text()[. = ' '][following-sibling::*]][not(text()[normalize-space()])]"
 """Elements with a space between children. A space that only lays out a document stands before the first child too."""
+NAMESPACE_LOSSES: Final = ("attribute namespaces", "element namespaces")
 MAX_TAGS: Final = 200_000
 """A document with more tags keeps the spelling of lxml: the comparison would take seconds."""
 _PIECE: Final = re.compile(
@@ -168,7 +169,7 @@ class ParsedDocument(Struct, frozen=True):
     arrays: Arrays = Arrays()
     tree: Any = None
     fingerprint: int = 0
-    reports_spaces: bool = True
+    lossy: Sequence[Loss] = ()
 
     def with_tree(self, tree: Any) -> ParsedDocument:
         """The same document, which knows the tree that has just been read from it. Only an editor needs that, and
@@ -193,10 +194,25 @@ class ParsedDocument(Struct, frozen=True):
             return self.tree
         return self.arrays.apply(self._read())
 
+    def as_source(self, tree: Any) -> XmlDocument | None:
+        """The document for the check of copies; None if a copy of its tree can lose nothing."""
+        raw = self.raw
+        lossy = [] if self.interleaved else ["order"]
+        is_wide = b"\0" in raw[:4]
+        has_namespaces = is_wide or b"xmlns" in raw or b"xml:" in raw
+        if not has_namespaces or self.reader.prefixes is not None or "namespaces" in self.lossy:
+            if not self.interleaved:
+                return None
+            lossy += NAMESPACE_LOSSES
+        elif not is_wide and b"xmlns:" not in raw and b"xml:" not in raw:
+            lossy.append("attribute namespaces")
+        is_jsonml = isinstance(self.reader, JsonmlReader)
+        return XmlDocument(raw=raw, tree=tree, parse=self.parser.parse, lossy=lossy, is_jsonml=is_jsonml)
+
     def note_lost_spaces(self, written: Any) -> None:
         """Gives a notice if a tree for a new document has an element of this one like `<p><b>Do</b> <i>not</i></p>`."""
         if (
-            self.reports_spaces
+            "mixed" not in self.lossy
             and b"> <" in self.raw
             and len(self.raw) <= LARGE_BYTES
             and isinstance(self.reader, Reader)

@@ -35,7 +35,6 @@ class Origin:
     """The namespaces of one document by path.
 
     `declared` are the prefixes that the root declares. `ambiguous`: one path has names in several namespaces.
-    `always_prefixed` says for the key of each attribute whether it has a namespace wherever it occurs.
     """
 
     def __init__(self, root: Element, elements: TreeKeys, attributes: TreeKeys) -> None:
@@ -44,7 +43,6 @@ class Origin:
         self.namespaces: dict[Path, Namespace] = {}
         self.declared: dict[str, str] = {prefix or "": uri for prefix, uri in root.nsmap.items()}
         self.ambiguous = False
-        self.always_prefixed: dict[str, bool] = {}
         self._seen_tags: defaultdict[Path, set[str]] = defaultdict(set)
         self._collect(root, ())
 
@@ -54,7 +52,6 @@ class Origin:
         self.ambiguous = self.ambiguous or self.namespaces.setdefault(path, namespace).uri != namespace.uri
         for tag, key in attribute_keys(element, self._attributes).items() if element.keys() else ():
             uri = _uri_of(tag)
-            self.always_prefixed[key] = bool(uri) and self.always_prefixed.get(key, True)
             if uri:
                 prefixes = [prefix for prefix, known in element.nsmap.items() if known == uri and prefix]
                 self.namespaces.setdefault((*path, key), Namespace(uri, prefixes[0] if prefixes else "xml"))

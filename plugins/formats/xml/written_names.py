@@ -9,7 +9,7 @@ from typing import Any, Final
 from esb_plugins.formats.xml.origin import Namespace, Origin, Path
 from esb_plugins.formats.xml.tree_keys import BUILT_IN
 
-from esb import EncodeError, note_guess
+from esb import EncodeError
 
 _START_CHARACTERS: Final = (
     "A-Z_a-z\xc0-\xd6\xd8-\xf6\xf8-\u02ff\u0370-\u037d\u037f-\u1fff\u200c-\u200d\u2070-\u218f\u2c00-\u2fef"
@@ -212,9 +212,6 @@ class OriginNames:
         if namespace is None and prefix:
             namespace = Namespace(self._new_names.namespaces[prefix], prefix)
         if namespace is None:
-            if self._origin.always_prefixed.get(f"@{key}"):
-                remedy = f"write prefixes = true at the read to keep the namespace of @{key:.60}"
-                note_guess("an attribute has no namespace at its new place", remedy, is_notice=True)
             return local, ""
         used, declares = self.declare_prefix(namespace.prefix, namespace.uri)
         return f"{used}:{local}", declares

@@ -9,7 +9,6 @@ import pytest
 from support.open_codecs import xml_codec
 
 from esb import EncodeError
-from esb.message.guesses import Guess, noting_guesses
 
 CART = b'<Cart id="c1"><Sum unit="EUR" net="yes">8.00</Sum><Tag k="1">a</Tag><Tag k="2">b</Tag><Tag>c</Tag></Cart>'
 
@@ -51,21 +50,19 @@ def test_a_list_of_values_does_not_guess_whose_attributes_they_get() -> None:
 
 
 @pytest.mark.parametrize(
-    ("content", "options", "written", "has_notice"),
+    ("content", "options", "written"),
     [
-        ('<Name xml:lang="de">x</Name>', {}, '<Copy lang="de">', True),
-        ('<Name xmlns:p="urn:p" p:id="1">x</Name>', {}, '<Copy id="1">', True),
-        ('<Name xml:lang="de">x</Name>', {"prefixes": True}, '<Copy xml:lang="de">', False),
-        ('<Name xml:lang="de">x</Name><Copy xml:lang="en"/>', {}, '<Copy xml:lang="de">', False),
-        ('<Name id="1">x</Name>', {}, '<Copy id="1">', False),
-        ('<Name id="1">x</Name><Tag xml:id="a"/>', {}, '<Copy id="1">', False),
+        ('<Name xml:lang="de">x</Name>', {}, '<Copy lang="de">'),
+        ('<Name xmlns:p="urn:p" p:id="1">x</Name>', {}, '<Copy id="1">'),
+        ('<Name xml:lang="de">x</Name>', {"prefixes": True}, '<Copy xml:lang="de">'),
+        ('<Name xml:lang="de">x</Name><Copy xml:lang="en"/>', {}, '<Copy xml:lang="de">'),
+        ('<Name id="1">x</Name>', {}, '<Copy id="1">'),
+        ('<Name id="1">x</Name><Tag xml:id="a"/>', {}, '<Copy id="1">'),
     ],
 )
-def test_an_attribute_does_not_lose_its_namespace_in_silence(
-    content: str, options: dict[str, Any], written: str, has_notice: bool
+def test_an_attribute_keeps_its_namespace_by_its_prefix_or_its_place(
+    content: str, options: dict[str, Any], written: str
 ) -> None:
-    body, found = f"<Cart>{content}</Cart>".encode(), list[Guess]()
+    body = f"<Cart>{content}</Cart>".encode()
     name = xml_codec(**options).decode(body).tree["Cart"]["Name"]
-    with noting_guesses(found.append):
-        assert written in changed(body, options, Copy=name).decode()
-    assert any(guess.is_notice and "prefixes = true" in guess.remedy for guess in found) == has_notice
+    assert written in changed(body, options, Copy=name).decode()

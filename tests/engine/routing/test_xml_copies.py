@@ -1,0 +1,146 @@
+"""Each way to copy XML reports its losses: as information, and with `strict` by a hold."""
+
+from __future__ import annotations
+
+import pytest
+from esb_plugins.formats.xml import simple_reader
+from support.written_bodies import route_config
+
+from esb.testing.harness import open_harness
+
+pytestmark = pytest.mark.slow
+
+READ = '{ read = "xml" }'
+WRITE = '{ write = "xml" }'
+MAP = '{ map = "copy" }'
+SET = '{ set = { "body.Cart.Again" = "body.Cart.Load" } }'
+CALL = '{ ask = "route:echo", with = "{string(raw)}", into = "local.echo" }'
+MORE = """
+[map.copy]
+Note.Load = 'body.Cart.Load'
+[map.part]
+Note.Load = 'body'
+[map.parsed]
+Note.Load = 'parseXml(raw).Cart.Load'
+[map.asked]
+Note.Load = 'local.echo.Cart.Load'
+[map.text]
+text = 'toXml({"Load": body.Cart.Load})'
+[map.named]
+Note.Load.Title."@lang" = 'body.Cart.Load.Title["@lang"]'
+Note.Load.Title."#text" = 'body.Cart.Load.Title["#text"]'
+[map.fields]
+Cart.Load.Title = 'body.Cart.Load.Title'
+[route.echo]
+from = { route = true }
+do = [{ read = "json" }, { reply = "{body + ' '}", headers = { content-type = "text/xml" } }]
+"""
+LOADS = {
+    "language": '<Title xml:lang="fr">Vis</Title>',
+    "type": '<Tool xmlns:i="http://www.w3.org/2001/XMLSchema-instance" i:type="Saw"><No>1</No></Tool>',
+    "namespace": '<p:Title xmlns:p="urn:p">Vis</p:Title>',
+    "order": "<A>1</A><B>2</B><A>3</A>",
+}
+WAYS = {
+    "map": [READ, MAP, WRITE],
+    "set": [READ, SET, WRITE],
+    "set without write": [READ, SET],
+    "part": [READ, '{ split = "body.Cart.Load" }', '{ map = "part" }', WRITE],
+    "parseXml": ['{ read = "text" }', '{ map = "parsed" }', WRITE],
+    "toXml": [READ, '{ map = "text" }', '{ write = "json" }'],
+    "response": [READ, CALL, '{ map = "asked" }', WRITE],
+    "before a stop": [READ, MAP, CALL, WRITE],
+    "read again": [READ, MAP, WRITE, READ, WRITE],
+    "reply": [READ, SET, '{ reply = "{body}" }', '{ write = "json" }'],
+}
+SCHEMA = """<schema xmlns="http://www.w3.org/2001/XMLSchema" targetNamespace="urn:p" elementFormDefault="qualified">
+<element name="Note"><complexType><sequence><element name="Load"><complexType><sequence><element name="Title"/>
+</sequence></complexType></element></sequence></complexType></element></schema>"""
+
+
+async def outcome(steps, loads, *, strict=True, target="", beside="", root="", to='"out"'):
+    """The numbers of sent and held messages, and the notices."""
+    config = route_config(", ".join(steps), target + MORE).replace('to = ["out"]', f"to = [{to}]", 1)
+    config = config.replace("[defaults]", f"[defaults]\nstrict = {str(strict).lower()}")
+    async with open_harness(config, files={"contracts/note@1.xsd": SCHEMA}) as harness:
+        for load in loads:
+            await harness.send("r", f"<Cart{root}><Load>{load}</Load>{beside}</Cart>")
+        await harness.advance(3)
+        query = "SELECT reason FROM message WHERE state = 'quarantined'"
+        held = await harness.bus.store.query(lambda db: db.execute(query).fetchall())
+        assert all("W481" in reason and "lossy" in reason for (reason,) in held), held
+        notices = [made.guess for made, _ in harness.bus.notices.list_open()]
+        return len(harness.targets["out"].bodies), len(held), notices
+
+
+@pytest.mark.parametrize("way", WAYS)
+async def test_strict_holds_each_loss_of_each_way(way):
+    assert await outcome(WAYS[way], [*LOADS.values(), "<Title>Vis</Title>"]) == (1, len(LOADS), [])
+
+
+@pytest.mark.parametrize("way", WAYS)
+async def test_without_strict_a_loss_is_information(way):
+    sent, _, notices = await outcome(WAYS[way], LOADS.values(), strict=False)
+    assert sent == len(LOADS)
+    assert [notice.is_information for notice in notices] == [True, True]
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        [READ, '{ set = { body = "body.Cart" } }', WRITE],
+        [READ, MAP, '{ set = { "body.Note.Load.More" = "1" } }', '{ write = "xml", omit_empty = true }'],
+        ['{ read = "xml", mode = "jsonml" }', '{ set = { body = "body[2]" } }'],
+    ],
+)
+async def test_a_new_root_or_a_changed_copy_is_checked_too(steps):
+    assert await outcome(steps, [LOADS["language"], LOADS["namespace"]]) == (0, 2, [])
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        [READ, MAP, '{ write = "json" }'],
+        [READ, SET, WRITE, READ, '{ write = "json" }'],
+        [READ, '{ set = { "local.text" = "toXml(body)" } }', WRITE],
+        [READ, '{ set = { "body.Cart.Load.More" = "1" } }', WRITE],
+        [READ, '{ split = "body.Cart.Load" }', '{ set = { "body.More" = "1" } }', WRITE],
+        [READ, MAP, '{ write = "xml", lossy = ["order", "namespaces"] }'],
+        ['{ read = "xml", lossy = ["order", "namespaces"] }', MAP, WRITE],
+    ],
+)
+async def test_a_loss_that_is_meant_or_reaches_no_target_is_not_reported(steps):
+    assert await outcome(steps, LOADS.values()) == (len(LOADS), 0, [])
+
+
+@pytest.mark.parametrize(
+    ("steps", "load", "target"),
+    [
+        ([READ, '{ map = "named" }', WRITE], "language", ""),
+        (['{ read = "xml", prefixes = true }', MAP, WRITE], "language", ""),
+        ([READ, MAP, '{ write = "xml", namespaces = { default = "urn:other" } }'], "namespace", ""),
+        ([READ, MAP, '{ write = "xml", namespaces = { default = "" } }'], "namespace", ""),
+        ([READ, MAP, WRITE], "namespace", 'accepts = "note@1"'),
+    ],
+)
+async def test_a_name_that_is_chosen_or_restored_is_no_loss(steps, load, target):
+    assert await outcome(steps, [LOADS[load]], target=target) == (1, 0, [])
+
+
+async def test_only_the_copied_part_counts():
+    load = '<A>4</A><A>5</A><B>6</B><Title lang="fr">Vis</Title>'
+    assert await outcome(WAYS["map"], [load], beside=LOADS["order"] + LOADS["language"]) == (1, 0, [])
+
+
+@pytest.mark.parametrize(("format", "sent"), [("xml", 0), ("json", 1)])
+async def test_the_next_route_decides_whether_a_loss_reaches_a_target(format, sent):
+    route = f'[route.next]\nfrom = {{ route = true }}\ndo = [{READ}, {{ write = "{format}" }}]\nto = ["out"]'
+    assert await outcome(WAYS["map"], [LOADS["language"]], target=route, to='"route:next"') == (sent, 1 - sent, [])
+
+
+@pytest.mark.parametrize(("name", "sent"), [("copy", 0), ("fields", 4)])
+async def test_a_learned_shape_changes_no_verdict(monkeypatch, name, sent):
+    monkeypatch.setattr(simple_reader, "LEARNING_CHARS", 0)
+    monkeypatch.setattr(simple_reader, "CHECKED_FIRST", 0)
+    steps = [READ, f'{{ map = "{name}" }}', WRITE]
+    assert await outcome(steps, ["<Title>Vis</Title>"] * 4, root=' xmlns="urn:p"') == (sent, 4 - sent, [])
