@@ -19,6 +19,8 @@ class CompiledMap(Protocol):
 
     def for_rows(self, message: Message, own: Callable[[], Message], /) -> Callable[[Any], Any]: ...
 
+    def may_copy_elements(self, tree: Any, /) -> bool: ...
+
     def drop_attributes(self, tree: Any, /, *, warn: bool) -> None: ...
 
     @property
@@ -60,6 +62,13 @@ class Map:
             return None
         return self._mapping.for_rows(message, own), self._mapped(message, None)
 
+    def _needs_documents(self, message: Message, made: Any) -> bool:
+        """Whether copied XML may still be sent. A map of single values spares its message the check for losses."""
+        is_for_other_format = self._attributes in (False, "warn")  # the check costs nothing then
+        if len(message.documents) != 1 or message.local or message.parent or is_for_other_format:
+            return True
+        return self._mapping.may_copy_elements(made)
+
     def _mapped(self, message: Message, made: Any) -> Message:
         return replace(
             message,
@@ -73,6 +82,7 @@ class Map:
             joining="",
             plain=self._mapping.plain and message.plain,
             decimal_mark=message.mark_of_codec(message.decimal_mark),
+            documents=message.documents if self._needs_documents(message, made) else (),
             mapped_from=message.format or message.mapped_from,
         )
 

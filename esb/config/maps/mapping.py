@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import cached_property, partial
+from itertools import chain
 from typing import Any, Final
 
 from msgspec import Struct
@@ -39,6 +40,7 @@ _NO_LIST_ERRORS: Final = (KeyError, TypeError, KeyAbsent, LazyMissingField)
 """The errors of generated code for a list that may only be absent."""
 _PLAIN_FUNCTIONS: Final = ("int", "decimal", "string")
 """Functions that always return a plain value."""
+_CONTAINERS: Final = frozenset((dict, list, tuple))
 _MAX_INLINE_DEPTH: Final = 3
 """Inner maps that are compiled into the function of the outer one. Python allows 20 nested blocks."""
 
@@ -217,6 +219,24 @@ class CompiledMap:
             scope = NamedScope(scope, name, compute, names)
         return scope
 
+    def may_copy_elements(self, trees: list[Any]) -> bool:
+        """Whether these results of `apply` may have more of the message than single values."""
+        if self._copies or "toXml" in self._expression_texts:
+            return True
+        for field in self.entries:
+            if field.role == "let" and field.inner is not None:
+                return True
+            if field.role == "let" or field.program is None:
+                continue
+            values = trees
+            for name in field.path:
+                values = [value.get(name) for value in values if type(value) is dict]
+            if _CONTAINERS.isdisjoint(map(type, values)):
+                continue
+            if field.inner is None or field.inner().may_copy_elements([*chain(*filter(None, values))]):
+                return True
+        return False
+
     def drop_attributes(self, tree: dict[str, Any], *, warn: bool) -> None:
         """Replaces the XML elements that fields have taken by their texts. Changes `tree`, a new result of `apply`."""
         for parents, name, field in self._taken_whole:
@@ -284,6 +304,10 @@ class MappedList:
     def apply(self, scope: Mapping[str, Any]) -> Any:
         """The new list. Raises like `CompiledMap.apply`."""
         return self.mapping.apply(scope)[self.KEY]
+
+    def may_copy_elements(self, lists: list[Any]) -> bool:
+        """Whether the items of these results may have more of the message than single values."""
+        return self.mapping.may_copy_elements([{self.KEY: items} for items in lists])
 
     def drop_attributes(self, items: Any, *, warn: bool) -> None:
         """Replaces the XML elements that the fields of the items have taken by their texts."""

@@ -218,6 +218,10 @@ class ScopedMapping:
 
         return convert
 
+    def may_copy_elements(self, tree: Any, /) -> bool:
+        """Whether a result of `apply` may have more of the message than single values."""
+        return self._mapping.may_copy_elements([tree])
+
     def drop_attributes(self, tree: Any, /, *, warn: bool) -> None:
         """Replaces the XML elements in a result of `apply` by their texts."""
         self._mapping.drop_attributes(tree, warn=warn)

@@ -18,6 +18,10 @@ CALL = '{ ask = "route:echo", with = "{string(raw)}", into = "local.echo" }'
 MORE = """
 [map.copy]
 Note.Load = 'body.Cart.Load'
+[map.each]
+Note.Row = { each = '[body.Cart]', map = "row" }
+[map.row]
+Load = 'item.Load'
 [map.part]
 Note.Load = 'body'
 [map.parsed]
@@ -30,7 +34,7 @@ text = 'toXml({"Load": body.Cart.Load})'
 Note.Load.Title."@lang" = 'body.Cart.Load.Title["@lang"]'
 Note.Load.Title."#text" = 'body.Cart.Load.Title["#text"]'
 [map.fields]
-Cart.Load.Title = 'body.Cart.Load.Title'
+Cart.Load = '{"Title": body.Cart.Load.Title}'
 [route.echo]
 from = { route = true }
 do = [{ read = "json" }, { reply = "{body + ' '}", headers = { content-type = "text/xml" } }]
@@ -43,6 +47,7 @@ LOADS = {
 }
 WAYS = {
     "map": [READ, MAP, WRITE],
+    "inner map": [READ, '{ map = "each" }', WRITE],
     "set": [READ, SET, WRITE],
     "set without write": [READ, SET],
     "part": [READ, '{ split = "body.Cart.Load" }', '{ map = "part" }', WRITE],
