@@ -34,7 +34,7 @@ CAUSES = {
     "some rows of CSV": ["a row that is too long"],
     '`["#text"]`': ["the #text of an element"],
     "`==` compares such": ["an element with children"],
-    "a [copy of XML]": ["a copied name loses"],
+    "a [copy of XML]": ["an attribute has no namespace", "a copied element loses"],
     "a copy of `Box": ["copied elements lose"],
     "a name [has gone]": ["a long run of messages", "a missing list counts"],
     "a field in `<`": ["a missing field makes"],

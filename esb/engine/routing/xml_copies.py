@@ -112,7 +112,11 @@ def _note_loss(loss: Loss) -> None:
         meaning = "copied elements lose their order among those of other names"
         remedy = f'read and write with mode = "jsonml" to keep the order of {loss.name:.60}, or add lossy = ["order"]'
         note_guess(meaning, remedy, is_information="unless strict")
+    elif loss.kind == "attribute namespaces":
+        meaning = "an attribute has no namespace at its new place"
+        remedy = f"write prefixes = true at the read to keep the namespace of {loss.name:.61}"
+        note_guess(meaning, remedy, is_information="unless strict")
     else:
-        meaning = "a copied name loses its namespace"
+        meaning = "a copied element loses its namespace"
         remedy = f'read with prefixes = true to keep the namespace of {loss.name:.60}, or add lossy = ["namespaces"]'
         note_guess(meaning, remedy, is_information="unless strict")

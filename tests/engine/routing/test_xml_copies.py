@@ -73,7 +73,7 @@ async def outcome(steps, loads, *, strict=True, target="", beside="", root="", t
         await harness.advance(3)
         query = "SELECT reason FROM message WHERE state = 'quarantined'"
         held = await harness.bus.store.query(lambda db: db.execute(query).fetchall())
-        assert all("W481" in reason and "lossy" in reason for (reason,) in held), held
+        assert all("W481" in reason and " to keep the " in reason for (reason,) in held), held
         notices = [made.guess for made, _ in harness.bus.notices.list_open()]
         return len(harness.targets["out"].bodies), len(held), notices
 
@@ -87,7 +87,7 @@ async def test_strict_holds_each_loss_of_each_way(way):
 async def test_without_strict_a_loss_is_information(way):
     sent, _, notices = await outcome(WAYS[way], LOADS.values(), strict=False)
     assert sent == len(LOADS)
-    assert [notice.is_information for notice in notices] == [True, True]
+    assert [notice.is_information for notice in notices] == [True, True, True]
 
 
 @pytest.mark.parametrize(
