@@ -4,6 +4,7 @@ byte."""
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
@@ -23,6 +24,8 @@ from support.releases import LAST_RELEASE
 pytestmark = pytest.mark.slow
 
 SAMPLE_SHARE = 0.05
+NOW_INFORMATION = re.compile(r"(to keep the namespace of @\S+ \(information: )False")
+"""An intended change: without `strict`, each loss of copied XML is information."""
 PUBLIC = [pytest.mark.corpus, pytest.mark.skipif(not SCHEMAS.is_dir(), reason=f"needs {trials.MAPPING}")]
 GENERATORS = [
     trials.from_xml,
@@ -85,7 +88,7 @@ def assert_same_results(releases: Sequence[Release], generate: Generator, draw: 
         bodies = {f"{name}-{at}": body for name, sent in project.bodies.items() for at, body in enumerate(sent)}
         for label, was in before.items():
             now = after.get(label, "")
-            if was != now:
+            if now not in (was, NOW_INFORMATION.sub(r"\1True", was)):
                 (folder / label).write_bytes(bodies.get(label, b""))
                 differences.append(describe_difference(str(folder / label), was, now))
     assert not differences, "\n".join([f"{len(differences)} of {len(old_results)} results differ:", *differences[:20]])
