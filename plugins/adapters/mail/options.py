@@ -157,10 +157,6 @@ class SmtpTarget(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only
         given = {"from_": self.from_, "to": self.to, "cc": self.cc, "bcc": self.bcc, "reply_to": self.reply_to}
         return {name: text for name, text in given.items() if text is not None}
 
-    @property
-    def uses_body(self) -> bool:
-        return self.attachment is not None or (self.text is None and self.html is None)
-
     def check(self) -> None:
         """Raises OptionError."""
         if self.server().path:
