@@ -136,7 +136,7 @@ def move_file(path: Path, folder: Path, name: str) -> Path:
 
 def move_unsynced(path: Path, folder: Path, name: str) -> Path:
     """Moves a file, or copies it to another device. The caller must call `sync_folder` afterwards."""
-    folder.mkdir(parents=True, exist_ok=True)
+    make_folder(folder)
     try:
         return _link_free_name(path, folder, name)
     except OSError as error:

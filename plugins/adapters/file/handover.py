@@ -305,7 +305,7 @@ class Handover:
         nothing. With `extends` they replace the newest file of that name, if they include its rows."""
         place = self._bad.path_at(folder, self._context.clock.now())
         self._context.mounts.require(place)
-        place.mkdir(parents=True, exist_ok=True)
+        durable_files.make_folder(place)
         for bad_name, content in rejected_files(name, parts.rejected, parts.format).items() if parts.rejected else ():
             names = durable_files.names_in(place, bad_name, "last")
             used = list(takewhile(Path.is_file, map(place.joinpath, names))) if extends else []
@@ -475,7 +475,7 @@ def _remove_scratch(scratch: Path) -> None:
 def _write_reason(path: Path, place: Path, name: str, reason: str, member: bool) -> Path:
     """Writes the reason for a file into a folder, and returns the path that the file gets there."""
     name = fit_name(name, "")
-    place.mkdir(parents=True, exist_ok=True)
+    durable_files.make_folder(place)
     existing = durable_files.find_copy(path, place, name) if member else None
     name = existing or durable_files.find_free_name(path, place, name)
     durable_files.replace_file(place / fit_name(name, _REASON_ENDING), f"{reason}\n".encode())

@@ -6,7 +6,7 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from esb_plugins.adapters.file.durable_files import make_folder
+from esb_plugins.adapters.file.durable_files import make_folder, move_file
 from msgspec.structs import replace
 from support.durable_targets import (
     is_delivered,
@@ -112,3 +112,11 @@ async def test_the_target_file_syncs_the_journal_of_appended_lines(tmp_path, mon
         await session.target.deliver(delivery)
     (journal,) = tmp_path.rglob("*.journal")
     assert delivery.id.encode() in disk.contents[journal.stat().st_ino]
+
+
+def test_a_file_that_is_moved_to_a_new_folder_is_on_disk(tmp_path, monkeypatch):
+    disk = Disk(tmp_path)
+    monkeypatch.setattr(os, "fsync", disk.fsync)
+    (tmp_path / "a").touch()
+    move_file(tmp_path / "a", tmp_path / "out" / "bad", "a")
+    disk.assert_has_output()
