@@ -27,8 +27,10 @@ _PLAIN_SIGNS: Final = ("=", "==", "<>", "!=", "<", "<=", ">", ">=", "<=>", "LIKE
 _SIGNS: Final = (*_PLAIN_SIGNS, "ILIKE", "NOT ILIKE", "IS", "IS NOT", "IS DISTINCT", "IS NOT DISTINCT", "BETWEEN")
 _BEFORE_ASSIGNMENT: Final = ("SET", "UPDATE", "EXEC", "EXECUTE", "DECLARE", ",")
 _AFTER_ASSIGNMENT: Final = ("=", "WHERE", "ON", "WHEN", "HAVING")
-_WRAPPERS: Final = ("CAST", "UPPER", "LOWER", "TRIM", "COALESCE", "IFNULL", "SELECT", "VALUES", "ARRAY")
-"""Words after which a list is still one string."""
+_STRING_FUNCTIONS: Final = ("UPPER", "LOWER", "TRIM", "LTRIM", "RTRIM")
+_NULL_FUNCTIONS: Final = ("COALESCE", "IFNULL", "ISNULL", "NVL", "NULLIF")
+_WRAPPERS: Final = (*_STRING_FUNCTIONS, *_NULL_FUNCTIONS, "CAST", "SELECT", "VALUES", "ARRAY")
+"""Words after which a list is still one string. Any other function may take its JSON apart."""
 _READS_JSON: Final = frozenset(("->", "->>", "#>", "#>>", "JSON", "JSONB"))
 
 
