@@ -91,6 +91,7 @@ class Answer(Struct, frozen=True, kw_only=True):
     `unsure`: the target may have accepted it, although there is no reply. `former_to` is the text of `to` in format 1.
     `further`: see `Reply.further`. A reply with a `reason` is not the expected document.
     `rejected`: there is no reply because a target has refused the request, for another reason than "not found".
+    With `taken`, the target has sent data that esb cannot use, such as a truncated response.
     """
 
     status: int = 0

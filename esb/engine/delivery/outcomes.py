@@ -11,6 +11,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
+from http import HTTPStatus
 from itertools import groupby
 from operator import attrgetter
 from typing import Any, Literal
@@ -341,7 +342,7 @@ class OutcomeWriter:
             note=note,
             reply=None if reply is None else encode_reply(reply),
             decides=reply_spec is None or reply_spec.target is not None,
-            answer=_answer_of(result, note, exchange) if is_request else None,
+            answer=self._answer_for_step(row, result, note, exchange) if is_request else None,
             shadow_answer=context.keep_answer(row, "delivered", result, "") if row.values else None,
             sent=recorder.record(row, exchange, started, response) if keeps_sent else None,
         )
@@ -351,6 +352,18 @@ class OutcomeWriter:
             self._collect((settlement,))
         else:
             self.settle(settlement, reply)
+
+    def _answer_for_step(
+        self, row: StoredDelivery, receipt: Receipt | None, note: str, exchange: Exchange | None
+    ) -> Answer:
+        """A miss that may come from a wrong URL is no response, so `enrich` neither drops nor refuses its message.
+
+        A caller that only reads has no message to lose.
+        """
+        is_unproven = isinstance(receipt, ExpectedMiss) and not self._data_evidence.exists
+        if is_unproven and row.headers.get(CALLER_HEADER) != ONLY_READS:
+            return Answer(reason=NEVER_FOUND.text)
+        return _answer_of(receipt, note, exchange)
 
     def _count_response(self, row: StoredDelivery, receipt: Receipt | None) -> None:
         """Counts a success of the target. Until it has returned data, its misses count as rejections.
@@ -802,7 +815,9 @@ def _answer_of(receipt: Receipt | None, note: str = "", exchange: Exchange | Non
     """
     reply = None if receipt is None else receipt.reply
     if reply is None:
-        return Answer(reason=f"no usable response: {note or 'it only accepts messages'}", taken=True)
+        reason = f"no usable response: {note or 'it only accepts messages'}"
+        has_lost_data = exchange is not None and exchange.status in (HTTPStatus.OK, HTTPStatus.PARTIAL_CONTENT)
+        return Answer(reason=reason, taken=True, rejected=has_lost_data)
     return Answer(
         status=reply.status,
         body=reply.body,

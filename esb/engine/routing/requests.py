@@ -84,8 +84,8 @@ class AnsweredStep:
 
     def _note_refusals(self) -> None:
         for target in self._refused:
-            meaning = f'{target} has refused a lookup, and that counts as "not found"'
-            remedy = "correct the request or the rights; esb trace shows the refusal"
+            meaning = f'{target} has refused a lookup or its response is incomplete, and that counts as "not found"'
+            remedy = "correct the request, the rights or max_reply; esb trace shows the cause"
             note_guess(meaning, remedy, is_information="unless strict")
 
     def _add_answers(self, message: Message) -> Sequence[Message]:

@@ -128,8 +128,33 @@ async def test_data_counts_after_a_restart_but_not_for_another_url(tmp_path: Pat
 async def test_a_target_keeps_its_own_rule_for_404(rule: str, state: str, port: int) -> None:
     text = config_of('enrich = "crm", miss = { drop = "not found" }').replace(":1/", f":{port}/")
     async with open_harness(text.replace("[target.crm]", f"[target.crm]\n{rule}"), real=["crm"]) as bus:
+        await look_up(bus, 200, 404)
+        assert await states(bus) == ["done", state]
+
+
+@pytest.mark.parametrize("method", ["GET", "POST"])
+@pytest.mark.parametrize("option", ['negative = "1h"', 'items = "body.rows"'])
+async def test_a_wrong_url_drops_no_message(method: str, option: str) -> None:
+    text = config_of(f'enrich = "crm", {option}, miss = {{ drop = "unknown" }}', strict=False).replace("GET", method)
+    async with open_harness(text.replace("customers", "costumers")) as bus:
         await look_up(bus, 404)
-        assert await states(bus) == [state]
+        assert await states(bus) == ["quarantined"]
+        await bus.apply_config(text)
+        bus.targets["crm"].answer(FOUND)
+        await release(bus, None)
+        assert len(bus.targets["erp"].bodies) == 1
+        await look_up(bus, 404)
+        assert (await states(bus))[-1] == "dropped"
+
+
+@pytest.mark.parametrize("step", [NULL, 'ask = "crm", missing = "null"', CALLS[0]])
+@pytest.mark.parametrize("strict", [True, False])
+async def test_a_response_above_max_reply_is_no_silent_miss(step: str, strict: bool, port: int) -> None:
+    text = config_of(step, strict=strict).replace(":1/", f":{port}/")
+    async with open_harness(text.replace("[target.crm]", '[target.crm]\nmax_reply = "1B"'), real=["crm"]) as bus:
+        await look_up(bus, 200)
+        assert await states(bus) == ["quarantined" if strict else "done"]
+        assert strict or "counts as" in str(bus.bus.notices.list_open())
 
 
 @pytest.mark.parametrize("step", [*LOOKUPS, *CALLS, 'ask = "crm", missing = "drop"'])
@@ -176,10 +201,12 @@ async def test_a_refused_write_is_left_to_missing() -> None:
         assert await states(bus) == ["done"]
 
 
-@pytest.mark.parametrize(("answer", "status"), [(404, 200), (403, 502)])
-async def test_a_request_in_memory_has_the_same_rules(answer: int, status: int, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("miss", "answer", "status"), [("null", 404, 200), ("reply 404", 404, 404), ("null", 403, 502)]
+)
+async def test_a_request_in_memory_has_the_same_rules(miss: str, answer: int, status: int, tmp_path: Path) -> None:
     source = '{ http = "GET /r", reply = "from:route:r", keep = "undelivered" }'
-    steps = f'{{ {NULL}, with = "7", into = "local.x" }}, {{ reply = "{{[local.x]}}" }}'
+    steps = f'{{ enrich = "crm", miss = "{miss}", with = "7", into = "local.x" }}, {{ reply = "{{[local.x]}}" }}'
     text = config_of(NULL).partition("[route.")[0] + f"[route.r]\nfrom = {source}\ndo = [{steps}]"
     registry = load_plugins()
     config = load(write_config(tmp_path, text, {}), registry)
