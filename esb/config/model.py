@@ -473,6 +473,21 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
         return self.only_reads or self.safe_to_repeat or (declared is not None and declared(self.options))
 
     @property
+    def taken_fields(self) -> frozenset[str] | None:
+        """The only fields of the body that it takes besides its placeholders; None for the whole body."""
+        declared = self.component.takes_fields
+        try:
+            fields = None if declared is None else declared(self.options)
+        except OptionError:  # the check of the target reports it
+            return None
+        return None if fields is None else frozenset(fields)
+
+    @property
+    def takes_body(self) -> bool:
+        """Whether it takes more than its placeholders."""
+        return self.taken_fields != frozenset()
+
+    @property
     def request_maps(self) -> tuple[str, ...]:
         """The map that makes the question of `ask_first`."""
         body = None if self.ask_first is None else self.ask_first.body

@@ -108,8 +108,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "reads": "targets: a request changes nothing, so a released message sends it again. "
     "Sources: each request only asks for a result, as a GET does",
     "unstored": "sources: a single request is answered in memory, and is never stored. Has the option `keep`",
-    "no body": "sources: a message usually has no body, so its route begins with an empty tree. "
-    "Targets: writes without sending the body, so its form does not matter",
+    "no body": "sources: a message usually has no body, so its route begins with an empty tree",
     "writes": "targets: the options show that a request changes data, so `esb check` does not ask for `only_reads`",
     "ordered": "targets: the receiver relies on the order, so `esb check` asks for `order_by`. "
     "Sources: the options ask for an order, so `esb check` says where it ends",

@@ -18,7 +18,6 @@ from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import map_expressions
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.ways import steps_of_config, with_linked_targets
-from esb.errors import OptionError
 from esb.expressions.body_reads import ANY_KEY
 from esb.expressions.syntax_tree import Constant, MapLiteral
 from esb.plugin.option_types import RequestMap, RequestTemplate, Template
@@ -53,7 +52,7 @@ class UnsentValues:
 
     def _check_target(self, target: TargetSpec) -> Use | None:
         """Returns the use of the body that the target gets."""
-        if target.batch is not None and _taken_fields(target) == frozenset():
+        if target.batch is not None and not target.takes_body:
             self._report((*target.place, "batch"), [], Use(targets=frozenset({target.name})))
         question = target.ask_first
         if question is not None and question.body is not None:
@@ -94,12 +93,14 @@ class UnsentValues:
         return use
 
     def _check_requests(self, step: StepSpec) -> None:
-        """A `with` is for the callees that its own table names."""
+        """A `with` is for the callees that its own table names. `page` may add a field to it."""
         options = list(leaves(step.options, all_fields=True))
         for path, content in options:
             if isinstance(content, RequestTemplate):
                 beside = [value for other, value in options if other[: len(path) - 1] == path[:-1]]
                 self._check_content(content, step.option_place(path), [name for name in step.callees if name in beside])
+            elif path == ("page",) and (field := _BODY_FIELD.match(str(content))):
+                self._report(step.option_place(path), [field[1]], _join(map(self._use_by_callee, step.callees)))
 
     def _check_content(self, content: Template, place: Place, callees: Sequence[str]) -> None:
         use = _join(map(self._use_by_callee, callees))
@@ -136,7 +137,7 @@ class UnsentValues:
         config = self._config
         uses: list[Use | None] = []
         for part in config.find_targets(with_linked_targets([target.name], config.targets)):
-            fields = frozenset[str]() if part.members else _taken_fields(part)
+            fields = frozenset[str]() if part.members else part.taken_fields
             if fields is None or part.request_maps or part.batch is not None:
                 return None
             uses.append(Use(fields, frozenset({target.name})))
@@ -197,15 +198,6 @@ def _is_plain(step: StepSpec) -> bool:
     has_other_ways = step.callees or step.target_names or step.inner or step.effect.replies_to
     is_known = step.component.trusted and step.component.effect is not None
     return is_known and not step.component.stateful and not has_other_ways
-
-
-def _taken_fields(target: TargetSpec) -> frozenset[str] | None:
-    declared = target.component.takes_fields
-    try:
-        fields = None if declared is None else declared(target.options)
-    except OptionError:  # the check of the target reports it
-        return None
-    return None if fields is None else frozenset(fields)
 
 
 def _join(uses: Iterable[Use | None]) -> Use | None:

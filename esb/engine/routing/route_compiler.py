@@ -320,7 +320,7 @@ class RouteCompiler:
                     compile_overwrite_key(spec.former_overwrites, self.environment) if spec.former_overwrites else None
                 ),
                 has_key_in_body=callable(spec.overwrites),
-                sends_body=spec.traits.isdisjoint(("reads", "no body")),
+                sends_body="reads" not in spec.traits and spec.takes_body,
                 joins_lines=spec.joins_lines,
                 arranges_xml="arranges xml" in spec.traits,
                 takes_rows="rows" in spec.traits,

@@ -367,8 +367,6 @@ def _traits(options: HttpTarget) -> list[Trait]:
         return ["http", "passes requests"]
     if _only_reads(options):
         return ["http", "pages", "reads"]
-    if options.http.startswith("DELETE"):
-        return ["http", "pages", "writes", "no body"]
     return ["http", "pages", "writes"] if options.http.startswith(_OVERWRITING) or options.upload else ["http", "pages"]
 
 

@@ -52,7 +52,6 @@ SMTP_TARGET: Final = Component(
     open=open_smtp_target,
     builds_request=lambda options: mail_builder,
     receivers=list_receivers,
-    traits=lambda options: [] if options.uses_body else ["no body"],
     trusted=True,
     check=SmtpTarget.check,
     check_files=SmtpTarget.check_files,

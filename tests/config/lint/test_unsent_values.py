@@ -52,6 +52,8 @@ def unsent(folder: Path, target: str, steps: str, rest: str = 'to = ["all"]') ->
         (BY_A.replace("GET", "POST"), BOTH, ""),
         (BY_A.replace("body.a", "header.a"), '"{header.a}"', ""),
         (FIXED, '"{body.x}"', "this body"),
+        (BY_A, '{ a = "1" }, items = "body.rows", page = "body.page", first = 1', "body.page"),
+        (BY_A, '{}, items = "body.rows", page = "body.a", first = 1', ""),
         (FIXED, "{}", ""),
         (FIXED, '""', ""),
         (FIXED.replace("DELETE", "POST") + f', do = [{{ map = "only_a" }}, {WRITE}]', BOTH, "body.b"),
