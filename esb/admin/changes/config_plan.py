@@ -16,6 +16,7 @@ from esb.admin.changes.impact_view import ChangeJson, ImpactJson
 from esb.admin.changes.lost_protection import describe_lost_protection
 from esb.admin.changes.new_routes import RouteNote, describe_moved_logins, describe_new_routes
 from esb.admin.changes.plan_basis import PlanBasis
+from esb.admin.changes.source_moves import describe_source_moves
 from esb.admin.changes.trial_components import require_listed_hosts
 from esb.admin.serializers import TargetWaiting, WithNext
 from esb.admin.store.config_history import requested_plan
@@ -159,6 +160,7 @@ def build_plan(
         raise BadMove("C455", f"--move: {why}; a start parks the waiting deliveries, only esb apply can move them")
     name = requested_plan(running.config, config, moves).hash
     notes = asyncio.run(describe_new_routes(running.config, config, registry, is_draft=is_draft))
+    notes += describe_source_moves(running.config, config)
     notes += [] if is_draft else _notes_of_features(running.config, config)
     return {
         "running": running.config.hash,

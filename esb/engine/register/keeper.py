@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from esb.config.model import Config
 from esb.engine.cluster import Cluster
-from esb.engine.register.matching import REGISTER_OWNER, Register, decode_register, merge
+from esb.engine.register.matching import REGISTER_OWNER, Marks, Register, RouteSources, decode_register, merge
 from esb.engine.register.source_marks import match_config, with_numbers
 from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.running_config import RunningConfig
@@ -74,6 +74,11 @@ class RegisterKeeper:
     def had_common_ids(self, route: str) -> bool:
         """Whether several sources of a route have made their message ids alike, before 0.9."""
         return route in self._current.sources and self._current.sources[route].had_common_ids
+
+    def removed_sources(self, route: str) -> dict[str, Marks]:
+        """The sources that a route no longer has, by name. The store still knows their source message ids."""
+        entries = self._current.sources.get(route, RouteSources()).left_behind
+        return {source_name(route, entry.number): entry.marks for entry in entries}
 
     async def find_taken_ids(self, route: str, source_ids: Sequence[str]) -> set[str]:
         """Returns the source message ids of a route's first source whose message ids another source may have used.

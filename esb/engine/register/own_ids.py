@@ -5,7 +5,7 @@ source is added by `id_seed`. The source message id stays as it is, so a store f
 
 Two sources may also bring the same message, which then has the same source message id and the same body. These sources
 are `twins`. A source with a checkpoint or a position counts for itself, so its twins are only those that read the same
-location. Any other source may have its ids from the sender.
+location. Any other source may have its ids from the sender. A removed source stays a twin.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from esb.config.model import SourceSpec
 from esb.engine.ingress.ingress_context import ClosableAccept
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.register.keeper import RegisterKeeper
+from esb.engine.register.source_marks import marks_of
 from esb.engine.running_config import RunningConfig
 from esb.message.source_names import seed_at_source, source_name
 from esb.plugin.sources import Accepted, Incoming
@@ -38,6 +39,7 @@ class OwnIdsAccept:
         """Keeps a call from overtaking an earlier one while that reads the store."""
         self._is_first = state.name == source_name(state.route.name, 0)
         self._has_ids_of_esb = running.registry.is_shipped(state.spec.component) or "subscription" in state.spec.traits
+        self._address = marks_of(state.spec).address
 
     def close(self) -> None:
         self._accept.close()
@@ -56,7 +58,8 @@ class OwnIdsAccept:
 
     async def _set_apart(self, messages: Sequence[Incoming]) -> Sequence[Incoming]:
         route = self._state.route
-        if self._is_first and len(route.sources) == 1 and not self._register.had_common_ids(route.name):
+        is_alone = len(route.sources) == 1 and not self._register.removed_sources(route.name)
+        if self._is_first and is_alone and not self._register.had_common_ids(route.name):
             return messages
         source_ids = [str(message.source_id) for message in messages if self._may_collide(message)]
         if not source_ids:
@@ -83,9 +86,13 @@ class OwnIdsAccept:
         config = self._running.config
         others = config.named_sources(state.route.name) if state.route.name in config.routes else {}
         others.pop(state.name, None)
+        removed = self._register.removed_sources(state.route.name)
         if not state.share.has_checkpoint:
-            return list(others)
-        return [name for name, other in others.items() if self._reads_same_location(other)]
+            return [*others, *removed]
+        twins = [name for name, other in others.items() if self._reads_same_location(other)]
+        if state.spec.rereads and state.spec.locations:
+            twins += [name for name, marks in removed.items() if marks.address == self._address]
+        return twins
 
     def _reads_same_location(self, other: SourceSpec) -> bool:
         own = self._state.spec

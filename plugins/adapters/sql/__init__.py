@@ -26,7 +26,7 @@ from esb_plugins.adapters.sql.options import (
     zone_warnings,
 )
 from esb_plugins.adapters.sql.row_keys import accumulates, has_unknown_key, overwrites
-from esb_plugins.adapters.sql.statement_columns import table_of
+from esb_plugins.adapters.sql.statement_columns import queried_table_of, table_of
 from msgspec.structs import astuple
 
 from esb import Component, Context, Location, Reach, Remote, Sample, Script, Source, SourcePeer, Target, Trait, hook
@@ -119,6 +119,14 @@ def _locations(options: SqlSource | SqlTarget, change: str) -> list[Location]:
     return [] if options.table is None else [Location(options.sql, f"{options.table.lower()} {change}")]
 
 
+def _source_locations(options: SqlSource) -> list[Location]:
+    """Two queries of one table may bring the same row. No target is taken to write what a query selects."""
+    table = queried_table_of(options) if options.growing else ""
+    if table:
+        return [Location(options.sql, f"{table.lower()} query")]
+    return _locations(options, "rows *" if options.growing else "rows inserted")
+
+
 def _target_locations(options: SqlTarget) -> list[Location]:
     """The change of a statement is not known, so no source is taken to read it."""
     if options.table is None and (table := table_of(options)):
@@ -176,7 +184,7 @@ SOURCE: Final = Component(
     main="sql",
     source_fields=_source_fields,
     reach=_reach,
-    locations=lambda options: _locations(options, "rows *" if options.growing else "rows inserted"),
+    locations=_source_locations,
     calls=_calls,
     open=open_source,
     trusted=True,

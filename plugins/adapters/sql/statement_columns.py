@@ -11,7 +11,7 @@ from itertools import count, pairwise, takewhile
 from typing import Final
 
 from esb_plugins.adapters.sql.address import Kind, kind_of
-from esb_plugins.adapters.sql.options import SqlTarget
+from esb_plugins.adapters.sql.options import SqlSource, SqlTarget
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, tokens_of
 from msgspec import Struct
 
@@ -198,6 +198,22 @@ def _returned(nodes: list[Node]) -> Iterator[tuple[str, str]]:
         if path and len(alias) <= 1 and all(alias):
             column = path[-1].name.lower() or "*"
             yield alias[0].lower() if alias else column, column
+
+
+def queried_table_of(options: SqlSource) -> str:
+    """The first table of a plain SELECT; "" if that is not known."""
+    kind = kind_of(options.sql)
+    if options.query is None or kind is None:
+        return ""
+    nodes = nodes_of(options.query, kind)
+    words = [node.word for node in nodes]
+    if "FROM" not in words or words[0] != "SELECT" or "UNION" in words:
+        return ""
+    path, rest = path_of(nodes[words.index("FROM") + 1 :])
+    is_function = bool(rest) and rest[0].text == "("
+    if is_function or not path or path[0].word in _BEFORE_NAME:
+        return ""
+    return ".".join(node.name for node in path)
 
 
 def table_of(options: SqlTarget) -> str:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager, closing, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -175,7 +176,12 @@ async def has_checkpoints(bus: Harness) -> bool:
 
 @pytest.mark.parametrize(
     ("second", "reads", "count"),
-    [("b", 'table = "sales"', 2), ("b", 'query = "SELECT id FROM sales"', 2), ("a", 'table = "sales"', 1)],
+    [
+        ("b", 'table = "sales"', 2),
+        ("b", 'query = "SELECT id FROM sales"', 2),
+        ("a", 'table = "sales"', 1),
+        ("a", 'query = "SELECT id FROM sales"', 1),
+    ],
 )
 async def test_only_a_row_of_the_same_table_counts_once(tmp_path: Path, second: str, reads: str, count: int) -> None:
     branches = Branches(tmp_path)
@@ -197,3 +203,49 @@ async def test_two_timers_at_one_instant_count_once_only_with_one_body(body: str
         await until(lambda: has_checkpoints(bus))
         await bus.settled()
         assert sorted(bus.targets["erp"].bodies) == expected
+
+
+@pytest.mark.parametrize(("removed", "staying"), ["ab", "ba"])
+async def test_a_message_that_a_removed_queue_has_brought_counts_once(feeds: Feeds, removed: str, staying: str) -> None:
+    async with feeds.bus("ab") as bus:
+        await feeds.bring(removed, b"order")
+        await bus.apply_config(with_feeds(staying))
+        assert (await feeds.bring(staying, b"order")).duplicate
+
+
+@pytest.mark.parametrize(("reads", "count"), [('growing = "id"', 2), ('delete = true, key = "id"', 4)])
+async def test_a_source_that_is_divided_in_two_repeats_and_drops_no_row(tmp_path: Path, reads: str, count: int) -> None:
+    def reading(*conditions: str) -> str:
+        sources = [branches.source("a", f'table = "sales", where = "{condition}"') for condition in conditions]
+        return CONFIG.format(", ".join(sources).replace('growing = "id"', reads))
+
+    branches = Branches(tmp_path)
+    branches.sell("aa")
+    async with open_harness(reading("id > 0"), sources=True) as bus:
+        await until(lambda: has_checkpoints(bus))
+        with closing(sqlite3.connect(tmp_path / "a.db")) as db, db:
+            db.execute("INSERT OR IGNORE INTO sales VALUES (1, 'a'), (2, 'a')")
+        await bus.apply_config(reading("id = 1", "id > 1"))
+        await until(lambda: has_checkpoints(bus))
+        await bus.settled()
+        assert len(bus.targets["erp"].bodies) == count
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT id FROM {}",
+        "WITH found AS (SELECT id FROM {}) SELECT id FROM found",
+        "SELECT * FROM (SELECT id FROM {})",
+    ],
+)
+async def test_equal_rows_of_two_tables_in_one_database_are_two_messages(tmp_path: Path, query: str) -> None:
+    branches = Branches(tmp_path)
+    branches.sell("a")
+    with closing(sqlite3.connect(tmp_path / "a.db")) as db, db:
+        db.execute("CREATE TABLE returns AS SELECT * FROM sales")
+    sources = [branches.source("a", f'query = "{query.format(table)}"') for table in ("sales", "returns")]
+    async with open_harness(CONFIG.format(", ".join(sources)), sources=True) as bus:
+        await until(lambda: has_checkpoints(bus))
+        await bus.settled()
+        assert len(bus.targets["erp"].bodies) == 2

@@ -1,0 +1,32 @@
+"""A plan says which position each source of a changed `from` gets."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from support.branches import Branches
+
+from esb.admin.changes.source_moves import describe_source_moves
+from esb.config.loader import load
+from esb.config.model import Config
+from esb.plugin.registry import load_plugins
+from esb.testing.harness import write_config
+
+
+def with_branches(folder: Path, names: str) -> Config:
+    text = f'esb = 2\n[target.erp]\nmemory = "erp"\n{Branches(folder).route(names)}'
+    return load(write_config(folder, text, {}), load_plugins())
+
+
+@pytest.mark.parametrize(
+    ("names", "expected"),
+    [
+        ("ab", []),
+        ("bc", [("continues source 1 as sales.1", False), ("starts source 2 as sales.2", False)]),
+        ("cb", [("continues source 1 at a new address", True)]),
+    ],
+)
+def test_a_plan_names_the_position_of_each_source(tmp_path: Path, names: str, expected: list[tuple[str, bool]]) -> None:
+    notes = describe_source_moves(with_branches(tmp_path, "ab"), with_branches(tmp_path, names))
+    assert [(note["text"].partition(",")[0], note["is_serious"]) for note in notes] == expected
