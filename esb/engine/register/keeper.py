@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
@@ -19,6 +21,7 @@ from esb.engine.running_config import RunningConfig
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.outbox.idempotency import find_uids_of_later_sources
 from esb.engine.store.reader import query_store
+from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 from esb.message.ids import uid_of_source_id
@@ -92,10 +95,16 @@ class RegisterKeeper:
         by_uid = {uid_of_source_id(route, source_id): source_id for source_id in source_ids}
         query = partial(find_uids_of_later_sources, route=route, uids=list(by_uid))
         taken = await self._store.read(query)
-        workers = self._cluster.workers
-        for number in (*workers.others, *workers.find_retired()):
-            taken |= await asyncio.to_thread(query_store, workers.store_folder(number), query)
+        for folder in self._find_other_stores():
+            taken |= await asyncio.to_thread(query_store, folder, query)
         return {by_uid[uid] for uid in taken}
+
+    def _find_other_stores(self) -> list[Path]:
+        """The stores of the other workers, and that of an earlier run without workers."""
+        workers = self._cluster.workers
+        if workers.own_folder is None:
+            return []
+        return [folder for number, folder in find_stores(workers.folder).items() if number != workers.number]
 
     async def _read(self) -> Register:
         return decode_register(await self._running.services.checkpoint(REGISTER_OWNER, ""))
@@ -103,6 +112,9 @@ class RegisterKeeper:
     async def _derive_from_history(self, config: Config) -> Register:
         """A store from before 0.9 has no register. Its numbers are the places in the configuration that ran last."""
         changes = await self._store.query(read_history, 1)
+        for folder in self._find_other_stores():  # a new worker has no history of its own
+            with suppress(StoreError):  # that worker is still creating its store
+                changes = changes or await asyncio.to_thread(query_store, folder, read_history, 1)
         if not changes:
             return Register()
         last_hash = changes[0].plan.after

@@ -19,6 +19,11 @@ pytestmark = pytest.mark.slow
 WITHOUT_REGISTER = "82e84bf9"
 
 
+def write_routes(branches: Branches, peer: Peer, names: str) -> None:
+    target = f'[target.erp]\nhttp = "POST {peer.address}/"\nid_header = "Idempotency-Key"\n'
+    (branches.folder / "routes.toml").write_text(f"esb = 2\n{target}{branches.route(names)}")
+
+
 @pytest.mark.parametrize("workers", [pytest.param("1", marks=pytest.mark.soak), "2"])
 async def test_each_row_arrives_once_under_its_own_id(
     tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, workers: str
@@ -28,10 +33,6 @@ async def test_each_row_arrives_once_under_its_own_id(
     run = ["run", "--workers", workers]
     old_source = {"PYTHONPATH": str(unpack_source(WITHOUT_REGISTER, tmp_path_factory.mktemp("source")))}
 
-    def configure(names: str) -> None:
-        target = f'[target.erp]\nhttp = "POST {peer.address}/"\nid_header = "Idempotency-Key"\n'
-        (tmp_path / "routes.toml").write_text(f"esb = 2\n{target}{branches.route(names)}")
-
     def arrived() -> list[tuple[str, int]]:
         return sorted((row["branch"], row["id"]) for row in map(json.loads, peer.arrivals))
 
@@ -40,17 +41,17 @@ async def test_each_row_arrives_once_under_its_own_id(
         await until(lambda: set(arrived()) == set(branches.sold))
 
     async with peer.serving():
-        configure("ab")
+        write_routes(branches, peer, "ab")
         branches.sell("bbbb")
         async with BusProcess(tmp_path, [*ESB, *run], old_source).running() as bus:
             await sell("")
             assert not read_register(tmp_path / "var").sources
             await asyncio.to_thread(bus.stop)
-        configure("cba")
+        write_routes(branches, peer, "cba")
         branches.sell("aaac")
         async with BusProcess(tmp_path, [*ESB, *run]).running() as bus:
             await sell("abc")
-            configure("b")
+            write_routes(branches, peer, "b")
             assert (await typed(tmp_path, "apply", "--yes"))[0] == 0
             await sell("b")
             await asyncio.to_thread(bus.stop)
@@ -58,3 +59,23 @@ async def test_each_row_arrives_once_under_its_own_id(
     assert len(peer.taken) == len(branches.sold)
     assert "id = 6" in (await typed(tmp_path, "sources"))[1]
     assert "sales.1" in (await typed(tmp_path, "sources", "reset", "sales", "--set", "id=2"))[1]
+
+
+async def test_workers_that_begin_with_the_upgrade_reuse_no_id(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    branches = Branches(tmp_path)
+    peer = Peer()
+    old_source = {"PYTHONPATH": str(unpack_source(WITHOUT_REGISTER, tmp_path_factory.mktemp("source")))}
+
+    async def sell(name: str, workers: str, environment: dict[str, str]) -> None:
+        branches.sell(name)
+        async with BusProcess(tmp_path, [*ESB, "run", "--workers", workers], environment).running() as bus:
+            await until(lambda: len(set(peer.arrivals)) == len(branches.sold))
+            await asyncio.to_thread(bus.stop)
+
+    async with peer.serving():
+        write_routes(branches, peer, "ab")
+        await sell("b", "1", old_source)
+        await sell("a", "2", {})
+    assert all(len(set(bodies)) == 1 for bodies in peer.bodies.values())
