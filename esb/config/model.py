@@ -341,11 +341,6 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
         return bool(self.sources) and not self.from_route and all("no body" in item.traits for item in self.sources)
 
     @property
-    def has_read(self) -> bool:
-        """Whether one of its own steps reads the body."""
-        return any(step.effect.body == "read" for step in self.do)
-
-    @property
     def recipients(self) -> tuple[RecipientSpec, ...]:
         """The items of every `to` of the route, including its cases."""
         return (*self.to, *(to for case in self.cases for to in case.to))

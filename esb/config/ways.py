@@ -86,6 +86,23 @@ def _ways_from(
         earlier += (step,)
 
 
+def reads_before_sending(config: Config, route: RouteSpec, passed: tuple[str, ...] = ()) -> bool:
+    """Whether the route reads the body, or each of its ways and copies does, also in a later route."""
+    if _has_read(route.do) or route.name in passed:
+        return True
+    for way in (*ways_of(route, config.targets), *ways_aside(route, config.targets)):
+        if _has_read(way.steps):
+            continue
+        following = config.routes.get(way.to.route or "")
+        if following is None or not reads_before_sending(config, following, (*passed, route.name)):
+            return False
+    return True
+
+
+def _has_read(steps: Iterable[StepSpec]) -> bool:
+    return any(step.effect.body == "read" for step in steps)
+
+
 def steps_of(route: RouteSpec, targets: Targets, *, without: tuple[Link, ...] = ()) -> list[StepSpec]:
     """Every step that the planning of a message can run, also for its copies and requests.
 

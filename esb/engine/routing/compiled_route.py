@@ -224,6 +224,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     """Whether it has a split, and each source that leads to it waits for a trigger file."""
     reading: ReadingRoute = ReadingRoute()
     """The requests that only read."""
+    reads_before_sending: bool = False
     expects_body: bool = True
     reads_cookie: bool = True
     is_unstored: bool = False

@@ -35,7 +35,7 @@ from esb.config.sections.overwrites import takes_repeats
 from esb.config.sections.part_keys import has_order, is_streamed, mentions_body, part_keys, part_once, part_order
 from esb.config.sections.topics import local_subscriptions
 from esb.config.sender_properties import find_sender_properties
-from esb.config.ways import BY_STEPS, BY_TARGETS, OUTSIDE_TO, links_of, requests_of, targets_of
+from esb.config.ways import BY_STEPS, BY_TARGETS, OUTSIDE_TO, links_of, reads_before_sending, requests_of, targets_of
 from esb.config.writes import ONWARD_EDGES, may_change
 from esb.engine.routing.compiled_route import (
     CompiledCase,
@@ -149,6 +149,7 @@ class RouteCompiler:
             is_ordered=any(map(has_order, routes)) or any(target.keeps_order for target in reached),
             has_trigger=split_index is not None and self._has_trigger(spec),
             reading=find_reading(self._config, spec),
+            reads_before_sending=reads_before_sending(self._config, spec),
             expects_body=spec.name not in self._config.routes_without_body,
             is_unstored=any("unstored" in source.traits for source in spec.sources),
             inputs_by_callee={name: self._input_finder.find(name) for _, name in requests_of(spec)},
@@ -297,7 +298,7 @@ class RouteCompiler:
             name=name,
             about=f"for {', '.join(subscribers)}" if subscribers else "it has no subscribers",
             partition_by=None if partition_by is None else self._compile_key(partition_by),
-            is_read_again=all(route.has_read for route, _ in subscriptions),
+            is_read_again=all(reads_before_sending(self._config, route) for route, _ in subscriptions),
         )
 
     async def compile_target(self, spec: TargetSpec) -> CompiledTarget:

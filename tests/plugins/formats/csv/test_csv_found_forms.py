@@ -180,6 +180,28 @@ async def test_a_found_form_may_go_to_a_route_that_writes_it_anew(to: str, sourc
     assert result == (Result(sent=1) if WRITE in steps else Result(held=1))
 
 
+ANEW = f"do = [{read(TYPES)}, {WRITE}]"
+LAST_ROUTE = f'[route.last]\nfrom = {{ route = true }}\n{ANEW}\nto = ["out"]'
+
+
+@pytest.mark.parametrize(
+    ("rest", "target", "result"),
+    [
+        ('to = ["out"]', ANEW, Result(sent=1)),
+        ('to = ["out", "other"]', ANEW, Result(held=1)),
+        ('do = [{ tap = "other" }]\nto = ["out"]', ANEW, Result(held=1)),
+        (f'to = ["route:last"]\n{LAST_ROUTE}', "", Result(sent=1)),
+    ],
+)
+async def test_a_found_form_may_pass_a_route_if_each_way_reads_it(rest: str, target: str, result: Result) -> None:
+    settings = {
+        "to": 'to = ["route:next"]',
+        "more": f"[route.next]\nfrom = {{ route = true }}\n{rest}",
+        "target": f'memory = "out"\n{target}',
+    }
+    assert await run([read(TYPES)], FORMS[SEMICOLON], **settings) == result
+
+
 MAIL = 'smtp = "smtp://127.0.0.1:1"\nfrom = "a@example.org"\nto = "b@example.org"\nsubject = "Stock"\n'
 TAP = '{ tap = "out" }'
 TO_OTHER = {"to": 'to = ["other"]'}
