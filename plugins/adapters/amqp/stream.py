@@ -250,7 +250,8 @@ class Stream:
         witnesses = {offset: digest for offset, digest in memory.witnesses.items() if offset <= position}
         after = datetime.fromtimestamp(int(memory.read_at or now) + CLOCK_MARGIN_S, UTC)
         empty = f"D552 the stream {self._options.queue} is empty: it was made again, or retention has deleted all"
-        timer = asyncio.get_running_loop().call_later(EMPTY_AFTER_S, self._context.health, "degraded", empty)
+        loop = asyncio.get_running_loop()
+        timer = loop.call_later(EMPTY_AFTER_S, lambda: self._context.health("degraded", empty, code="D552"))
         try:
             answers = await self._sample(*{position, *witnesses}, after)
         finally:

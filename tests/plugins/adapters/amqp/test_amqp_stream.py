@@ -27,6 +27,8 @@ from support.waiting import until
 
 from esb import OptionError, Unavailable
 from esb.admin.api.http_api import serve_api
+from esb.admin.control_bus import create_control_bus
+from esb.admin.monitoring.health import read_readiness
 from esb.admin.monitoring.metrics import Metrics
 from esb.cli import esb
 
@@ -94,6 +96,7 @@ async def has_begun(bus):
 
 async def question(bus):
     await until(lambda: "esb sources reset in --set start=" in str(bus.services.healths.get("route.in")))
+    assert (await read_readiness(create_control_bus(bus), {}))["state"] == "ready"
     return str(bus.services.healths["route.in"])
 
 
@@ -334,6 +337,7 @@ async def test_a_stream_that_is_made_again_under_its_consumer_is_waited_for(brok
         await stream.made.queue_delete(stream.name)
         await stream.declare()
         await until(lambda: "is empty" in str(bus.services.healths["route.in"]))
+        assert (await read_readiness(create_control_bus(bus), {}))["state"] == "ready"
         await stream.publish(3)
         assert await delivered(doubles, 3) == ["1", "2", "3"]
 
