@@ -58,10 +58,9 @@ class PollDocuments:
         if reason:
             content = _without_numbers(response.body.decode(errors="replace"))
         elif reason := self._partner.check_items(tree, self._items, self._others, has_items=has_items):
-            fields = sorted(_describe_fields(self._partner.list_new_fields(tree, self._items)))
-            content = ", ".join(fields)
-            if len(fields) <= MAX_SHOWN_FIELDS and len(content) <= MAX_SHOWN_CHARACTERS:
-                reason += f" ({one_line(content, MAX_SHOWN_CHARACTERS)})"
+            fields = self._partner.list_new_fields(tree, self._items)
+            content = ", ".join(sorted(_describe_fields(fields)))
+            reason += _quote_fields(fields)
         else:
             return None
         form = sha256(ascii((self._place, self._request, content)).encode()).hexdigest()[:8]
@@ -110,13 +109,21 @@ class PollDocuments:
         return f"D543 the page of notice {form} is not requested again; if it was an error: {shlex.join(words)}"
 
 
-def _describe_fields(fields: Iterable[tuple[str, Any]]) -> Iterator[str]:
+def _quote_fields(fields: Iterable[tuple[str, Any]]) -> str:
+    """Shows an operator the words of a short page. A list may have records, so only its name is shown."""
+    shown = sorted(_describe_fields(fields, opens_lists=False))
+    text = ", ".join(shown)
+    is_short = len(shown) <= MAX_SHOWN_FIELDS and len(text) <= MAX_SHOWN_CHARACTERS
+    return f" ({one_line(text, MAX_SHOWN_CHARACTERS)})" if is_short else ""
+
+
+def _describe_fields(fields: Iterable[tuple[str, Any]], *, opens_lists: bool = True) -> Iterator[str]:
     """Texts and codes belong to the form, because an error often has the same names as an empty page."""
     for name, value in fields:
         if isinstance(value, dict):
-            yield from _describe_fields(value.items())
+            yield from _describe_fields(value.items(), opens_lists=opens_lists)
         elif isinstance(value, list) and value:
-            yield from _describe_fields([(name, value[0])])
+            yield from _describe_fields([(name, value[0])]) if opens_lists else [f"{name} = [...]"]
         else:
             text = str(value)
             is_code = text.isdecimal() and len(text) <= MAX_CODE_DIGITS

@@ -43,7 +43,7 @@ class PollRounds:
         self._context = context
         self._documents = PollDocuments(options, context)
         self._poller = HttpPoller(options, context, client, self._documents)
-        self._every = context.every or 60.0
+        self._every = self._poller.every
         self._is_first_window = True
 
     async def run(self, accept: Accept) -> None:
@@ -85,14 +85,7 @@ class PollRounds:
             for poll in poller.progress.doubts.polls
             if poll_doubts.is_due(poll, now, self._every) or self._documents.is_waived
         ]
-        for poll in due[:MAX_REPEATS_PER_ROUND]:
-            try:
-                rest = await poller.repeat(accept, poll)
-            except Throttled as error:
-                return error.after or self._every
-            doubts = poll_doubts.after_repeat(poller.progress.doubts, poll, rest, now)
-            await poller.save(replace(poller.progress, doubts=doubts))
-        return 0.0
+        return await poller.repeat(accept, due[:MAX_REPEATS_PER_ROUND])
 
     async def _poll_window(self, accept: Accept, options: WindowOptions) -> bool:
         """Reads the unfinished window, or a new one. Returns whether another one is waiting."""

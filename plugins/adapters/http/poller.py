@@ -77,6 +77,8 @@ MAX_GROWTH_S: Final = 86400
 """Without `longest`, a window with an unexpected page grows up to this length."""
 MAX_EQUAL_STATES: Final = 3
 """An unexpected page moves the state when it has given the same new one so often. The time in an error differs."""
+MAX_RESTARTS: Final = 3
+"""A poll that cannot be repeated later begins again so often, if a link or a cursor leads to an unexpected page."""
 
 
 class Page(Struct, frozen=True):
@@ -119,6 +121,8 @@ class HttpPoller:
         # An item with its own position is the same item in every page and poll.
         self._is_known_by_content = self._has_positions or (options.has_overlap and self._items is not None)
         self._offered_states: list[Mapping[str, Any]] = []
+        self.every = context.every or 60.0
+        self._restarts = 0
         self._regular: Progress | None = None
         """The position of the source, while `progress` is that of a repeat."""
         self.current_forms: set[str] = set()
@@ -144,7 +148,33 @@ class HttpPoller:
         self.current_forms.clear()
         await self._read_pages(accept)
 
-    async def repeat(self, accept: Accept, poll: DoubtedPoll) -> DoubtedPoll | None:
+    async def repeat(self, accept: Accept, polls: Sequence[DoubtedPoll], *, is_early: bool = False) -> float:
+        """Repeats these polls, and returns the seconds that the API asks us to wait. An early repeat precedes the items
+        of the page that has ended an outage."""
+        now = self._context.clock.now()
+        for poll in polls:
+            try:
+                rest = await self._read_again(accept, poll, is_late=poll.api != "unknown" and not is_early)
+            except Throttled as error:
+                return error.after or self.every
+            doubts = poll_doubts.after_repeat(self.progress.doubts, poll, rest, now)
+            await self.save(replace(self.progress, doubts=doubts))
+        return 0.0
+
+    async def _end_outage(self, accept: Accept) -> None:
+        """Repeats the passed windows before newer items are accepted, so that no old value overwrites a new one. The
+        repeat of a request without an end has to wait, because it brings some of the newer items too."""
+        self.progress = replace(self.progress, doubts=poll_doubts.after_expected_page(self.progress.doubts))
+        if not self._options.sends_window_end:
+            return
+        polls = [poll for poll in self.progress.doubts.polls if poll.api == "is back"]
+        is_announced = self._is_announced
+        wait = await self.repeat(accept, polls, is_early=True)
+        self._is_announced = is_announced
+        if wait:
+            await self._context.clock.sleep(wait)
+
+    async def _read_again(self, accept: Accept, poll: DoubtedPoll, *, is_late: bool) -> DoubtedPoll | None:
         """Reads a doubted poll again, and returns its unread rest. The position of the source stays. Raises Throttled
         and StoreError; any other failure concerns only this poll."""
         regular = self._regular = self.progress
@@ -161,6 +191,10 @@ class HttpPoller:
             reached = self.progress
             self.progress = regular
             self._regular = None
+        unread = reached.doubts.polls[0].position if reached.doubts.polls else reached
+        if is_late and self._options.sends_window_end and unread.count > poll.position.count:
+            remedy = "check the records of that window, or write strict = true to keep the order"
+            note_guess("the items of a repeated window arrive after newer ones", remedy, is_information=True)
         if reached.doubts.polls:
             return reached.doubts.polls[0]
         return None if is_complete else replace(poll, position=replace(reached, doubts=Doubts()))
@@ -181,7 +215,7 @@ class HttpPoller:
             if page.unexpected is None:
                 self._offered_states.clear()
                 if not self.progress.url:
-                    self.progress = replace(self.progress, doubts=poll_doubts.after_expected_page(self.progress.doubts))
+                    await self._end_outage(accept)
             else:
                 await self._report(page.unexpected, response)
                 if not await self._pass_unexpected(page, scope, has_next=bool(next_url)):
@@ -206,6 +240,7 @@ class HttpPoller:
                 raise page.problem
             self.progress = progress
             if not next_url:
+                self._restarts = 0
                 return
             seen.add(next_url)
             url = next_url
@@ -258,6 +293,10 @@ class HttpPoller:
         poll = DoubtedPoll(position, page.unexpected.form, since=now, asked_at=now)
         if is_repeat or self._is_known_by_content or self._options.sends_window_end:
             doubts = poll_doubts.with_poll(progress.doubts, poll)
+        elif progress.url and self._numbers is None and self._restarts < MAX_RESTARTS:
+            self._restarts += 1
+            await self._stay()
+            return False
         else:  # a repeat would bring the items of later polls a second time
             doubts = poll_doubts.give_up(progress.doubts, poll)
         await self.save(replace(progress, doubts=doubts))

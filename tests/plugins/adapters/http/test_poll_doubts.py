@@ -20,7 +20,7 @@ from support.small_configs import registry
 from support.waiting import until
 
 from esb.admin.control_bus import create_control_bus
-from esb.admin.monitoring.health import list_problems, read_readiness
+from esb.admin.monitoring.health import list_information, list_problems, read_readiness
 from esb.admin.operation.pauses import resume
 from esb.clock import VirtualClock
 from esb.config.loader import load
@@ -97,7 +97,8 @@ class Shop:
     async def finish_poll(self) -> None:
         await until(lambda: self.clock.now() + EVERY_S in self.clock.due_times())
         await self.bus.settled()
-        assert (await read_readiness(self.control, {}))["state"] == "ready"
+        readiness = await read_readiness(self.control, {})
+        assert readiness["state"] == "ready", readiness["problems"][0]["reason"]
 
     async def poll(self, count: int = 1) -> None:
         for _ in range(count):
@@ -183,6 +184,63 @@ async def test_the_time_in_an_error_moves_no_state(shop: Shop) -> None:
         shop.build_page = lambda query: {"note": "Wartung", "now": int(shop.clock.now())}
         await shop.poll(5)
     assert "after=1 " in shop.there.seen[-1].line
+
+
+async def test_the_items_of_an_outage_arrive_before_newer_ones(shop: Shop) -> None:
+    async with shop.running(WINDOW):
+        for failing in ("", "", None):
+            shop.failing = failing
+            shop.add_order()
+            await shop.poll()
+        assert not shop.bus.bus.notices.list_open()
+    assert shop.received == [1, 2, 3, 4]
+
+
+async def test_items_that_arrive_after_newer_ones_are_information(shop: Shop) -> None:
+    async with shop.running(WINDOW):
+        shop.failing = ""
+        shop.add_order()
+        await shop.poll()
+        shop.failing = shop.there.seen[-1].line
+        shop.add_order()
+        await shop.poll()
+        shop.failing = None
+        await shop.poll(2)
+        assert "after newer ones" in str(await list_information(shop.control))
+    assert shop.received == [1, 3, 2]
+
+
+@pytest.mark.parametrize(("errors", "received"), [(1, [1, 2, 3]), (9, [1, 3])])
+async def test_a_poll_that_cannot_be_repeated_later_begins_again_at_first(shop: Shop, errors, received) -> None:
+    pages = {
+        "0": {"data": [{"n": 1}], "now": 1, "next": "?after=more"},
+        "more": {"data": [{"n": 2}], "now": 1},
+        "1": {"data": [{"n": 3}], "now": 2},
+        "2": {"data": [], "now": 2},
+    }
+    shop.build_page = lambda query: pages[query["after"]]
+    shop.failing = "more"
+    async with shop.running(STATE.replace("item.n", "body.now") + 'next = "body.next"'):
+        await shop.poll(errors - 1)
+        shop.failing = None
+        await shop.poll(2)
+        assert ("esb sources reset" in await shop.problems()) == (2 not in received)
+    assert shop.received == received
+
+
+@pytest.mark.parametrize("page", [{"people": [{"name": "Meier"}]}, {"note": "Neu", "login": {"token": "Meier"}}])
+async def test_the_status_shows_no_record_and_no_secret_of_a_page(shop: Shop, page: dict[str, object]) -> None:
+    async with shop.running(STATE):
+        shop.build_page = lambda query: page
+        await shop.poll()
+        assert "D543" in await shop.problems()
+        assert "Meier" not in await shop.problems()
+
+
+async def test_a_further_page_that_is_not_requested_leaves_the_bus_ready(shop: Shop) -> None:
+    shop.build_page = lambda query: {"data": [{"n": 1}], "has_more": True}
+    async with shop.running(WINDOW):
+        assert "D541" in await shop.problems()
 
 
 def doubted(start: int) -> DoubtedPoll:

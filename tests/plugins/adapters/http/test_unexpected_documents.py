@@ -132,7 +132,7 @@ async def test_strict_holds_each_unexpected_response_also_after_a_restart(tmp_pa
 )
 @pytest.mark.soak(ci_step=3)
 async def test_with_strict_an_unexpected_page_moves_no_position(tmp_path, items, good, other, health):
-    async with peer(good, other, other, good) as there, run(tmp_path, POLLS + items + "\n", there) as bus:
+    async with peer(good, other, other, good) as there, run(tmp_path, STRICT + POLLS + items + "\n", there) as bus:
         assert [await poll(bus, there, count) for count in (1, 2, 3, 4)] == ["up", health, health, "up"]
         assert (windows(there)[1][0] == windows(there)[3][0]) == (health == "down")
 
