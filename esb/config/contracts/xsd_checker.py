@@ -101,7 +101,7 @@ class XsdChecker:
         """Whether the first fault is the name or the place of an element. Reads only up to that fault."""
         if self._needs_namespace and _BARE_ROOT.match(document):
             return True
-        if b"<!DOCTYPE" in document or b"\0" in document:  # only `parse_xml` refuses entities, also in UTF-16
+        if b"<!DOCTYPE" in document.replace(b"\0", b""):  # only `parse_xml` refuses entities, also in UTF-16
             return False
         parser: Any = etree.XMLParser(schema=self._schema, resolve_entities=False, no_network=True)
         with suppress(etree.XMLSyntaxError):

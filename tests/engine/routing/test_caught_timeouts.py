@@ -89,8 +89,11 @@ def test_a_large_document_is_not_left_to_the_slow_sorter():
     assert len(split_document(b"<a>%b</a>" % (b"x" * 5_000_000))) == 5
 
 
-@pytest.mark.parametrize("steps", [EDIT, WRITE])
-async def test_the_faults_of_a_large_document_are_not_listed_before_it_is_ordered(monkeypatch, steps):
+@pytest.mark.parametrize(
+    ("steps", "encoding"),
+    [(EDIT, "utf-8"), (WRITE, "utf-8"), (EDIT + ', { write = "xml", encoding = "utf-16" }', "utf-16")],
+)
+async def test_the_faults_of_a_large_document_are_not_listed_before_it_is_ordered(monkeypatch, steps, encoding):
     monkeypatch.delattr(xsd_checker, "_xsd_problem")
     [sent] = await written(f"<List>{ROW * 800}</List>", steps, ACCEPTS, files=FILES)
-    assert sent.count(b"<A>3</A><B>2</B>") == 800
+    assert sent.decode(encoding).count("<A>3</A><B>2</B>") == 800
