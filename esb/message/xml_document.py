@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import chain
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 
 from esb.message.guesses import WORK
 from esb.message.xml_losses import Markup
+
+_ROOT_WITH_NAMESPACE: Final = re.compile(rb'(?:<\?xml [^>]*+>\s*+)?<[\w.-]++ xmlns="[^"]')
 
 
 class XmlDocument(Struct, kw_only=True, eq=False):
@@ -32,6 +35,7 @@ class XmlDocument(Struct, kw_only=True, eq=False):
     # No `cached_property`: in Python 3.11 a large document in a thread would hold its lock against the event loop.
     _markup: Markup | None = None
     _index: _NameIndex | None = None
+    _declarations: int | None = None
 
     def note(self) -> None:
         """Adds the document to the message that is being planned."""
@@ -54,6 +58,14 @@ class XmlDocument(Struct, kw_only=True, eq=False):
         if self._markup is None:
             self._markup = Markup(self.parse(document.raw) for document in (self, *self.alike))
         return self._markup
+
+    def has_one_namespace(self) -> bool:
+        """Whether all elements certainly have the namespace of the root. This spares most copies the parser."""
+        if self.alike or _ROOT_WITH_NAMESPACE.match(self.raw) is None:
+            return False
+        if self._declarations is None:
+            self._declarations = self.raw.count(b"xmlns")
+        return self._declarations == 1
 
     def _list_elements(self) -> list[Any]:
         trees = [document.tree for document in (self, *self.alike)]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain, groupby
 from typing import Any, Literal, NamedTuple
@@ -15,6 +15,15 @@ class Loss(NamedTuple):
 
     kind: Literal["order", "attribute namespaces", "element namespaces"]
     name: str
+
+
+class Interleaving(NamedTuple):
+    """Names whose elements alternate somewhere. `counts` has the sorted children of each such place, and `grouped` the
+    texts of the places where as many stand name by name."""
+
+    names: frozenset[str]
+    counts: set[Names]
+    grouped: set[str]
 
 
 class Markup:
@@ -34,6 +43,15 @@ class Markup:
                 self.attributes[name, value].add(uri)
             if len(element) > 2:
                 self.parents[tuple([_split_tag(child.tag)[1] for child in element])].append(element)
+        self._alternating: set[str] = set().union(*map(_alternating_names, self.parents))
+        self._interleavings: dict[frozenset[str], list[Interleaving]] = {}
+
+    def find_interleaved(self, copied: Collection[str]) -> list[Interleaving]:
+        """The interleavings among these names. They are cached, since each part of a split asks for them."""
+        names = frozenset(self._alternating.intersection(copied))
+        if names not in self._interleavings:
+            self._interleavings[names] = _list_interleaved(self, names)
+        return self._interleavings[names]
 
     @property
     def uris(self) -> set[str]:
@@ -57,24 +75,41 @@ def find_losses(source: Markup, result: Markup, copied: Collection[str], inherit
 
 def _lost_orders(source: Markup, result: Markup, copied: Collection[str]) -> Iterator[Loss]:
     """Finds children that were interleaved, and now stand name by name."""
-    interleaved: defaultdict[frozenset[str], set[Names]] = defaultdict(set)
-    for children in source.parents:
-        kept = [name for name in children if name in copied]
-        if _is_interleaved(kept):
-            interleaved[frozenset(kept)].add(tuple(sorted(kept)))
-    for names, counts in interleaved.items():
-        if _grouped_texts(result, names, counts) - _grouped_texts(source, names, counts):
+    for names, counts, grouped in source.find_interleaved(copied):
+        if _grouped_texts(result, names, counts) - grouped:
             yield Loss("order", min(names))
 
 
+def _list_interleaved(source: Markup, copied: Collection[str]) -> list[Interleaving]:
+    found: defaultdict[frozenset[str], set[Names]] = defaultdict(set)
+    for children in source.parents:
+        kept = [name for name in children if name in copied]
+        if _is_interleaved(kept):
+            found[frozenset(kept)].add(tuple(sorted(kept)))
+    return [Interleaving(names, counts, _grouped_texts(source, names, counts)) for names, counts in found.items()]
+
+
 def _grouped_texts(markup: Markup, names: Collection[str], counts: Collection[Names]) -> set[str]:
-    """The text of each element whose children of these names are not interleaved, and sorted are one of `counts`."""
+    """The text of the children of these names, wherever they are not interleaved, and sorted are one of `counts`."""
     texts = set()
     for children, parents in markup.parents.items():
         kept = [name for name in children if name in names]
         if tuple(sorted(kept)) in counts and not _is_interleaved(kept):
-            texts |= {"".join(map(str.strip, parent.itertext())) for parent in parents}
+            texts |= {_text_of_children(parent, names) for parent in parents}
     return texts
+
+
+def _text_of_children(parent: Any, names: Collection[str]) -> str:
+    children = [child for child in parent if _split_tag(child.tag)[1] in names]
+    return "".join(text.strip() for child in children for text in child.itertext())
+
+
+def _alternating_names(names: Names) -> list[str]:
+    """The names from the first to the last one that comes again behind another."""
+    runs = [name for name, _ in groupby(names)]
+    times = Counter(runs)
+    places = [place for place, name in enumerate(runs) if times[name] > 1]
+    return runs[places[0] : places[-1]] if places else []
 
 
 def _is_interleaved(names: Sequence[str]) -> bool:

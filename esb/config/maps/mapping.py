@@ -145,6 +145,8 @@ class CompiledMap:
         self._copies = [field for field in fields if field.role == "copy"]
         self._written = parents | {field.path for field in fields}
         self._expression_texts = "\0".join(program.text for program in self.programs if program)
+        has_named_list = any(field.role == "let" and field.inner is not None for field in entries)
+        self._may_hide_copies = has_named_list or bool(self._copies) or "toXml" in self._expression_texts
         self._warned: set[str] = set()
         self._functions = functions
         self._budget = budget
@@ -221,12 +223,13 @@ class CompiledMap:
 
     def may_copy_elements(self, trees: list[Any]) -> bool:
         """Whether these results of `apply` may have more of the message than single values."""
-        if self._copies or "toXml" in self._expression_texts:
+        if self._may_hide_copies:
             return True
-        for field in self.entries:
-            if field.role == "let" and field.inner is not None:
-                return True
-            if field.role == "let" or field.program is None:
+        objects = [tree for tree in trees if type(tree) is dict]
+        if _CONTAINERS.isdisjoint(map(type, chain.from_iterable(map(dict.values, objects)))):
+            return False
+        for field in self._fields:
+            if field.program is None:
                 continue
             values = trees
             for name in field.path:

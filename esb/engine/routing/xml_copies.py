@@ -3,7 +3,6 @@ namespace, or write another format."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
@@ -13,12 +12,13 @@ from msgspec.structs import replace
 from esb.errors import DecodeError
 from esb.message.guesses import WORK, call_with, note_guess
 from esb.message.message import Message
+from esb.message.time_limit import EXTRA_S_PER_BYTE, extra_time
 from esb.message.xml_document import XmlDocument
 from esb.message.xml_losses import Loss, Markup, find_losses
 
 NAMESPACE_LOSSES: Final = ("attribute namespaces", "element namespaces")
-_ROOT_WITH_NAMESPACE: Final = re.compile(rb'(?:<\?xml [^>]*+>\s*+)?<[\w.-]++ xmlns="[^"]')
 _ALL_LOSSES: Final = frozenset(("order", *NAMESPACE_LOSSES))
+_Copy = tuple[XmlDocument, set[str], set[str]]
 
 
 def with_documents(message: Message) -> Message:
@@ -55,29 +55,32 @@ def note_xml_losses(
     if len(documents) < 2:
         return
     sources = [document for document in documents if not document.is_written]
-    for written in documents:
-        if not written.is_written:
-            continue
-        copies = list(_list_copies(written, sources, lossy))
-        result = _find_result(written, message, sent, values) if copies else None
-        if result is None:
-            continue
-        inherited = {""}.union(*(source.markup.uris for source in sources))
-        work = replace(WORK.get(), place=written.place, is_strict=is_final and WORK.get().is_strict)
-        losses: dict[str, Loss] = {}
-        for source, names, meant in copies:
-            for loss in find_losses(source.markup, result, names, inherited):
-                if loss.kind not in meant:
-                    losses.setdefault(loss.kind, loss)
-        for loss in losses.values():
-            call_with(WORK, work, _note_loss, loss)
+    size = sum(len(document.raw) for document in documents)
+    with extra_time(size * EXTRA_S_PER_BYTE):  # a small part may have to parse its whole document
+        for written in documents:
+            copies = list(_list_copies(written, sources, lossy)) if written.is_written else []
+            result = _find_result(written, message, sent, values) if copies else None
+            if result is None:
+                continue
+            work = replace(WORK.get(), place=written.place, is_strict=is_final and WORK.get().is_strict)
+            for loss in _first_losses(copies, result, sources):
+                call_with(WORK, work, _note_loss, loss)
 
 
-def _list_copies(
-    written: XmlDocument, sources: Sequence[XmlDocument], lossy: Collection[str]
-) -> Iterator[tuple[XmlDocument, set[str], set[str]]]:
+def _first_losses(copies: Sequence[_Copy], result: Markup, sources: Sequence[XmlDocument]) -> Collection[Loss]:
+    """The first loss of each kind that is not meant."""
+    inherited = {""}.union(*(source.markup.uris for source in sources))
+    losses: dict[str, Loss] = {}
+    for source, names, meant in copies:
+        for loss in find_losses(source.markup, result, names, inherited):
+            if loss.kind not in meant:
+                losses.setdefault(loss.kind, loss)
+    return losses.values()
+
+
+def _list_copies(written: XmlDocument, sources: Sequence[XmlDocument], lossy: Collection[str]) -> Iterator[_Copy]:
     """Each source that a document has copied from, with the copied names and the kinds of losses that are meant."""
-    if len(sources) == 1 and _has_one_namespace(written) and _has_one_namespace(sources[0]):
+    if len(sources) == 1 and written.has_one_namespace() and sources[0].has_one_namespace():
         lossy = (*lossy, "element namespaces")
     meant = [{*lossy, *written.lossy, *source.lossy} for source in sources]
     if all(kinds >= _ALL_LOSSES for kinds in meant):
@@ -85,12 +88,6 @@ def _list_copies(
     for source, names, kinds in zip(sources, written.copied_names(sources), meant, strict=True):
         if names:
             yield source, names, kinds
-
-
-def _has_one_namespace(document: XmlDocument) -> bool:
-    """Whether all elements certainly have the namespace of the root. This quick look spares most copies the parser."""
-    raw = document.raw
-    return not document.alike and _ROOT_WITH_NAMESPACE.match(raw) is not None and raw.count(b"xmlns") == 1
 
 
 def _find_result(written: XmlDocument, message: Message, sent: bytes, values: Mapping[str, str]) -> Markup | None:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 from esb_plugins.formats.xml import simple_reader
 from support.written_bodies import route_config
 
+from esb.message import xml_losses
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow
@@ -149,3 +152,33 @@ async def test_a_learned_shape_changes_no_verdict(monkeypatch, name, sent):
     monkeypatch.setattr(simple_reader, "CHECKED_FIRST", 0)
     steps = [READ, f'{{ map = "{name}" }}', WRITE]
     assert await outcome(steps, ["<Title>Vis</Title>"] * 4, root=' xmlns="urn:p"') == (sent, 4 - sent, [])
+
+
+TREE_SPLIT = [READ, '{ set = { "body.Cart.No" = "1" } }', '{ split = "body.Cart.Load" }', '{ map = "part" }']
+MIXED = "<Box>1</Box><Item>2</Item><Box>3</Box>"
+GROUPED = "<Load><Box>4</Box><Box>5</Box><Item>6</Item></Load>"
+
+
+async def test_a_part_with_a_new_field_is_not_held_for_the_order_of_another():
+    steps = [*TREE_SPLIT, '{ set = { "body.Note.Load.More" = "1" } }', WRITE]
+    assert await outcome(steps, [MIXED], beside=GROUPED) == (1, 1, [])
+
+
+async def test_the_parts_of_a_document_search_it_only_once(monkeypatch):
+    search = Mock(wraps=xml_losses._grouped_texts)
+    monkeypatch.setattr(xml_losses, "_grouped_texts", search)
+    assert await outcome([*TREE_SPLIT, WRITE], [MIXED], beside=GROUPED * 3) == (3, 1, [])
+    assert sum("Cart" in call.args[0].elements for call in search.call_args_list) == 1
+
+
+@pytest.mark.parametrize(("steps", "sent"), [("", 0), (READ + ', { write = "json" }', 1)])
+async def test_an_event_is_not_held_if_its_subscribers_may_convert_it(steps, sent):
+    route = f'[topic.t]\n[route.next]\nfrom = {{ topic = "t" }}\ndo = [{steps}]\nto = ["out"]'
+    *counts, notices = await outcome(WAYS["map"], [LOADS["language"]], target=route, to='"topic:t"')
+    assert counts == [sent, 1 - sent]
+    assert [notice.is_information for notice in notices] == [True] * sent
+
+
+async def test_the_copy_of_a_tap_is_checked():
+    lab = f'[target.lab]\nmemory = "lab"\ndo = [{MAP}, {WRITE}]'
+    assert await outcome([READ, '{ tap = "lab" }'], [LOADS["language"], "<No>1</No>"], target=lab) == (1, 1, [])
