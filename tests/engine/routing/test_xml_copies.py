@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -182,3 +183,19 @@ async def test_an_event_is_not_held_if_its_subscribers_may_convert_it(steps, sen
 async def test_the_copy_of_a_tap_is_checked():
     lab = f'[target.lab]\nmemory = "lab"\ndo = [{MAP}, {WRITE}]'
     assert await outcome([READ, '{ tap = "lab" }'], [LOADS["language"], "<No>1</No>"], target=lab) == (1, 1, [])
+
+
+async def test_a_soap_target_gives_a_copy_the_namespaces_of_its_schema():
+    wsdl = Path(__file__).parents[2] / "support/soap/contracts/orders.wsdl"
+    target = f"""
+[target.erp]
+soap = "{wsdl}"
+operation = "PlaceOrder"
+url = "http://127.0.0.1/orders"
+[map.order]
+PlaceOrder = 'body.Cart.Load'
+"""
+    steps = [READ, '{ map = "order" }', WRITE]
+    loads = ["<Sku>A-1</Sku><Count>2</Count>"]
+    assert await outcome(steps, loads, target=target, root=' xmlns="urn:p"', to='"erp"') == (0, 0, [])
+    assert await outcome(steps, loads, target=target, root=' xmlns="urn:p"') == (0, 1, [])
