@@ -15,6 +15,7 @@ import types
 from collections.abc import Callable, Collection, Coroutine, Generator, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
+from functools import partial
 from itertools import takewhile
 from typing import Any, NamedTuple, ParamSpec, TypeVar
 
@@ -272,7 +273,7 @@ class Watchdog:
         computed_s -= started - self._read_at  # at most this belongs to earlier calls
         self.was_slow |= computed_s > STALL_S  # the budget does not see a library that keeps the interpreter lock
         if (held_s := max(computed_s, elapsed_s - queued_s)) > STALL_S:
-            self._on_stall(Stall(self._owner, getattr(code, "__qualname__", repr(code)), part, held_s))
+            self._on_stall(Stall(self._owner, _name_of(code), part, held_s))
 
     @types.coroutine
     def guard_coroutine(self, owner: str, coroutine: Coroutine[Any, Any, R]) -> Generator[Any, Any, R]:
@@ -322,7 +323,7 @@ class Watchdog:
     ) -> R:
         """Runs a call like `run_in_thread`, but in the current thread, which must not be the event loop's."""
         thread = threading.get_ident()
-        guarded = GuardedCall(owner, getattr(call, "__qualname__", repr(call)), self._timeout, size)
+        guarded = GuardedCall(owner, _name_of(call), self._timeout, size)
         with self._lock:
             self._calls[thread] = guarded
         before, LIMIT.call = LIMIT.call, guarded
@@ -432,6 +433,13 @@ class Watchdog:
         log.critical(text, place, held_s, owner, where, extra={"component": owner})
         self._on_kill(owner, held_s)
         os._exit(70)
+
+
+def _name_of(code: object) -> str:
+    """A name for the log. A repr could show headers and bodies."""
+    while isinstance(code, partial):
+        code = code.func
+    return getattr(code, "__qualname__", type(code).__qualname__)
 
 
 _BRIEF_GUARDS = (Watchdog.guard_briefly.__code__, Watchdog.guard_step.__code__)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -109,6 +110,19 @@ def test_a_wait_for_a_processor_is_no_stall_and_makes_no_body_slow_r18(
     with dog.watching():
         dog.guard("route r", step)
     assert ([stall.seconds for stall in stalls], dog.was_slow) == ([0.5] * is_reported, is_slow)
+
+
+def test_a_stall_names_the_function_without_its_arguments(machine: Machine) -> None:
+    def step(body: str) -> None:
+        machine.now += 1
+        machine.thread_time += 1
+
+    stalls: list[Stall] = []
+    dog = Watchdog(60, stalls.append)
+    dog._interval_s = 3600
+    with dog.watching():
+        dog.guard("route r", partial(step, "a salary"))
+    assert [stall.call for stall in stalls] == [step.__qualname__]
 
 
 # The neighbours share one processor with the step, and end with it.
