@@ -11,6 +11,7 @@ from typing import Final
 from msgspec import Struct
 
 from esb.admin.monitoring.backlog_trend import shrinkage_per_s
+from esb.auth.auths import with_login_guard
 from esb.clock import Clock
 from esb.config.model import SourceSpec
 from esb.engine.ingress.source_runner import SourceState
@@ -92,8 +93,11 @@ class SourceLags:
             meter.reading = LagReading(error="not asked, because its login is refused")
             return
         try:
+            context = services.context(state.spec, state.name)
+            if state.login is not None:
+                context = with_login_guard(context, state.login.guard)
             async with asyncio.timeout(TIMEOUT_S):
-                lag = _checked(await ask(state.spec.options, services.context(state.spec, state.name)))
+                lag = _checked(await ask(state.spec.options, context))
         except (Exception, SystemExit, KeyboardInterrupt) as error:
             reason = f"no answer within {TIMEOUT_S:.0f} s" if isinstance(error, TimeoutError) else describe(error)
             meter.reading = LagReading(error=reason if services.mask is None else services.mask.text(reason))

@@ -14,6 +14,7 @@ from support.session_partners import Partner
 from support.shared_login import NAMES, paused, running, send
 from support.waiting import until
 
+from esb.admin.monitoring import lag_meter
 from esb.engine.bus import Bus
 from esb.network import server_pool
 from esb.plugin.registry import load_plugins
@@ -108,6 +109,36 @@ async def test_ten_targets_of_kafka_send_at_most_four_wrong_logins(kafka: Kafka,
     options = {"kafka": kafka.login_address, "topic": kafka.make_topic(), "user": USER}
     async with partners.counted(options, PASSWORD) as partner:
         await change_password(tmp_path, partner)
+
+
+async def test_the_questions_for_the_lag_of_a_source_send_at_most_four_wrong_logins(
+    kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lag_meter, "INTERVAL_S", 0)
+    options = {"kafka": kafka.login_address, "topic": kafka.make_topic(), "user": USER}
+    (tmp_path / "password").write_text(PASSWORD)
+    async with partners.counted(options, PASSWORD) as partner:
+        file = write_config(tmp_path, partner)
+        document = tomlkit.loads(file.read_text())
+        document["route"]["t0"]["from"] = {**partner.options, "group": "lag"}
+        file.write_text(tomlkit.dumps(document))
+        async with running(file) as bus:
+            lags = bus.parts[lag_meter.SourceLags]
+
+            async def ask() -> lag_meter.LagReading:
+                last = lags.reading("route.t0")
+                await lags.ask_due()
+                await until(lambda: lags.reading("route.t0") is not last)
+                return lags.reading("route.t0")
+
+            await until(lambda: bus.services.healths["route.t0"].state == "up" and lags.reading("route.t0").lag)
+            before = partner.count_logins()
+            (tmp_path / "password").write_text("a-wrong-one")
+            readings = [await ask() for _ in range(7)]
+            assert readings[-1].error
+            assert partner.count_logins() - before <= 4
+            (tmp_path / "password").write_text(PASSWORD)
+            assert (await ask()).lag is not None
 
 
 @pytest.mark.dovecot
