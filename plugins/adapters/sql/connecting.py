@@ -101,7 +101,8 @@ async def _connect(address: Address, options: SqlOptions, context: Context) -> D
             from esb_plugins.adapters.sql.mariadb import connect_mariadb
 
             limit_s = statement_limit_s(options, context)
-            return await _with_zone(await connect_mariadb(address, password, tls, limit_s), options, context)
+            database = await connect_mariadb(address, options.password, tls, context, limit_s)
+            return await _with_zone(database, options, context)
         case "sqlite":
             from esb_plugins.adapters.sql.sqlite import connect_sqlite
 

@@ -10,7 +10,6 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Seque
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
-from functools import partial
 from itertools import chain
 from types import NoneType, SimpleNamespace
 from typing import Any, Final
@@ -39,7 +38,7 @@ from esb_plugins.adapters.sql.statement_columns import change_of
 from esb_plugins.adapters.sql.statements import MAX_PARAMETERS, PARAMETER, parameters, without_end
 from msgspec.structs import replace
 
-from esb import DeliveryError, Unavailable, keep_alive
+from esb import Context, DeliveryError, EsbError, Unavailable, keep_alive
 
 COLUMNS: Final = f"""SELECT column_name, data_type, column_type, coalesce(numeric_scale, datetime_precision),
   character_maximum_length, column_key = 'UNI', is_nullable = 'YES', extra LIKE '%auto_increment%'
@@ -333,7 +332,7 @@ class Mariadb:
     async def close(self) -> None:
         self._connection.close()
         if self._was_cancelled and self._session:
-            with suppress(OSError, DeliveryError), self._errors():
+            with suppress(OSError, EsbError), self._errors():
                 await asyncio.wait_for(self._kill_session(), CANCEL_TIMEOUT_S)
 
     async def _kill_session(self) -> None:
@@ -408,10 +407,16 @@ class Mariadb:
 
 
 async def connect_mariadb(
-    address: Address, password: str | None, tls: ssl.SSLContext | None, limit_s: float | None = None
+    address: Address, secret: str | None, tls: ssl.SSLContext | None, context: Context, limit_s: float | None = None
 ) -> Mariadb:
     """The server ends each statement after `limit_s`. Raises OSError, Unavailable or Unauthorized."""
-    log_in = partial(_log_in, address, password, tls, limit_s)
+
+    async def log_in() -> Any:
+        """Also serves to end the session later. The password may have changed by then."""
+        async with context.logging_in():
+            password = None if secret is None else context.secret(secret)
+            return await _log_in(address, password, tls, limit_s)
+
     connection = await log_in()
     try:
         return Mariadb(connection, await _find_session(connection, "CONNECTION_ID()"), log_in)

@@ -7,8 +7,8 @@ import pytest
 from esb_plugins.adapters.sql import SOURCE, pages
 from msgspec.structs import replace
 from support.fault_proxy import Proxy
-from support.plugin_context import FakeAccept
-from support.servers.databases import by_odbc, mariadb_server, pgbouncer_server, postgresql_server
+from support.plugin_context import FakeAccept, FakeServices
+from support.servers.databases import PASSWORD, by_odbc, mariadb_server, pgbouncer_server, postgresql_server
 from support.sql_targets import delivery, opened, response
 from support.waiting import until
 
@@ -43,7 +43,7 @@ def postgresql():
 @pytest.fixture(scope="module")
 def mariadb():
     with mariadb_server() as server:
-        server.run(f"{ONE} CREATE PROCEDURE work(n int) DO {ENDLESS['mariadb']}")
+        server.run(f"{ONE} CREATE PROCEDURE work(n int) SQL SECURITY INVOKER DO {ENDLESS['mariadb']}")
         yield server
 
 
@@ -59,6 +59,20 @@ def db(request):
 
 async def test_a_procedure_that_has_timed_out_ends_at_the_server(db):
     async with opened(db, statement="CALL work(:n)", timeout=1.5) as target:
+        with pytest.raises(MaybeSent):
+            await target.deliver(delivery({"n": 1}))
+        await until(lambda: not db.run(RUNNING[db.kind]), "the end of the procedure")
+
+
+@pytest.mark.mariadb
+async def test_a_procedure_also_ends_if_its_session_is_older_than_the_password(mariadb):
+    mariadb.run(f"GRANT ALL ON shop.* TO clerk@'127.0.0.1' IDENTIFIED BY '{PASSWORD}'")
+    db = replace(mariadb, url=mariadb.url.replace("esb@", "clerk@"))
+    services = FakeServices(secrets={"db": PASSWORD})
+    async with opened(db, statement="CALL work(:n)", timeout=1.5, services=services) as target:
+        async with target.connections.borrow():
+            mariadb.run("ALTER USER clerk@'127.0.0.1' IDENTIFIED BY 'the-next-one'")
+            services.secrets["db"] = "the-next-one"
         with pytest.raises(MaybeSent):
             await target.deliver(delivery({"n": 1}))
         await until(lambda: not db.run(RUNNING[db.kind]), "the end of the procedure")
