@@ -46,6 +46,7 @@ PAGES = {
         ("referenced", "whole.referenced_object_id, whole.referenced_column_id", VIEWS("foreign-key-columns")),
     ],
     "ORACLE": [
+        ("ping", "FROM dual", ORACLE + "cd/B19306_01/server.102/b14200/queries009.htm"),
         ("minus", "MINUS", ORACLE + "database/122/SQLRF/The-UNION-ALL-INTERSECT-MINUS-Operators.htm"),
         ("writer_lock", "IN EXCLUSIVE MODE", ORACLE + "cd/B19306_01/appdev.102/b14261/locktable_statement.htm"),
         (
