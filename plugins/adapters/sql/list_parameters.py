@@ -99,7 +99,10 @@ def _cure(dialect: Dialect, field: str, sign: str) -> str:
         return f"write <> ALL(:{field})" if is_negated else f"write = ANY(:{field})"
     if not dialect.in_json_list:
         return "it is bound as JSON, so select its items with a JSON function of the database"
-    return "write " + dialect.in_json_list.format(sign="NOT IN" if is_negated else "IN", field=field)
+    condition = dialect.in_json_list.format(sign="NOT IN" if is_negated else "IN", field=field)
+    if is_negated:
+        condition += f" AND :{field} <> ''"  # null has no items either, and would match each row
+    return f"write {condition}"
 
 
 def find_comparisons(sql: str, kind: Kind) -> list[Comparison]:

@@ -71,6 +71,14 @@ async def test_a_list_in_not_in_deletes_nothing_and_its_cure_deletes_the_others(
 
 
 @on_all
+async def test_the_cure_for_not_in_deletes_nothing_for_null(db):
+    statement = await cured(db, "DELETE FROM t WHERE sku NOT IN (:x)", {"x": ["A"]})
+    async with opened(db, statement=statement) as target:
+        await target.deliver(delivery({"x": None}))
+    assert numbers(db) == ["1", "2", "3"]
+
+
+@on_all
 async def test_the_cure_serves_an_update_and_a_query_by_numbers(db):
     body = {"x": [1, 3]}
     query = await cured(db, "SELECT n FROM t WHERE n IN (:x) ORDER BY n", body)
