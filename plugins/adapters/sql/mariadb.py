@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import re
 import ssl
 from array import array
@@ -15,7 +16,7 @@ from types import NoneType, SimpleNamespace
 from typing import Any, Final
 
 import asyncmy
-from asyncmy.constants import CLIENT, FIELD_TYPE, FLAG
+from asyncmy.constants import CLIENT, ER, FIELD_TYPE, FLAG
 from asyncmy.cursors import SSCursor
 from asyncmy.errors import MySQLError, NotSupportedError
 from esb_plugins.adapters.sql.address import Address
@@ -175,10 +176,17 @@ class Mariadb:
     dialect = MARIADB
     is_pooled = False
 
-    def __init__(self, connection: Any, session: Values, log_in: Callable[[], Awaitable[Any]]) -> None:
+    def __init__(
+        self,
+        connection: Any,
+        session: Values,
+        log_in: Callable[[], Awaitable[Any]],
+        log: logging.LoggerAdapter[logging.Logger],
+    ) -> None:
         self._connection = connection
         self._session = session
         self._log_in = log_in
+        self._log = log
         self._was_cancelled = False
         self._statements: dict[str, Any] = {}
         self._dates: dict[str, dict[str, str]] = {}
@@ -331,9 +339,13 @@ class Mariadb:
 
     async def close(self) -> None:
         self._connection.close()
-        if self._was_cancelled and self._session:
-            with suppress(OSError, EsbError), self._errors():
+        if not self._was_cancelled or not self._session:
+            return
+        try:
+            with self._errors():
                 await asyncio.wait_for(self._kill_session(), CANCEL_TIMEOUT_S)
+        except (OSError, EsbError) as error:
+            self._log.warning("a cancelled statement may still run in session %s: %s", self._session[0], error)
 
     async def _kill_session(self) -> None:
         """The server runs a statement to its end even if its client has gone, and no time limit ends a procedure."""
@@ -341,6 +353,8 @@ class Mariadb:
         with closing(await self._log_in()) as other:
             if await _find_session(other, str(session_id)) == self._session:
                 await other.query(f"KILL {session_id}")
+            elif await _is_hidden(other, session_id):
+                raise PermissionError("it has the rights of another user; declare its procedure SQL SECURITY INVOKER")
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
@@ -419,7 +433,8 @@ async def connect_mariadb(
 
     connection = await log_in()
     try:
-        return Mariadb(connection, await _find_session(connection, "CONNECTION_ID()"), log_in)
+        session = await _find_session(connection, "CONNECTION_ID()")
+        return Mariadb(connection, session, log_in, context.logger("sql"))
     except BaseException:
         connection.close()
         raise
@@ -432,6 +447,15 @@ async def _find_session(connection: Any, session_id: str) -> Values:
             await cursor.execute(_SESSION.format(session_id))
             return await cursor.fetchone() or ()
     return ()
+
+
+async def _is_hidden(connection: Any, session_id: int) -> bool:
+    """Whether the session exists with the rights of another user. The list of processes leaves it out then."""
+    try:
+        await connection.query(f"SHOW EXPLAIN FOR {session_id}")
+    except MySQLError as error:
+        return bool(error.args[0] == ER.SPECIFIC_ACCESS_DENIED_ERROR)
+    return False
 
 
 async def _log_in(address: Address, password: str | None, tls: ssl.SSLContext | None, limit_s: float | None) -> Any:

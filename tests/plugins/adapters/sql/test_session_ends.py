@@ -78,6 +78,19 @@ async def test_a_procedure_also_ends_if_its_session_is_older_than_the_password(m
         await until(lambda: not db.run(RUNNING[db.kind]), "the end of the procedure")
 
 
+@pytest.mark.mariadb
+async def test_the_log_names_a_procedure_that_the_server_does_not_let_esb_end(mariadb, caplog):
+    mariadb.run(f"CREATE PROCEDURE foreign_work(n int) DO {ENDLESS['mariadb']}")
+    mariadb.run(f"GRANT EXECUTE ON shop.* TO guest@'127.0.0.1' IDENTIFIED BY '{PASSWORD}'")
+    db = replace(mariadb, url=mariadb.url.replace("esb@", "guest@"))
+    async with opened(db, statement="CALL foreign_work(:n)", timeout=1.5) as target:
+        with pytest.raises(MaybeSent):
+            await target.deliver(delivery({"n": 1}))
+    [session] = mariadb.run(RUNNING["mariadb"])
+    mariadb.run(f"KILL {session}")
+    assert f"may still run in session {session}" in caplog.text
+
+
 async def test_a_poll_that_has_timed_out_ends_at_the_server(db, monkeypatch):
     monkeypatch.setattr(pages, "QUERY_TIMEOUT_S", 0.3)
     async with opened(db, SOURCE, table="one", growing="id") as source:
