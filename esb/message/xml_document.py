@@ -10,7 +10,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.message.guesses import WORK
-from esb.message.xml_losses import Markup
+from esb.message.xml_losses import Loss, Markup, find_losses
 
 _ROOT_WITH_NAMESPACE: Final = re.compile(rb'(?:<\?xml [^>]*+>\s*+)?<[\w.-]++ xmlns="[^"]')
 
@@ -59,6 +59,15 @@ class XmlDocument(Struct, kw_only=True, eq=False):
             self._markup = Markup(self.parse(document.raw) for document in (self, *self.alike))
         return self._markup
 
+    @property
+    def uris(self) -> set[str]:
+        """The namespaces of all elements."""
+        return self.markup.uris
+
+    def find_losses(self, result: Markup, copied: Collection[str], inherited: Collection[str]) -> Iterator[Loss]:
+        """The losses of the names that a `result` has copied from this document."""
+        return find_losses(self.markup, result, copied, inherited)
+
     def has_one_namespace(self) -> bool:
         """Whether all elements certainly have the namespace of the root. This spares most copies the parser."""
         if self.alike or _ROOT_WITH_NAMESPACE.match(self.raw) is None:
@@ -67,7 +76,8 @@ class XmlDocument(Struct, kw_only=True, eq=False):
             self._declarations = self.raw.count(b"xmlns")
         return self._declarations == 1
 
-    def _list_elements(self) -> list[Any]:
+    def list_elements(self) -> list[Any]:
+        """The names in the tree, element by element."""
         trees = [document.tree for document in (self, *self.alike)]
         return list(chain.from_iterable(map(_jsonml_names, trees))) if self.is_jsonml else _objects_in(trees)
 
@@ -78,14 +88,14 @@ class XmlDocument(Struct, kw_only=True, eq=False):
         the configuration spells out is another string, and is meant as it is written."""
         original = next((source for source in sources if source.raw is self.edits), None)
         if original is None or self.is_jsonml:
-            elements = self._list_elements()
+            elements = self.list_elements()
         else:
             elements = list(_new_objects([original.tree], [self.tree]))
         return [source._own_names(elements) if elements else set() for source in sources]
 
     def _own_names(self, elements: Sequence[Any]) -> set[str]:
         if self._index is None:
-            self._index = _NameIndex(self._list_elements())
+            self._index = _NameIndex(self.list_elements())
         return self._index.find_in(elements)
 
     def is_text_in(self, trees: list[Any]) -> bool:

@@ -11,10 +11,14 @@ Names = tuple[str, ...]
 
 
 class Loss(NamedTuple):
-    """A detail that a copy lacks. `name` is that of an element, or of an attribute with its `@`."""
+    """A detail that a copy lacks. It has local names and their namespace, and no value of the message."""
 
     kind: Literal["order", "attribute namespaces", "element namespaces"]
-    name: str
+    names: Names
+    uri: str = ""
+
+
+Losses = tuple[Loss, ...]
 
 
 class Interleaving(NamedTuple):
@@ -65,19 +69,47 @@ def find_losses(source: Markup, result: Markup, copied: Collection[str], inherit
     for (name, value), uris in result.attributes.items():
         is_copied = f"@{name}" in copied or name in copied  # JsonML has no @
         if is_copied and "" in uris and "" not in source.attributes.get((name, value), uris):
-            yield Loss("attribute namespaces", f"@{name}")
+            yield Loss("attribute namespaces", (name,), min(source.attributes[name, value]))
     for name, uris in source.elements.items():
         others = result.elements.get(name, uris) - uris
         if name in copied and "" not in uris and not others.isdisjoint(inherited):
-            yield Loss("element namespaces", name)
+            yield from (Loss("element namespaces", (name,), uri) for uri in sorted(uris))
     yield from _lost_orders(source, result, copied)
+
+
+def confirm_losses(
+    possible: Losses, result: Markup, copied: Collection[str], inherited: Collection[str]
+) -> Iterator[Loss]:
+    """Like `find_losses`, for a source of which only the `possible` losses are known."""
+    plain = {name for (name, _), uris in result.attributes.items() if "" in uris}
+    for loss in possible:
+        if loss.kind == "attribute namespaces":
+            lost = [name for name in loss.names if name in plain and (f"@{name}" in copied or name in copied)]
+        elif loss.kind == "element namespaces":
+            others = {name: result.elements.get(name, set()) - _uris_of(name, possible) for name in loss.names}
+            lost = [name for name, uris in others.items() if name in copied and not uris.isdisjoint(inherited)]
+        else:
+            names = [name for name in loss.names if name in copied]
+            lost = names if any(_is_grouped(children, names) for children in result.parents) else []
+        if lost:
+            yield loss._replace(names=tuple(lost))
+
+
+def _uris_of(name: str, losses: Losses) -> set[str]:
+    return {loss.uri for loss in losses if loss.kind == "element namespaces" and name in loss.names}
+
+
+def _is_grouped(children: Names, names: Collection[str]) -> bool:
+    """Whether children of these names stand name by name, although they could alternate."""
+    kept = [name for name in children if name in names]
+    return 1 < len(set(kept)) < len(kept) and not _is_interleaved(kept)
 
 
 def _lost_orders(source: Markup, result: Markup, copied: Collection[str]) -> Iterator[Loss]:
     """Finds children that were interleaved, and now stand name by name."""
     for names, counts, grouped in source.find_interleaved(copied):
         if _grouped_texts(result, names, counts) - grouped:
-            yield Loss("order", min(names))
+            yield Loss("order", tuple(sorted(names)))
 
 
 def _list_interleaved(source: Markup, copied: Collection[str]) -> list[Interleaving]:

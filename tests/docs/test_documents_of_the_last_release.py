@@ -24,8 +24,8 @@ from support.releases import LAST_RELEASE
 pytestmark = pytest.mark.slow
 
 SAMPLE_SHARE = 0.05
-NOW_INFORMATION = re.compile(r"(to keep the namespace of @\S+ \(information: )False")
-"""An intended change: without `strict`, each loss of copied XML is information."""
+LOST_NAMESPACE = re.compile(r"(to keep the namespace of @)(?:xml:|xsi:)?([^\s,]+).*? \(information: \w+")
+"""Intended changes: without `strict`, each loss of copied XML is information, and its advice is complete."""
 PUBLIC = [pytest.mark.corpus, pytest.mark.skipif(not SCHEMAS.is_dir(), reason=f"needs {trials.MAPPING}")]
 GENERATORS = [
     trials.from_xml,
@@ -88,7 +88,7 @@ def assert_same_results(releases: Sequence[Release], generate: Generator, draw: 
         bodies = {f"{name}-{at}": body for name, sent in project.bodies.items() for at, body in enumerate(sent)}
         for label, was in before.items():
             now = after.get(label, "")
-            if now not in (was, NOW_INFORMATION.sub(r"\1True", was)):
+            if LOST_NAMESPACE.sub(r"\1\2", now) != LOST_NAMESPACE.sub(r"\1\2", was):
                 (folder / label).write_bytes(bodies.get(label, b""))
                 differences.append(describe_difference(str(folder / label), was, now))
     assert not differences, "\n".join([f"{len(differences)} of {len(old_results)} results differ:", *differences[:20]])

@@ -35,7 +35,7 @@ MADE_WORDS = {
 }
 """Words for each way in which a message is made from another one."""
 
-_DECISION_DETAILS = ("part", "rows", "carry", "raw_json", "leaves", "types", "known_to", "held_in")
+_DECISION_DETAILS = ("part", "rows", "carry", "raw_json", "leaves", "types", "known_to", "held_in", "xml_losses")
 """Decisions that are not printed, or are printed in another form."""
 MAX_QUERY_CHARS: Final = 500
 

@@ -5,19 +5,24 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from esb.errors import DecodeError
 from esb.message.guesses import WORK, call_with, note_guess
 from esb.message.message import Message
+from esb.message.stored_xml import StoredTree, join_losses
 from esb.message.time_limit import EXTRA_S_PER_BYTE, extra_time
 from esb.message.xml_document import XmlDocument
-from esb.message.xml_losses import Loss, Markup, find_losses
+from esb.message.xml_losses import Loss, Losses, Markup
 
 NAMESPACE_LOSSES: Final = ("attribute namespaces", "element namespaces")
 _ALL_LOSSES: Final = frozenset(("order", *NAMESPACE_LOSSES))
+_BUILT_IN_PREFIXES: Final = {
+    "http://www.w3.org/XML/1998/namespace": "xml:",
+    "http://www.w3.org/2001/XMLSchema-instance": "xsi:",
+}
 _Copy = tuple[XmlDocument, set[str], set[str]]
 
 
@@ -39,6 +44,48 @@ def _documents_of_part(message: Message) -> tuple[XmlDocument, ...]:
         return ()
     source = origin.memory.as_source(origin.tree)
     return () if source is None else (source,)
+
+
+def list_possible_losses(message: Message, tree: Any, more: Sequence[XmlDocument] = ()) -> Losses:
+    """The losses to store with a tree that is made of the documents of a message, and of `more`."""
+    documents = message.documents or _documents_of_part(message)
+    if not documents and not more:
+        return ()
+    sources = [document for document in (*documents, *more) if not document.is_written]
+    stored = StoredTree.of(tree)
+    losses: list[Loss] = []
+    with extra_time(sum(len(source.raw) for source in sources) * EXTRA_S_PER_BYTE):
+        for source, names, meant in _list_copies(stored, sources, ()):
+            if isinstance(source, StoredTree):
+                losses += source.losses
+                continue
+            copy = stored.copy_plainly(is_jsonml=source.is_jsonml)
+            losses += [loss for loss in source.find_losses(copy, names, {""}) if loss.kind not in meant]
+    return join_losses(losses)
+
+
+def list_written_losses(message: Message) -> Losses:
+    """The losses of the XML that earlier steps have written. A stored tree may have been read from it."""
+    documents = message.documents
+    if len(documents) < 2:
+        return ()
+    sources = [document for document in documents if not document.is_written]
+    losses: list[Loss] = []
+    with extra_time(sum(len(document.raw) for document in documents) * EXTRA_S_PER_BYTE):
+        for written in documents:
+            copies = list(_list_copies(written, sources, ())) if written.is_written else []
+            with suppress(DecodeError):
+                losses += _list_losses(copies, written.markup, sources) if copies else ()
+    return join_losses(losses)
+
+
+def with_possible_losses(message: Message, losses: Losses, *, has_stored_body: bool = True) -> Message:
+    """Gives a message the result of `list_possible_losses` for its stored trees."""
+    if not losses:
+        return message
+    trees = [message.body if has_stored_body else None, message.parent, dict(message.local)]
+    documents = message.documents or _documents_of_part(message)
+    return replace(message, documents=(*documents, StoredTree.of(trees, losses)))
 
 
 def note_xml_losses(
@@ -63,19 +110,22 @@ def note_xml_losses(
             if result is None:
                 continue
             work = replace(WORK.get(), place=written.place, is_strict=is_final and WORK.get().is_strict)
-            for loss in _first_losses(copies, result, sources):
+            for loss in _first_of_each_kind(_list_losses(copies, result, sources)):
                 call_with(WORK, work, _note_loss, loss)
 
 
-def _first_losses(copies: Sequence[_Copy], result: Markup, sources: Sequence[XmlDocument]) -> Collection[Loss]:
-    """The first loss of each kind that is not meant."""
-    inherited = {""}.union(*(source.markup.uris for source in sources))
-    losses: dict[str, Loss] = {}
+def _list_losses(copies: Sequence[_Copy], result: Markup, sources: Sequence[XmlDocument]) -> Iterator[Loss]:
+    """The losses that are not meant."""
+    inherited = {""}.union(*(source.uris for source in sources))
     for source, names, meant in copies:
-        for loss in find_losses(source.markup, result, names, inherited):
-            if loss.kind not in meant:
-                losses.setdefault(loss.kind, loss)
-    return losses.values()
+        yield from (loss for loss in source.find_losses(result, names, inherited) if loss.kind not in meant)
+
+
+def _first_of_each_kind(losses: Iterator[Loss]) -> Collection[Loss]:
+    first: dict[str, Loss] = {}
+    for loss in losses:
+        first.setdefault(loss.kind, loss)
+    return first.values()
 
 
 def _list_copies(written: XmlDocument, sources: Sequence[XmlDocument], lossy: Collection[str]) -> Iterator[_Copy]:
@@ -105,15 +155,29 @@ def _find_result(written: XmlDocument, message: Message, sent: bytes, values: Ma
 
 
 def _note_loss(loss: Loss) -> None:
+    name = loss.names[0][:60]
     if loss.kind == "order":
         meaning = "copied elements lose their order among those of other names"
-        remedy = f'read and write with mode = "jsonml" to keep the order of {loss.name:.60}, or add lossy = ["order"]'
-        note_guess(meaning, remedy, is_information="unless strict")
+        cure = f'read and write with mode = "jsonml" to keep the order of {name}, and use positions in paths (body[2])'
+        note_guess(meaning, f"{cure}; or {_advise_lossy('order')}", is_information="unless strict")
     elif loss.kind == "attribute namespaces":
         meaning = "an attribute has no namespace at its new place"
-        remedy = f"write prefixes = true at the read to keep the namespace of {loss.name:.61}"
+        remedy = _advise_prefixes(f"@{_BUILT_IN_PREFIXES.get(loss.uri, '')}{name}", loss.uri)
         note_guess(meaning, remedy, is_information="unless strict")
     else:
         meaning = "a copied element loses its namespace"
-        remedy = f'read with prefixes = true to keep the namespace of {loss.name:.60}, or add lossy = ["namespaces"]'
+        remedy = _advise_prefixes(name, loss.uri)
         note_guess(meaning, remedy, is_information="unless strict")
+
+
+def _advise_lossy(kind: str) -> str:
+    return f'add lossy = ["{kind}"] to the write (without one, to the read)'
+
+
+def _advise_prefixes(name: str, uri: str) -> str:
+    is_built_in = uri in _BUILT_IN_PREFIXES
+    entries = "any other namespaces" if is_built_in else f'p = "{uri:.200}" and any others'
+    return (
+        f"write prefixes = true at the read to keep the namespace of {name}, list {entries} in [namespaces], "
+        f'and use the prefixes in paths (body["p:Name"]); or {_advise_lossy("namespaces")}'
+    )

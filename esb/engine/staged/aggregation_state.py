@@ -16,9 +16,10 @@ from msgspec.structs import replace
 from esb.engine.routing.decimal_marks import join_marks, marks_of, with_marks
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.purpose import PURPOSE
-from esb.engine.routing.step_runner import DecisionLog, PlanListener, with_known_to
+from esb.engine.routing.step_runner import PlanListener, with_known_to
 from esb.engine.routing.stored_types import TYPES_MARK, ItemArray, encode_types, restore_types
 from esb.engine.routing.stored_variables import source_with_variables, stored_variables
+from esb.engine.routing.xml_copies import with_possible_losses
 from esb.engine.staged.group_origin import GroupOrigin
 from esb.engine.staged.resume import (
     UNJOINED,
@@ -232,7 +233,10 @@ class AggregationBatch:
             message.caller,
             marks=join_marks(None if known is None else known.marks, message),
             doubts=known.doubts if known and before and before.held else (),
+            xml_losses=known.xml_losses if known and before and before.held else (),
         )
+        if folded.fate == "taken":
+            origin = origin.with_xml_losses_of(message, folded.item)
         if folding.decisions.doubts and folded.fate == "taken":
             origin = origin.with_doubts_of(folding, folded.place)
         # A message that is not aggregated continues by the configuration that accepted it.
@@ -353,7 +357,7 @@ class AggregationBatch:
         self._update_group(replace(group, state=None))
         if values := [item.value for item in items if item.value is not None]:
             origin, data = _decode_origin(group.about), (array := ItemArray()).piece(values)
-            decisions = DecisionLog(after=group.name.step, marks=origin.marks, types=(array.types(), b""))
+            decisions = origin.begin_decisions(group.name.step, array.types())
             new = NewMessage(
                 uid=origin.uid,
                 made="gathered",
@@ -401,9 +405,7 @@ class AggregationBatch:
         self, finished: FinishedGroup, origin: GroupOrigin, items: NewBody, types: bytes, error: Exception
     ) -> NewMessage:
         message = self._empty_message(replace(finished, details={**finished.details, UNJOINED: True}), origin)
-        decisions = DecisionLog(
-            after=finished.planner.route.step_name(finished.stop), marks=origin.marks, types=(types, b"")
-        )
+        decisions = origin.begin_decisions(finished.planner.route.step_name(finished.stop), types)
         body = replace(items, media=message.media_type)
         return finished.planner.end_with_error(message.with_(raw=items.data or b""), body, "gathered", decisions, error)
 
@@ -447,9 +449,9 @@ class AggregationBatch:
         except Exception as error:
             data = (array := ItemArray()).piece(values)
             return self._build_unjoined(finished, origin, NewBody(data=data, size=len(data)), array.types(), error)
-        decisions = DecisionLog(after=planner.route.step_name(stop), marks=origin.marks, types=(types, b""))
+        decisions = origin.begin_decisions(planner.route.step_name(stop), types)
         body = NewBody(data=data, size=len(data), media=message.media_type)
-        message = message.with_(body=tree, raw=data, origin=Decoded(tree))
+        message = with_possible_losses(message.with_(body=tree, raw=data, origin=Decoded(tree)), origin.xml_losses)
         listener = self._listener if PURPOSE.get().tried_doubt is None else None
         return planner.plan_after(message, body, "gathered", stop, decisions, listener)
 

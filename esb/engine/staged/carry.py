@@ -7,9 +7,10 @@ the number of an order above its lines, it sees the one that the part is in.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import chain, islice, repeat, takewhile
 from operator import is_not
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -17,15 +18,20 @@ from esb.config.sections.part_keys import with_whole_read_cause
 from esb.engine.routing.component_services import ScopedProgram
 from esb.engine.routing.decimal_marks import marks_of
 from esb.engine.routing.stored_types import encode_types
+from esb.engine.routing.xml_copies import list_possible_losses
 from esb.errors import MessageError
 from esb.expressions.body_paths import body_paths
 from esb.expressions.body_reads import Keys
+from esb.message.guesses import WORK, call_with
 from esb.message.message import BadPart, Message, Part
 from esb.message.time_limit import suppress_bad_data
 from esb.message.tree_rules import TreeRules
+from esb.message.xml_document import XmlDocument
+from esb.message.xml_losses import Losses
 from esb.plugin.codecs import Codec
 from esb.plugin.members import CodecMembers
 
+T = TypeVar("T")
 Parts = Iterator[Part | BadPart]
 Trees = Iterator[Sequence[Any]]
 """For each part, the tree that each expression sees. Without any they see its `outer`."""
@@ -38,6 +44,7 @@ class Carried(NamedTuple):
     json: bytes = b""
     error: MessageError | None = None
     types: bytes = b""
+    xml_losses: Losses = ()
 
 
 class Carry:
@@ -47,6 +54,7 @@ class Carry:
         self._split = split
         self._message = message
         self._json = json
+        self._documents: dict[object, list[XmlDocument]] = {}
         self._is_typed = False  # a codec gives the trees around its parts without the types of the read step
         self._rules = TreeRules.of(message.format)
         self._is_of_records = split.path in ("", "rows")
@@ -58,6 +66,14 @@ class Carry:
         if not isinstance(program, ScopedProgram):
             return frozenset({()})
         return body_paths(program.program, self._message.format, type(self._message.codec).__module__)
+
+    def _keep_documents(self, reader: object, read: Callable[..., T], *arguments: Any) -> T:
+        """Calls a function. The XML that it reads replaces the earlier documents of this reader."""
+        noted: list[XmlDocument] = []
+        result = call_with(WORK, replace(WORK.get(), documents=noted), read, *arguments)
+        if noted:
+            self._documents[reader] = noted
+        return result
 
     def of_tree(self, parts: Iterable[Part | BadPart]) -> Parts:
         """The parts of a message whose body is a tree."""
@@ -88,9 +104,12 @@ class Carry:
                 return repeat(())
             find_outers = CodecMembers.of(self._message.codec).outers
             if find_outers is not None and (outers := find_outers(content, self._split.path, fields)) is not None:
+                if self._rules.xml:
+                    outers = iter(partial(self._keep_documents, content, next, iter(outers), None), None)
                 return ([tree] * len(self._paths) for tree in outers)
         try:
-            self._message, self._is_typed = whole(), True
+            self._message = self._keep_documents(whole, whole)
+            self._is_typed = True
         except MessageError as error:
             raise with_whole_read_cause(error, "carry needs more than single fields beside the parts") from None
         return self._trees_in(self._message.body)
@@ -135,7 +154,7 @@ class Carry:
             if any(map(is_not, own, last)):
                 for (name, program), tree, before in zip(programs, own, last, strict=True):
                     if tree is not before:
-                        values[name] = self._evaluate(program, tree, part)
+                        values[name] = self._keep_documents(name, self._evaluate, program, tree, part)
                 last, carried = own, self._to_carried(values)
             yield replace(part, outer=carried)
 
@@ -152,7 +171,9 @@ class Carry:
             if isinstance(value, MessageError):
                 return Carried(error=value)
         try:
-            return Carried(dict(values), self._json.encode(values), types=encode_types(values, marks_of(self._message)))
+            types = encode_types(values, marks_of(self._message))
+            losses = list_possible_losses(self._message, values, list(chain(*self._documents.values())))
+            return Carried(dict(values), self._json.encode(values), types=types, xml_losses=losses)
         except MessageError as error:
             return Carried(error=error)
 

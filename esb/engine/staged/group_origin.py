@@ -12,9 +12,14 @@ from msgspec.structs import replace
 from esb.engine.routing.decimal_marks import NO_MARKS, Marks
 from esb.engine.routing.doubt_review import DoubtReview
 from esb.engine.routing.doubts import Doubt, add_doubt
+from esb.engine.routing.step_runner import DecisionLog
+from esb.engine.routing.xml_copies import list_possible_losses, list_written_losses
 from esb.engine.staged.resume import Resumed
 from esb.engine.store.records import NewMessage
 from esb.engine.store.staged.aggregates import GroupItem
+from esb.message.message import Message
+from esb.message.stored_xml import join_losses
+from esb.message.xml_losses import Losses
 
 MAX_DOUBTFUL_ITEMS: Final = 1000
 """Each message of a group rewrites their places. Further ones count as delivered."""
@@ -34,6 +39,16 @@ class GroupOrigin(Struct, frozen=True, array_like=True):
     marks: Marks = NO_MARKS
     doubts: tuple[Doubt, ...] = ()
     """The numbers of their rows are the places of items."""
+    xml_losses: Losses = ()
+
+    def begin_decisions(self, step: str, types: bytes) -> DecisionLog:
+        """The first decisions of the message that this step makes of the group."""
+        return DecisionLog(after=step, marks=self.marks, types=(types, b""), xml_losses=self.xml_losses)
+
+    def with_xml_losses_of(self, message: Message, item: Any) -> GroupOrigin:
+        """Adds the possible losses of the message that becomes this item."""
+        losses = list_possible_losses(message, [item, message.local]) + list_written_losses(message)
+        return replace(self, xml_losses=join_losses(self.xml_losses + losses)) if losses else self
 
     def with_doubts_of(self, taken: Resumed, place: int) -> GroupOrigin:
         """Adds the doubts of the message that becomes the item at this place."""

@@ -24,6 +24,7 @@ from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import DecisionLog, PlanListener
 from esb.engine.routing.stored_types import encode_types
 from esb.engine.routing.stored_variables import source_with_variables
+from esb.engine.routing.xml_copies import list_possible_losses, list_written_losses, with_possible_losses
 from esb.engine.staged.alike_rows import AlikeRows, treats_rows_alike
 from esb.engine.staged.carry import Carried, Carry, branches
 from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS as MAX_CHUNK_PARTS
@@ -53,6 +54,7 @@ from esb.message.message import PROBE_HEADER, BadPart, Message, Part
 from esb.message.time_limit import suppress_bad_data
 from esb.message.tree_types import TreeTypes
 from esb.message.typed_values import tree_for, tree_from
+from esb.message.xml_losses import Losses
 from esb.plugin.codecs import Codec
 from esb.plugin.members import CodecMembers, StepMembers
 from esb.plugin.watchdog import Watchdog
@@ -155,6 +157,7 @@ class PartReader:
         self._streams: list[Iterable[Any]] = []
         self._count: int | None = None
         self._raw_json = False
+        self._shared_losses: Losses = ()
         self._shares_origin = False
         self._pattern = self._message  # the values that all parts share
         self._whole_source = self._message.source
@@ -269,6 +272,7 @@ class PartReader:
         self._inherit_doubts()
         self._message = whole = self._message.with_(source=source_with_variables(self._message))
         self._whole_source = whole.source
+        self._shared_losses = list_possible_losses(whole, whole.local) + list_written_losses(whole)
         codec = self._json if self._raw_json and whole.codec is None else whole.codec
         self._pattern = replace(
             whole,
@@ -644,6 +648,8 @@ class PartReader:
         if self._raw_json:
             decisions.raw_json, decisions.format, decisions.marks = True, pattern.format, marks_of(self._message)
             decisions.types = encode_types(part.tree, decisions.marks), b""
+            if pattern.documents:
+                decisions.xml_losses = self._shared_losses + list_possible_losses(pattern, part.tree)
         if not isinstance(part, Part):
             return begin(self._bad_message(part, uid), body, place, decisions, part.error)
         if part.found_mark and not pattern.mark_of_codec():  # rows that share a plan have the scope of the pattern
@@ -651,7 +657,8 @@ class PartReader:
         if self._has_new_about(part):
             pattern = self._renew_pattern(part.about)
         if self._split.carry:
-            carried, decisions.carry, error, types = part.outer
+            carried, decisions.carry, error, types, losses = part.outer
+            decisions.xml_losses += losses
             decisions.types = decisions.types[0], types
             if error is not None:
                 return begin(self._bad_message(part, uid), body, place, decisions, error)
@@ -660,6 +667,8 @@ class PartReader:
         origin = pattern.origin if self._shares_origin else part
         tree = tree_from(pattern.codec, part.tree)
         message = replace(pattern, uid=uid, body=tree, raw=raw, part=variables, memory=part.memory, origin=origin)
+        if decisions.xml_losses and self._split.carry:
+            message = with_possible_losses(message, part.outer.xml_losses, has_stored_body=False)
         return begin(message, body, place, decisions, None, self._listener)
 
     def _renew_pattern(self, about: Mapping[str, Any]) -> Message:

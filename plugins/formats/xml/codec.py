@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 from esb_plugins.formats.limits import check_size
 from esb_plugins.formats.xml.editor import NAMESPACE_LOSSES, Editor, OutputForm, ParsedDocument
-from esb_plugins.formats.xml.element_stream import ElementStream
+from esb_plugins.formats.xml.element_stream import ElementStream, OuterFields
 from esb_plugins.formats.xml.jsonml import JsonmlReader
 from esb_plugins.formats.xml.large_document import LARGE_BYTES
 from esb_plugins.formats.xml.options import Options
@@ -22,7 +22,7 @@ from esb_plugins.formats.xml.writer import WriteOptions, Writer
 from esb import Arrays, BadPart, ConfigFormat, Decoded, DecodeError, ElementOrder, Part, XmlDocument
 
 
-def _nested(keys: list[str], levels: list[Iterator[dict[str, Any]]], arrays: Arrays) -> Iterator[Any]:
+def _nested(keys: list[str], levels: list[Iterator[OuterFields]], arrays: Arrays) -> Iterator[Any]:
     """For each part the tree of the fields of each level; the same object as long as they are the same."""
     if not levels:
         yield from repeat({})
@@ -30,7 +30,8 @@ def _nested(keys: list[str], levels: list[Iterator[dict[str, Any]]], arrays: Arr
     arrays = arrays.below((keys[0],))
     for own, below in zip(levels[0], _nested(keys[1:], levels[1:], arrays), strict=False):
         if own is not fields or below is not inner:
-            fields, inner, tree = own, below, {keys[0]: arrays.apply(own) | below}
+            fields, inner, tree = own, below, {keys[0]: arrays.apply(own.tree) | below}
+            own.note(tree)
         yield tree
 
 
@@ -153,10 +154,12 @@ class XmlCodec:
         if any(name.startswith("#") for _, name in fields):
             return None
         keys, limits = path.split("."), (self._options.max_attributes, int(self._options.max_size))
-        levels: list[Iterator[dict[str, Any]]] = []
+        levels: list[Iterator[OuterFields]] = []
         for level in range(1, len(keys)):
             names = {name for above, name in fields if above == level}
-            levels.append(self._stream(path).fields(content(), *limits, level, names) if names else repeat({}))
+            levels.append(
+                self._stream(path).fields(content(), *limits, level, names) if names else repeat(OuterFields({}))
+            )
         return _nested(keys, levels, self._arrays)
 
     def _stream(self, path: str) -> ElementStream:

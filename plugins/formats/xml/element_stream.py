@@ -6,7 +6,7 @@ import codecs
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import chain, repeat
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from esb_plugins.formats.xml.parser import (
     USUAL_MAX_TEXT_BYTES,
@@ -22,7 +22,7 @@ from esb_plugins.formats.xml.parser import (
     syntax_error,
 )
 from esb_plugins.formats.xml.path_types import PathNode
-from esb_plugins.formats.xml.reader import Reader
+from esb_plugins.formats.xml.reader import INTERLEAVING, Reader
 from lxml import etree
 
 from esb import BadPart, DecodeError, Part, as_declared, split_doctype
@@ -139,6 +139,19 @@ def _to_utf8(stream: Iterator[bytes], encoding: str | None) -> Iterator[bytes]:
         raise DecodeError(f"not {source}: {error}", code="M213") from None
 
 
+class OuterFields(NamedTuple):
+    """The fields of an element above the parts. `memory` describes those that are more than a text."""
+
+    tree: dict[str, Any]
+    memory: Any = None
+
+    def note(self, tree: Any) -> None:
+        """Adds their document to the running work, so that copies of this `tree` are checked."""
+        source = None if self.memory is None else self.memory.as_source(tree)
+        if source is not None:
+            source.note()
+
+
 class ElementStream:
     """The elements at `path` in one stream. `read_content` converts an element to the tree of the part, `make_memory`
     creates the `memory` of the part for `encode`."""
@@ -162,6 +175,7 @@ class ElementStream:
         self._matched_levels = 0
         self._owner: Element | None = None
         self._fields: dict[str, Any] = {}
+        self._raw_fields: list[bytes] = []
         self._above = 0
         self._names: Collection[str] = ()
 
@@ -174,7 +188,7 @@ class ElementStream:
 
     def fields(
         self, chunks: Iterable[bytes], max_attributes: int, max_text: int, above: int, names: Collection[str]
-    ) -> Iterator[dict[str, Any]]:
+    ) -> Iterator[OuterFields]:
         """Yields for each part the attributes of its element at level `above`, and the children with these names.
         When the document breaks off, the fields so far serve if they have all names."""
         self._above, self._names, count = above, names, 0
@@ -184,16 +198,30 @@ class ElementStream:
                     count += event == "end"
                 elif level == above and event == "start":
                     self._owner, count = element, 0
+                    self._raw_fields = []
+                    INTERLEAVING.name = ""
                     self._fields = self._reader.attributes_of(element, self._node_at(above))
                 elif level == above:
                     self._keep_fields(element[:])
                     self._owner = None
-                    yield from repeat(self._fields, count)
+                    yield from repeat(self._outer_fields(), count)
         except DecodeError:
             if self._owner is not None:
                 self._keep_fields(self._owner[:-1])
-                yield from repeat(self._fields, count if self._fields.keys() >= set(names) else 0)
+                yield from repeat(self._outer_fields(), count if self._fields.keys() >= set(names) else 0)
             raise
+
+    def _outer_fields(self) -> OuterFields:
+        if not self._raw_fields:
+            return OuterFields(self._fields)
+        raw = self._recode(b"<_>%b</_>" % b"".join(self._raw_fields))
+        return OuterFields(self._fields, self._make_memory(raw, ""))
+
+    def _recode(self, raw: bytes) -> bytes:
+        """Converts UTF-8 to the encoding that the codec reads."""
+        if self._encoding is None or self._encoding == "utf-8":
+            return raw
+        return raw.decode().encode(self._encoding, "xmlcharrefreplace")
 
     def _events(self, chunks: Iterable[bytes], max_attributes: int, max_text: int) -> Iterator[Event]:
         """Yields the start and the end of each element on the path."""
@@ -243,9 +271,7 @@ class ElementStream:
         return all(names[item.tag] == key for item, key in zip(reversed(ancestors), self._keys, strict=False))
 
     def _make_part(self, element: Element) -> Part | BadPart:
-        raw: bytes = etree.tostring(element, encoding="utf-8", with_tail=False)
-        if self._encoding is not None and self._encoding != "utf-8":
-            raw = raw.decode().encode(self._encoding, "xmlcharrefreplace")
+        raw = self._recode(etree.tostring(element, encoding="utf-8", with_tail=False))
         line = element.sourceline
         try:
             tree = self._read_content(element)
@@ -270,6 +296,8 @@ class ElementStream:
             if key in self._names:
                 self._reader.begin_document()
                 self._reader.add_child(self._fields, child, self._node_at(self._above))
+                if len(child) or child.keys():
+                    self._raw_fields.append(etree.tostring(child, encoding="utf-8", with_tail=False))
             elif len(self._fields) < _MAX_OTHER_NAMES:
                 is_text = not (len(child) or child.keys() or key in self._fields)
                 self._fields[key] = (child.text or "")[:1] if is_text else [{}]

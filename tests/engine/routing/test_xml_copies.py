@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 from esb_plugins.formats.xml import simple_reader
+from support import held_items
 from support.written_bodies import route_config
 
+from esb.admin.store.dead_letter_queries import Selection
+from esb.engine.store.journal_chain import OperatorAction
 from esb.message import xml_losses
 from esb.testing.harness import open_harness
 
@@ -19,7 +23,16 @@ WRITE = '{ write = "xml" }'
 MAP = '{ map = "copy" }'
 SET = '{ set = { "body.Cart.Again" = "body.Cart.Load" } }'
 CALL = '{ ask = "route:echo", with = "{string(raw)}", into = "local.echo" }'
+ASK = CALL.replace("{string(raw)}", "<No/>")
+GATHER = '{ gather = "all", until = { count = "1" }, into = "last" }'
+CARRY = '{ split = "body.Cart.Row", carry = { load = "body.Cart.Load" } }'
+CARRIED = '{ map = "carried" }'
+TREE_SPLIT = [READ, '{ set = { "body.Cart.No" = "1" } }', '{ split = "body.Cart.Load" }', '{ map = "part" }']
 MORE = """
+[map.carried]
+Note.Load = 'parent.load'
+[map.local]
+Note.Load = 'local.load'
 [map.copy]
 Note.Load = 'body.Cart.Load'
 [map.each]
@@ -59,6 +72,18 @@ WAYS = {
     "toXml": [READ, '{ map = "text" }', '{ write = "json" }'],
     "response": [READ, CALL, '{ map = "asked" }', WRITE],
     "before a stop": [READ, MAP, CALL, WRITE],
+    "gather": [READ, GATHER, MAP, WRITE],
+    "gather and stop": [READ, MAP, GATHER, ASK, WRITE],
+    "gathered variable": [READ, '{ set = { "local.load" = "body.Cart.Load" } }', GATHER, '{ map = "local" }', WRITE],
+    "gathered part": [READ, '{ split = "body.Cart.Load" }', '{ gather = "split" }', '{ map = "part" }', WRITE],
+    "gathered part of a tree": [*TREE_SPLIT, GATHER, WRITE],
+    "read again and gather": [READ, MAP, WRITE, READ, GATHER, WRITE],
+    "read again and split": [READ, MAP, WRITE, READ, '{ split = "body.Note.Load" }', ASK, '{ map = "part" }', WRITE],
+    "carry": [READ, CARRY, CARRIED, WRITE],
+    "carry and stop": [READ, CARRY, ASK, CARRIED, WRITE],
+    "carry of a whole read": [READ, CARRY.replace("load =", 'rows = "size([body.Cart])", load ='), CARRIED, WRITE],
+    "carry of a tree": [*TREE_SPLIT[:2], CARRY, ASK, CARRIED, WRITE],
+    "waiting part of a tree": [*TREE_SPLIT, ASK, WRITE],
     "read again": [READ, MAP, WRITE, READ, WRITE],
     "reply": [READ, SET, '{ reply = "{body}" }', '{ write = "json" }'],
 }
@@ -67,7 +92,7 @@ SCHEMA = """<schema xmlns="http://www.w3.org/2001/XMLSchema" targetNamespace="ur
 </sequence></complexType></element></sequence></complexType></element></schema>"""
 
 
-async def outcome(steps, loads, *, strict=True, target="", beside="", root="", to='"out"'):
+async def outcome(steps, loads, *, strict=True, target="", beside="<Row>1</Row>", root="", to='"out"'):
     """The numbers of sent and held messages, and the notices."""
     config = route_config(", ".join(steps), target + MORE).replace('to = ["out"]', f"to = [{to}]", 1)
     config = config.replace("[defaults]", f"[defaults]\nstrict = {str(strict).lower()}")
@@ -77,7 +102,7 @@ async def outcome(steps, loads, *, strict=True, target="", beside="", root="", t
         await harness.advance(3)
         query = "SELECT reason FROM message WHERE state = 'quarantined'"
         held = await harness.bus.store.query(lambda db: db.execute(query).fetchall())
-        assert all("W481" in reason and " to keep the " in reason for (reason,) in held), held
+        assert all("W481" in reason and "to the read)" in reason for (reason,) in held), held
         notices = [made.guess for made, _ in harness.bus.notices.list_open()]
         return len(harness.targets["out"].bodies), len(held), notices
 
@@ -100,16 +125,19 @@ async def test_without_strict_a_loss_is_information(way):
         [READ, '{ set = { body = "body.Cart" } }', WRITE],
         [READ, MAP, '{ set = { "body.Note.Load.More" = "1" } }', '{ write = "xml", omit_empty = true }'],
         ['{ read = "xml", mode = "jsonml" }', '{ set = { body = "body[2]" } }'],
+        ['{ read = "xml", mode = "jsonml" }', GATHER, '{ write = "xml", mode = "jsonml" }'],
     ],
 )
 async def test_a_new_root_or_a_changed_copy_is_checked_too(steps):
-    assert await outcome(steps, [LOADS["language"], LOADS["namespace"]]) == (0, 2, [])
+    assert await outcome(steps, [LOADS["language"], LOADS["namespace"]], beside="") == (0, 2, [])
 
 
 @pytest.mark.parametrize(
     "steps",
     [
         [READ, MAP, '{ write = "json" }'],
+        [READ, GATHER, MAP, '{ write = "json" }'],
+        ['{ read = "xml", lossy = ["order", "namespaces"] }', CARRY, CARRIED, GATHER, WRITE],
         [READ, SET, WRITE, READ, '{ write = "json" }'],
         [READ, '{ set = { "local.text" = "toXml(body)" } }', WRITE],
         [READ, '{ set = { "body.Cart.Load.More" = "1" } }', WRITE],
@@ -125,6 +153,8 @@ async def test_a_loss_that_is_meant_or_reaches_no_target_is_not_reported(steps):
 @pytest.mark.parametrize(
     ("steps", "load", "target"),
     [
+        ([READ, GATHER, '{ map = "named" }', WRITE], "language", ""),
+        ([READ, GATHER, MAP, WRITE], "namespace", 'accepts = "note@1"'),
         ([READ, '{ map = "named" }', WRITE], "language", ""),
         (['{ read = "xml", prefixes = true }', MAP, WRITE], "language", ""),
         ([READ, MAP, '{ write = "xml", namespaces = { default = "urn:other" } }'], "namespace", ""),
@@ -155,7 +185,6 @@ async def test_a_learned_shape_changes_no_verdict(monkeypatch, name, sent):
     assert await outcome(steps, ["<Title>Vis</Title>"] * 4, root=' xmlns="urn:p"') == (sent, 4 - sent, [])
 
 
-TREE_SPLIT = [READ, '{ set = { "body.Cart.No" = "1" } }', '{ split = "body.Cart.Load" }', '{ map = "part" }']
 MIXED = "<Box>1</Box><Item>2</Item><Box>3</Box>"
 GROUPED = "<Load><Box>4</Box><Box>5</Box><Item>6</Item></Load>"
 
@@ -199,3 +228,38 @@ PlaceOrder = 'body.Cart.Load'
     loads = ["<Sku>A-1</Sku><Count>2</Count>"]
     assert await outcome(steps, loads, target=target, root=' xmlns="urn:p"', to='"erp"') == (0, 0, [])
     assert await outcome(steps, loads, target=target, root=' xmlns="urn:p"') == (0, 1, [])
+
+
+async def test_a_waiting_part_is_not_held_for_the_losses_of_another():
+    others = GROUPED + '<Load><Title lang="de">Nut</Title></Load>'
+    assert await outcome([*TREE_SPLIT, ASK, WRITE], [MIXED + LOADS["language"]], beside=others) == (2, 1, [])
+
+
+async def test_a_group_has_the_losses_of_all_its_messages():
+    steps = [READ, '{ gather = "all", until = { count = "2" } }', '{ map = "part" }', WRITE]
+    assert await outcome(steps, [LOADS["language"], *['<Title lang="de"/>'] * 3]) == (1, 1, [])
+
+
+@pytest.mark.parametrize("steps", [[*TREE_SPLIT, WRITE], WAYS["gather"], WAYS["carry"]])
+async def test_a_released_tree_is_held_until_its_loss_is_accepted(steps):
+    config = route_config(", ".join(steps), MORE).replace("[defaults]", "[defaults]\nstrict = true")
+    cured = config.replace(WRITE, '{ write = "xml", lossy = ["namespaces"] }')
+    async with open_harness(config) as harness:
+        await harness.send("r", f"<Cart><Load>{LOADS['language']}</Load><Row/></Cart>")
+        await harness.advance(3)
+        for text, sent in [(config, 0), (config, 0), (cured, 1)]:
+            await harness.apply_config(text)
+            await held_items.release(harness.bus.store, "quarantine", Selection(), OperatorAction(what="release"))
+            await harness.advance(3)
+            assert len(harness.targets["out"].bodies) == sent
+
+
+@pytest.mark.parametrize(("load", "name"), [("language", "@xml:lang"), ("type", "@xsi:type"), ("namespace", "Title")])
+async def test_each_advice_cures_as_it_is_written(load, name):
+    loads = [LOADS[load]]
+    _, _, [notice] = await outcome(WAYS["map"], loads, strict=False)
+    assert f" of {name}, " in notice.remedy
+    prefixes, *entries, lossy = re.findall(r"\w+ = \S+", notice.remedy)
+    steps = [f'{{ read = "xml", {prefixes} }}', MAP, WRITE]
+    assert await outcome(steps, loads, target="\n".join(["[namespaces]", *entries])) == (1, 0, [])
+    assert await outcome([READ, MAP, f'{{ write = "xml", {lossy} }}'], loads) == (1, 0, [])
