@@ -79,13 +79,15 @@ async def _acknowledge(control: ControlBus, request: ResumeRequest) -> Resumed:
     name = request.get("name", "")
     action = parse_action(request, "acknowledge")
     was_stored = await control.access.commit(partial(acknowledge_notice, name=name, action=action))
+    effect = ""
     if not was_stored:
+        effect = ": from the next poll on, pages of this form count as empty; other pages are still reported"
         was_stored = await control.access.commit(partial(acknowledge_problem, name=name, action=action))
     if not was_stored:
         raise NotFound(f"there is no notice {name!r:.60}; esb status --all shows the names")
     if control.bus is not None:
         control.bus.notices.forget(name)
-    return {"resumed": f"notice {name}", "outdated": None, "next": "esb status"}
+    return {"resumed": f"notice {name}{effect}", "outdated": None, "next": "esb status"}
 
 
 async def _warn_of_outdated(control: ControlBus, target: str) -> UpdateReport | None:

@@ -15,11 +15,9 @@ from esb_plugins.adapters.http.poll_doubts import list_forms
 from esb_plugins.adapters.http.poll_options import HttpPoll
 from msgspec import Struct
 
-from esb import Context, Rejected, one_line
+from esb import Context, Rejected, quoted
 
 MAX_SHOWN_CHARACTERS: Final = 200
-MAX_SHOWN_FIELDS: Final = 4
-"""A page with more new fields may have records under another name, which do not belong into the status."""
 MAX_CODE_DIGITS: Final = 4
 """A longer number in a page is a time or an id, and no part of its form."""
 _WORD: Final = re.compile(r"[\w-]+")
@@ -55,20 +53,22 @@ class PollDocuments:
         """Learns from an expected page, and describes any other."""
         media_type = response.headers.get("content-type", "")
         reason = self._partner.check_response(response.body, media_type) if response.body else ""
+        names = ""
         if reason:
             content = _without_numbers(response.body.decode(errors="replace"))
         elif reason := self._partner.check_items(tree, self._items, self._others, has_items=has_items):
             fields = self._partner.list_new_fields(tree, self._items)
             content = ", ".join(sorted(_describe_fields(fields)))
-            reason += _quote_fields(fields)
+            names = _quote_names(fields)
         else:
             return None
         form = sha256(ascii((self._place, self._request, content)).encode()).hexdigest()[:8]
         return UnexpectedPage(
             form,
-            f"answered {response.status}, but not with the expected document: {reason}; "
-            f'to accept all pages, write a [[waive]] with code = "W481", at = "{self._place}", reason and until; '
-            f'if this one only means "no items", confirm it once: esb resume notice {form}',
+            f"answered {response.status}, but not with the expected document: {reason} ({len(response.body)} bytes); "
+            f"check the API's answer, and if it only means that there are no items: esb resume notice {form}; "
+            "to accept all pages, also errors such as an expired session, "
+            f'write a [[waive]] with code = "W481", at = "{self._place}", reason and until{names}',
         )
 
     async def report(self, page: UnexpectedPage, response: Response) -> None:
@@ -109,21 +109,19 @@ class PollDocuments:
         return f"D543 the page of notice {form} is not requested again; if it was an error: {shlex.join(words)}"
 
 
-def _quote_fields(fields: Iterable[tuple[str, Any]]) -> str:
-    """Shows an operator the words of a short page. A list may have records, so only its name is shown."""
-    shown = sorted(_describe_fields(fields, opens_lists=False))
-    text = ", ".join(shown)
-    is_short = len(shown) <= MAX_SHOWN_FIELDS and len(text) <= MAX_SHOWN_CHARACTERS
-    return f" ({one_line(text, MAX_SHOWN_CHARACTERS)})" if is_short else ""
+def _quote_names(fields: Iterable[tuple[str, Any]]) -> str:
+    """Shows no values, because no erasure reaches a stored problem."""
+    names = ", ".join(sorted(name for name, _ in fields))
+    return f"; the new names are {quoted(names, MAX_SHOWN_CHARACTERS)}"
 
 
-def _describe_fields(fields: Iterable[tuple[str, Any]], *, opens_lists: bool = True) -> Iterator[str]:
+def _describe_fields(fields: Iterable[tuple[str, Any]]) -> Iterator[str]:
     """Texts and codes belong to the form, because an error often has the same names as an empty page."""
     for name, value in fields:
         if isinstance(value, dict):
-            yield from _describe_fields(value.items(), opens_lists=opens_lists)
+            yield from _describe_fields(value.items())
         elif isinstance(value, list) and value:
-            yield from _describe_fields([(name, value[0])]) if opens_lists else [f"{name} = [...]"]
+            yield from _describe_fields([(name, value[0])])
         else:
             text = str(value)
             is_code = text.isdecimal() and len(text) <= MAX_CODE_DIGITS

@@ -8,7 +8,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 import msgspec
-from esb_plugins.adapters.http.paging import Progress
+from esb_plugins.adapters.http.paging import Doubts, Progress
 from esb_plugins.adapters.http.poll_options import HttpPoll
 from esb_plugins.adapters.http.poll_state import kind_of
 from esb_plugins.adapters.http.poll_window import (
@@ -40,7 +40,11 @@ def read_progress(options: HttpPoll, checkpoint: bytes | None, reset: bytes | No
     values = {name: _parse_value(name, text, known) for name, text in texts.items()}
     # The count goes on, because it is a part of the source message ids.
     return Progress(
-        count=saved.count, state={**options.start, **values}, reset=(wanted.id, wanted.at), window_start=start
+        count=saved.count,
+        state={**options.start, **values},
+        reset=(wanted.id, wanted.at),
+        window_start=start,
+        doubts=Doubts(confirmed=saved.doubts.confirmed),
     )
 
 

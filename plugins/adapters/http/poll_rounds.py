@@ -99,7 +99,7 @@ class PollRounds:
                 raise Rejected(f"{reason}; the next poll waits for that time", code="D542")
             return False
         await self._poller.poll(accept)
-        if self._poller.progress.url:
+        if self._poller.progress.url or self._poller.begins_again:
             return False
         await self._poller.save(self._poller.with_closed_window(self._poller.progress))
         after = self._poller.progress.window

@@ -77,8 +77,6 @@ MAX_GROWTH_S: Final = 86400
 """Without `longest`, a window with an unexpected page grows up to this length."""
 MAX_EQUAL_STATES: Final = 3
 """An unexpected page moves the state when it has given the same new one so often. The time in an error differs."""
-MAX_RESTARTS: Final = 3
-"""A poll that cannot be repeated later begins again so often, if a link or a cursor leads to an unexpected page."""
 
 
 class Page(Struct, frozen=True):
@@ -128,6 +126,8 @@ class HttpPoller:
         self.current_forms: set[str] = set()
         """The forms of the unexpected pages since the latest regular poll began."""
         self.is_window_unread = False
+        self.begins_again = False
+        """Whether the latest poll has gone back to its beginning, so that its window is not complete."""
 
     def with_closed_window(self, progress: Progress) -> Progress:
         """The position behind a complete poll."""
@@ -146,6 +146,7 @@ class HttpPoller:
     async def poll(self, accept: Accept) -> None:
         """Reads all pages, beginning where the last poll was interrupted."""
         self.current_forms.clear()
+        self.begins_again = False
         await self._read_pages(accept)
 
     async def repeat(self, accept: Accept, polls: Sequence[DoubtedPoll], *, is_early: bool = False) -> float:
@@ -293,8 +294,9 @@ class HttpPoller:
         poll = DoubtedPoll(position, page.unexpected.form, since=now, asked_at=now)
         if is_repeat or self._is_known_by_content or self._options.sends_window_end:
             doubts = poll_doubts.with_poll(progress.doubts, poll)
-        elif progress.url and self._numbers is None and self._restarts < MAX_RESTARTS:
+        elif self._should_restart(page.unexpected, has_next=has_next):
             self._restarts += 1
+            self.begins_again = True
             await self._stay()
             return False
         else:  # a repeat would bring the items of later polls a second time
@@ -303,6 +305,14 @@ class HttpPoller:
         if not has_next:  # the pages of the repeat need their own counts for the ids of their items
             self.progress = replace(self.progress, count=progress.count + self._options.pages)
         return True
+
+    def _should_restart(self, page: UnexpectedPage, *, has_next: bool) -> bool:
+        """Whether a poll that cannot be repeated later begins again after an unexpected later page. There is a bound
+        only if the page may be a usual one: it leads on, or no poll with items has ever ended without it."""
+        if not self.progress.url or page.form in self.progress.doubts.given_up:
+            return False
+        may_be_usual = has_next or not self.progress.first
+        return not may_be_usual or self._restarts < poll_doubts.MAX_REPEATS
 
     def _is_covered_by_next_poll(self) -> bool:
         """Whether a poll from the same beginning also brings the later items."""

@@ -22,8 +22,10 @@ from support.waiting import until
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.health import list_information, list_problems, read_readiness
 from esb.admin.operation.pauses import resume
+from esb.admin.operation.sources import reset_source
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.redaction import hide_quoted
 from esb.testing.harness import open_config_harness, write_config
 
 pytestmark = pytest.mark.slow
@@ -108,9 +110,13 @@ class Shop:
     async def problems(self) -> str:
         return "\n".join(problem["reason"] for problem in await list_problems(self.control))
 
+    async def notices(self) -> set[str]:
+        return set(re.findall(r"esb resume notice (\w+)", await self.problems()))
+
     async def confirm(self) -> None:
-        (name,) = set(re.findall(r"esb resume notice (\w+)", await self.problems()))
-        await resume(self.control, {"scope": "notice", "name": name})
+        (name,) = await self.notices()
+        response = await resume(self.control, {"scope": "notice", "name": name})
+        assert "as empty" in response["resumed"]
 
 
 @pytest.fixture
@@ -131,16 +137,17 @@ async def test_a_quiet_time_stops_no_poll_and_repeats_no_item(shop: Shop, source
 @each_poll
 async def test_the_items_behind_an_error_arrive_once_after_a_restart(shop: Shop, source: str) -> None:
     async with shop.running(source):
+        quiet = await shop.notices()
         shop.failing = "page=2" if COUNTED in source else ""
         shop.add_order()
         shop.add_order()
         await shop.poll(2)
-        assert "abgelaufen" in await shop.problems()
+        (error,) = await shop.notices() - quiet
     shop.failing = None
     async with shop.running(source):
         shop.add_order()
         await shop.poll(4)
-        assert "abgelaufen" not in await shop.problems()
+        assert error not in await shop.problems()
     assert sorted(shop.received) == [1, 2, 3, 4]
 
 
@@ -157,7 +164,7 @@ async def test_a_confirmed_page_stays_empty_and_an_error_with_its_names_does_not
         assert len(shop.there.seen) == requests + 2
         shop.failing = ""
         await shop.poll()
-        assert "abgelaufen" in await shop.problems()
+        assert "D543" in await shop.problems()
 
 
 async def test_a_whole_list_with_counted_pages_comes_with_each_poll(shop: Shop) -> None:
@@ -210,7 +217,7 @@ async def test_items_that_arrive_after_newer_ones_are_information(shop: Shop) ->
     assert shop.received == [1, 3, 2]
 
 
-@pytest.mark.parametrize(("errors", "received"), [(1, [1, 2, 3]), (9, [1, 3])])
+@pytest.mark.parametrize(("errors", "received"), [(1, [1, 2, 3]), (12, [1, 3])])
 async def test_a_poll_that_cannot_be_repeated_later_begins_again_at_first(shop: Shop, errors, received) -> None:
     pages = {
         "0": {"data": [{"n": 1}], "now": 1, "next": "?after=more"},
@@ -228,8 +235,46 @@ async def test_a_poll_that_cannot_be_repeated_later_begins_again_at_first(shop: 
     assert shop.received == received
 
 
-@pytest.mark.parametrize("page", [{"people": [{"name": "Meier"}]}, {"note": "Neu", "login": {"token": "Meier"}}])
-async def test_the_status_shows_no_record_and_no_secret_of_a_page(shop: Shop, page: dict[str, object]) -> None:
+@pytest.mark.parametrize("errors", [1, 12])
+@pytest.mark.parametrize("source", [STATE.replace("item.n", "body.now"), POLLS["window without an end"]])
+async def test_no_error_on_a_later_counted_page_skips_an_item(shop: Shop, source: str, errors: int) -> None:
+    shop.build_page = lambda query: {"data": Shop.build_page(shop, query).get("data", []), "now": len(shop.orders)}
+    async with shop.running(source + COUNTED):
+        shop.failing = "page=2"
+        shop.add_order()
+        shop.add_order()
+        await shop.poll(errors)
+        assert "D543" in await shop.problems()
+        shop.failing = None
+        await shop.poll(2)
+        assert await shop.problems() == ""
+    assert shop.received == [1, 3, 2]
+
+
+async def test_a_message_behind_the_last_counted_page_holds_a_state_only_at_first(shop: Shop) -> None:
+    shop.build_page = lambda query: Shop.build_page(shop, query) | {"now": len(shop.orders)}
+    async with shop.running(STATE.replace("item.n", "body.now") + COUNTED):
+        await shop.poll(poll_doubts.MAX_REPEATS)
+        for _ in range(2):
+            shop.add_order()
+            await shop.poll()
+    assert shop.received == [1, 2, 3]
+
+
+async def test_the_safe_cure_comes_first_and_a_reset_keeps_it(shop: Shop) -> None:
+    async with shop.running(STATE):
+        await shop.poll()
+        assert re.search("esb resume notice.*waive", hide_quoted(await shop.problems()))
+        await shop.confirm()
+        await shop.poll()
+        await reset_source(shop.control, {"name": "r"})
+    async with shop.running(STATE):
+        await shop.poll(2)
+        assert await shop.problems() == ""
+
+
+@pytest.mark.parametrize("page", [{"people": [{"name": "Meier"}]}, {"note": "Meier"}, {"ages": {"Meier": 40}}])
+async def test_the_status_shows_no_value_of_a_page(shop: Shop, page: dict[str, object]) -> None:
     async with shop.running(STATE):
         shop.build_page = lambda query: page
         await shop.poll()
