@@ -40,6 +40,9 @@ _URL_LOGIN: Final = re.compile(r"(?<=://)[^/@\s]+@(?:[^/@\s?#\"',;<]*@)*")
 _QUOTED_VALUES: Final = re.compile(r"""(?<=; it is ).*|(?<==)\(.*\)|(?<!\w)b?["'](?:.*["'](?!\w)|.*)""", re.DOTALL)
 """The value that broke a rule, a key in an error of a database, and all from the first quote to the last: a value may
 contain quotes, and a reason may be cut before the closing one."""
+_ADVISED_OPTION: Final = r'(?:write|delimiter|encoding) = "(?:csv|[;|]|\\t|utf-(?:16|32))"(?= }|, | in the read)'
+"""The options for a found form of CSV. Their few values are esb's own words."""
+_ADVICE_OR_VALUES: Final = re.compile(f"({_ADVISED_OPTION})|{_QUOTED_VALUES.pattern}", re.DOTALL)
 
 MIN_SECRET_CHARS: Final = 6
 """Shorter secrets are not searched for in texts: they would hide half of every text."""
@@ -65,7 +68,7 @@ def is_login_header(name: str) -> bool:
 
 def hide_quoted(text: str) -> str:
     """A reason without the values that it quotes."""
-    return _QUOTED_VALUES.sub(HIDDEN, text)
+    return _ADVICE_OR_VALUES.sub(lambda found: found[1] or HIDDEN, text)
 
 
 def mask_login(text: str) -> str:

@@ -97,7 +97,7 @@ class HeaderRule:
         """Reports the rows that were passed over. The `setting` would skip them.
 
         One that looks like data is only information too: `Customer`, `4711` is a usual title of a workbook."""
-        remedy = f"move a row below the header; if each file has this title, write {setting}"
+        remedy = f"write {setting} if each file has this title; if the line is data, move it below the header"
         if all(HeaderRule.is_title(_filled(cells), width) for cells in rows):
             note_guess("a title above the header is passed over", remedy, is_information=True)
         else:

@@ -23,7 +23,7 @@ from esb.message.tree_path import TreePath
 from esb.message.tree_rules import TREE_RULES, TreeRules
 from esb.message.tree_types import TreeTypes, without_types
 from esb.message.typed_keys import TypedFrom
-from esb.message.typed_values import tree_for, with_decimal_mark
+from esb.message.typed_values import tree_for, with_decimal_mark, with_doubted_comma
 from esb.message.written_values import refuse_misread_numbers
 from esb.message.xml_document import XmlDocument
 
@@ -339,7 +339,8 @@ def write_body(message: Message) -> bytes:
 def note_found_form(message: Message) -> None:
     """Notes a problem if the bytes that a receiver gets have a found form."""
     if message.has_found_form():
-        remedy = 'add { write = "csv" } to send one form, or name that form in the read'
+        options = message.codec.describe_form(message.raw) or "its delimiter"
+        remedy = f'add {{ write = "csv" }} to send one form, or write {options} in the read'
         note_guess("CSV is sent on with its sender's delimiter, encoding or title", remedy, is_notice=True)
 
 
@@ -360,6 +361,13 @@ def _constant(value: Any, item: Any) -> Any:
 _CELLS: Final = ("head", "foot")
 """The fields of `source` that have cells of the file."""
 _OF_ONE_ROW: Final = ("raw", "part", "message")
+
+
+def _marked_cells(lines: Any, message: Message) -> Any:
+    """The head or the foot, marked like the cells of a row. With a declared mark the read has noted their doubts."""
+    marked = with_decimal_mark(lines, message.key_mark)
+    is_doubted = message.origin is not None and message.origin.found_mark == "?"
+    return with_doubted_comma(marked) if is_doubted else marked
 
 
 class MessageScope(BodyScope):
@@ -423,8 +431,8 @@ class MessageScope(BodyScope):
         value: Any
         if name == "source":
             value = with_caseless_headers(source_fields(message.source))
-            if mark := message.key_mark:  # the store keeps `source` without types
-                value = {**value, **{key: with_decimal_mark(value[key], mark) for key in _CELLS if key in value}}
+            if message.key_mark:  # the store keeps `source` without types
+                value = {**value, **{key: _marked_cells(value[key], message) for key in _CELLS if key in value}}
         elif name == "local":
             value = message.local
         elif name == "now":

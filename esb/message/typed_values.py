@@ -177,7 +177,10 @@ def with_mark_of(source: Any, made: Any) -> Any:
 
 
 def with_doubted_comma(value: Any) -> Any:
-    """A cell with a decimal mark that knows that its delimiter was found, so that `decimal()` doubts its `1,250`."""
+    """A cell with a decimal mark that knows that its delimiter was found, so that `decimal()` doubts its `1,250`.
+    Also takes lists of cells."""
+    if type(value) is list:
+        return list(map(with_doubted_comma, value))
     if not isinstance(value, TypedText):
         return value
     text = _copy_text(value)

@@ -514,7 +514,8 @@ class PartReader:
         self._raw_json = True
         self._shares_origin = before.origin is not None and before.origin.annotate is not None
         trees = map(before.annotated, items) if self._shares_origin and before.changed else items
-        make_part = partial(Part, outer=before.body, count=len(items), found_mark=before.mark_of_codec())
+        found_mark = "" if before.origin is None else before.origin.found_mark
+        make_part = partial(Part, outer=before.body, count=len(items), found_mark=found_mark)
         return [make_part(item, self._json.encode(item)) for item in trees]
 
     def _parts_of_bytes(self, before: Message) -> Iterator[Part | BadPart]:

@@ -13,7 +13,7 @@ from decimal import Decimal
 from typing import Any, Final, Literal
 from zoneinfo import ZoneInfo
 
-from esb_plugins.formats.csv.file_form import find_form, find_part_form
+from esb_plugins.formats.csv.file_form import describe_form, find_form, find_part_form
 from esb_plugins.formats.csv.read_options import ReadOptions
 from esb_plugins.formats.csv.returned_rows import find_returned_form
 from esb_plugins.formats.csv.row_reader import BadRow, Row, RowReader
@@ -219,6 +219,10 @@ class CsvCodec:
     def has_other_form(self, raw: bytes, /) -> bool:
         """Whether a body was read in a form that it has shown itself, and that no write has."""
         return find_form(raw, self._read_options) != self._read_options
+
+    def describe_form(self, raw: bytes, /) -> str:
+        """The options that would declare the found form of a body."""
+        return describe_form(raw, self._read_options)
 
     def is_returned(self, head: bytes, /) -> bool:
         return find_returned_form(head, self._read_options) is not None

@@ -53,6 +53,19 @@ def find_form(start: bytes, options: ReadOptions) -> ReadOptions:
     return replace(options.with_delimiter(found.delimiter), skip_first=options.skip_first + found.title_lines)
 
 
+def describe_form(raw: bytes, options: ReadOptions) -> str:
+    """The options that a read lacks for the form of a file or a stored part, as TOML."""
+    found = find_form(raw, options)
+    if found == options:
+        found = find_part_form(raw, options)
+    settings = (
+        ("delimiter", found.dialect.delimiter, options.dialect.delimiter),
+        ("encoding", found.encoding, options.encoding),
+        ("skip_first", found.skip_first, options.skip_first),
+    )
+    return ", ".join(f"{name} = {json.dumps(value)}" for name, value, declared in settings if value != declared)
+
+
 def _has_usual_header(text: str, options: ReadOptions) -> bool:
     """A quick look at the first line, which spares most messages the search."""
     line = text.partition("\n")[0]

@@ -10,6 +10,7 @@ from support.workbooks import workbook
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held
+from esb.redaction import hide_quoted
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow
@@ -102,6 +103,18 @@ async def test_a_doubted_number_holds_its_row_or_its_file(steps: list[str], body
     assert await run([*steps, WRITE], body) == result
 
 
+@pytest.mark.parametrize("steps", [[], [SPLIT], [SIZED], [SPLIT, ASK], [CHANGE, SPLIT], [CHANGE, SPLIT, ASK]])
+@pytest.mark.parametrize(
+    ("end", "body"), [("head", "rate;1,250\nsku;kg\nA;1\n"), ("foot", "sku;kg\nA;1\nrate;1,250;x\n")]
+)
+async def test_a_comma_in_a_head_or_a_foot_is_doubted_where_it_is_read(steps: list[str], end: str, body: str) -> None:
+    option = f"{TYPES}, {end} = 1"
+    rest = [*steps, convert(f'decimal(source.{end}[0][1], ".")'), WRITE]
+    assert await run([read(option), *rest], body) == Result(held=1)
+    assert await run([read(option), *rest], body, strict=False) == Result(sent=1)
+    assert await run([read(option, SEMICOLON), *rest], body) == Result(sent=1)
+
+
 @pytest.mark.parametrize(("dates", "held"), [("%m/%d/%Y", 1), ("%d/%m/%Y", 0)])
 async def test_a_month_before_its_day_is_doubted_with_a_found_delimiter(dates: str, held: int) -> None:
     steps = [read(f'dates = "{dates}"', 'types = { due = "date" }'), SPLIT, WRITE]
@@ -170,6 +183,29 @@ async def test_a_found_form_that_is_sent_unchanged_is_a_problem(option: str) -> 
     assert await run([read(TYPES), SPLIT], body) == (Result(held=1) if option == SEMICOLON else Result(sent=1))
     assert await run([read(TYPES), '{ write = "csv" }'], body) == Result(sent=1)
     assert await run([read(TYPES, POINT, option)], body) == Result(sent=1)
+
+
+@pytest.mark.parametrize(
+    ("options", "body", "steps"),
+    [
+        *((options, body, []) for options, body in FORMS.items()),
+        ('delimiter = "\\t", encoding = "utf-16", skip_first = 1', "List\nsku\tkg\nA\t1\n".encode("utf-16"), []),
+        (SEMICOLON, FORMS[SEMICOLON], [SPLIT]),
+    ],
+)
+async def test_a_release_names_the_options_of_a_found_form(options: str, body: bytes, steps: list[str]) -> None:
+    async with open_harness(configure([read(TYPES), *steps])) as harness:
+        await harness.send("r", body)
+        await harness.settled()
+        response = await release_held(create_control_bus(harness.bus), {"kind": "held", "all": True, "reason": "test"})
+    [held] = response["held_again"]
+    assert f'add {{ write = "csv" }} to send one form, or write {options} in the read' in held["reason"]
+    assert await run([read(TYPES, options), *steps], body) == Result(sent=1)
+
+
+@pytest.mark.parametrize("reason", ['write = "Meier" }', 'write = "csv" Meier"', '"a write = "csv" } Meier"'])
+def test_a_value_that_resembles_the_advice_stays_hidden(reason: str) -> None:
+    assert "Meier" not in hide_quoted(reason)
 
 
 @pytest.mark.parametrize(("to", "source"), [("route:next", "route = true"), ("topic:stock", 'topic = "stock"')])
