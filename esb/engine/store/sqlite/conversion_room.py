@@ -16,6 +16,8 @@ MB: Final = 1_000_000
 NO_ROOM: Final = "S521"
 INDEXED_VERSION: Final = 15
 """Older stores get large indexes. Measured: they need up to 2.4 times their size, later ones up to 1.4 times."""
+SAME_TABLES_VERSION: Final = 23
+"""No migration rewrites the rows of a store from this version on."""
 
 
 def used_bytes(db: sqlite3.Connection) -> int:
@@ -31,6 +33,8 @@ def migration_bytes(db: sqlite3.Connection) -> int:
     writes, and the file then takes the new indexes. No migration touches the bodies."""
     if not needs_migration(db):
         return 0
+    if read_version(db) >= SAME_TABLES_VERSION:
+        return MB
     factor = 3 if read_version(db) < INDEXED_VERSION else 2
     return factor * (used_bytes(db) - body_table.stored_bytes(db)) + MB
 

@@ -166,6 +166,7 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection, Cipher], None], ...] = (
     _dirty_fewer_pages,
     _read_sql("turns.sql"),
     _make_format_23,
+    "",  # Format 24 changes no table. Earlier releases ignore the register, and would cross the positions of sources.
 )
 """MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
 
