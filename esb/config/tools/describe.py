@@ -188,13 +188,19 @@ def describe_case(case: CaseSpec) -> dict[str, Fact]:
     }
 
 
-def describe_route(route: RouteSpec) -> dict[str, Fact]:
-    """The sources, steps, cases (by name, and their order), recipients and all settings of a route."""
-    facts = describe_struct(route, {*_IDENTITY_FIELDS, "sources", "do", "cases", "to", "keys"})
+def describe_sources(route: RouteSpec) -> dict[str, dict[str, Fact]]:
+    """The facts of each source, by its place. The first fact is the address."""
+    facts = {}
     for number, source in enumerate(route.sources, 1):
         name = "from" if len(route.sources) == 1 else f"source {number}"
         name_fact = {} if source.name is None else {"name": source.name}
         facts[name] = {**_describe_component(source), **name_fact, **describe_struct(source, _IDENTITY_FIELDS)}
+    return facts
+
+
+def describe_route(route: RouteSpec) -> dict[str, Fact]:
+    """The steps, cases (by name, and their order), recipients and all settings of a route."""
+    facts = describe_struct(route, {*_IDENTITY_FIELDS, "sources", "do", "cases", "to", "keys"})
     facts |= {f"key {key}": str(text) for key, text in route.keys.items()}
     facts |= {f"case {case.name}": describe_case(case) for case in route.cases}
     facts["cases"] = tuple(case.name for case in route.cases)

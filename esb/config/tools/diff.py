@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import product
 from typing import Any, Final, Literal
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from esb.config.model import ClassRetention, Config, Listener, MapSpec
+from esb.config.model import ClassRetention, Config, Listener, MapSpec, RouteSpec
 from esb.config.sections.lookups import read_queries
 from esb.config.tables.decision import Decision
 from esb.config.tables.lookup import Lookup
@@ -208,6 +209,37 @@ def _describe_decision(item: Decision) -> dict[str, Fact]:
     return {"match": item.match, **item.when, "rows": tuple(rule.text for rule in item.rules)}
 
 
+def _compare_sources(before: RouteSpec, after: RouteSpec) -> Iterator[Difference]:
+    """A removed source is named by its old place, and each other one by its new place."""
+    old = facts.describe_sources(before)
+    new = facts.describe_sources(after)
+    origins = _find_origins(old, new)
+    for place, source in new.items():
+        earlier = {place: old[origins[place]]} if place in origins else {}
+        yield from compare_facts(earlier, {place: source})
+    staying = [origins[place] for place in new if place in origins]
+    yield from compare_facts({place: old[place] for place in old if place not in staying}, {})
+    if staying != [place for place in old if place in staying]:
+        yield Difference(("sources",), f"now in the order {', '.join(staying)}")
+
+
+def _find_origins(old: Mapping[str, Mapping[str, Fact]], new: Mapping[str, Mapping[str, Fact]]) -> dict[str, str]:
+    """The old place of each source that stays: that of an equal one, or of one with its address, or its own."""
+    pairs = list(product(new, old))
+    equal = [(place, origin) for place, origin in pairs if new[place] == old[origin]]
+    at_address = [(place, origin) for place, origin in pairs if _address_of(new[place]) == _address_of(old[origin])]
+    in_place = [(place, place) for place in new] if len(old) == len(new) else []
+    origins: dict[str, str] = {}
+    for place, origin in (*equal, *at_address, *in_place):
+        if origin not in origins.values():
+            origins.setdefault(place, origin)
+    return origins
+
+
+def _address_of(source: Mapping[str, Fact]) -> tuple[str, Fact]:
+    return next(iter(source.items()))
+
+
 def _compare_kind(kind: str, before: Config, after: Config, mask: Mask) -> Iterator[Change]:
     parts_of, facts_of = _KINDS[kind]
     old, new = parts_of(before), parts_of(after)
@@ -216,6 +248,8 @@ def _compare_kind(kind: str, before: Config, after: Config, mask: Mask) -> Itera
             yield Change(kind, name, "is new" if name in new else "is removed", _effect(kind, name, (), before, after))
         elif old[name] != new[name]:
             changed = compare_facts(facts_of(old[name]), facts_of(new[name]))
+            if kind == "route":
+                changed = [*_compare_sources(old[name], new[name]), *changed]
             if kind == "lookup" and name in before.lookups and name in after.lookups:
                 changed += _compare_rows(before.lookups[name], after.lookups[name])
             for difference in changed or [Difference((), _HIDDEN)]:

@@ -10,6 +10,7 @@ from support.branches import Branches
 from esb.admin.changes.source_moves import describe_source_moves
 from esb.config.loader import load
 from esb.config.model import Config
+from esb.config.tools.diff import compare_configs
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 
@@ -30,3 +31,20 @@ def with_branches(folder: Path, names: str) -> Config:
 def test_a_plan_names_the_position_of_each_source(tmp_path: Path, names: str, expected: list[tuple[str, bool]]) -> None:
     notes = describe_source_moves(with_branches(tmp_path, "ab"), with_branches(tmp_path, names))
     assert [(note["text"].partition(",")[0], note["is_serious"]) for note in notes] == expected
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "expected"),
+    [
+        ("ab", "b", ["source 1 is removed"]),
+        ("abc", "bc", ["source 1 is removed"]),
+        ("a", "ba", ["source 1 is new"]),
+        ("ab", "bc", ["source 2 is new", "source 1 is removed"]),
+        ("ab", "ba", ["sources"]),
+        ("ab", "cb", ["source 1"]),
+        ("a", "b", ["from"]),
+    ],
+)
+def test_a_source_that_stays_is_no_change(tmp_path: Path, before: str, after: str, expected: list[str]) -> None:
+    changes = compare_configs(with_branches(tmp_path, before), with_branches(tmp_path, after))
+    assert [change.text.partition(":")[0] for change in changes] == expected
