@@ -103,7 +103,7 @@ def _candidate(message: Incoming, acceptance: Acceptance) -> NewMessage | None:
 
     It needs an id that is the same when it comes again, and nothing but itself to be committed.
     """
-    if message.keep == "all" or message.maybe_sent or message.source_id is None or message.twins:
+    if message.keep == "all" or message.maybe_sent or message.source_id is None:
         return None
     has_more = acceptance.key is not None or acceptance.sender_key is not None or acceptance.checkpoint is not None
     return None if has_more else acceptance.message

@@ -14,7 +14,15 @@ from msgspec.structs import replace
 
 from esb.config.model import Config
 from esb.engine.cluster import Cluster
-from esb.engine.register.matching import REGISTER_OWNER, Marks, Register, RouteSources, decode_register, merge
+from esb.engine.register.matching import (
+    REGISTER_OWNER,
+    Marks,
+    Register,
+    RouteSources,
+    decode_register,
+    find_reassigned,
+    merge,
+)
 from esb.engine.register.source_marks import match_config, with_numbers
 from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.running_config import RunningConfig
@@ -34,6 +42,7 @@ class RegisterKeeper:
     """Each worker matches for itself. They agree, because a second match of one configuration changes nothing."""
 
     def __init__(self, running: RunningConfig, store: Store, planners: PlanRegistry, cluster: Cluster) -> None:
+        self.is_clustered = cluster.node.is_clustered
         self._running = running
         self._store = store
         self._planners = planners
@@ -62,7 +71,20 @@ class RegisterKeeper:
         known = await self._read()
         if not known.sources:
             known = await self._derive_from_history(config)
-        return match_config(merge(known, await self._group.read()), config)
+        shared = match_config(merge(known, await self._group.read()), config)
+        routes = dict(shared.sources)
+        for route, own in match_config(known, config).sources.items():
+            if own != routes[route] and await self._would_cross(route, known, shared):
+                log.warning("S722 this node keeps other names than its group for the sources of route %s", route)
+                routes[route] = own
+        return Register(routes)
+
+    async def _would_cross(self, route: str, known: Register, shared: Register) -> bool:
+        """Whether the group's numbers would give a source the position that another one has saved at this node."""
+        for number in find_reassigned(known.sources.get(route, RouteSources()), shared.sources[route]):
+            if await self._running.services.has_position(source_name(route, number)):
+                return True
+        return False
 
     async def save(self, register: Register) -> None:
         """Saves the result of `match`, before its sources run. Raises StoreError."""
@@ -90,7 +112,7 @@ class RegisterKeeper:
         """
         if not self.had_common_ids(route):
             return set()
-        if self._cluster.node.is_clustered:
+        if self.is_clustered:
             return set(source_ids)  # the stores of other nodes cannot be asked
         by_uid = {uid_of_source_id(route, source_id): source_id for source_id in source_ids}
         query = partial(find_uids_of_later_sources, route=route, uids=list(by_uid))

@@ -84,6 +84,16 @@ def find_renumbered(own: Register, group: Register) -> set[str]:
     return {route for route, ours in own.sources.items() if _gives_other_numbers(merged[route], ours)}
 
 
+def find_reassigned(before: RouteSources, after: RouteSources) -> list[int]:
+    """Returns the numbers that pass to another source, although the source that had them is still there."""
+    found = []
+    for entry in before.present:
+        numbers = [other.number for other in after.present if other.marks.options == entry.marks.options]
+        if numbers and entry.number not in numbers and entry.number in after.numbers:
+            found.append(entry.number)
+    return found
+
+
 def _gives_other_numbers(theirs: RouteSources, ours: RouteSources) -> bool:
     return match_sources(theirs, [entry.marks for entry in ours.present]).numbers != ours.numbers
 

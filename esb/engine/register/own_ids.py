@@ -6,12 +6,17 @@ source is added by `id_seed`. The source message id stays as it is, so a store f
 Two sources may also bring the same message, which then has the same source message id and the same body. These sources
 are `twins`. A source with a checkpoint or a position counts for itself, so its twins are only those that read the same
 location. Any other source may have its ids from the sender. A removed source stays a twin.
+
+No store compares twins that run on different nodes, or whose messages are only counted. There the sources of plugins
+add the digest of the body in place of their names, so that a receiver gets one id for one message.
 """
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
 from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -22,7 +27,22 @@ from esb.engine.register.keeper import RegisterKeeper
 from esb.engine.register.source_marks import marks_of
 from esb.engine.running_config import RunningConfig
 from esb.message.source_names import seed_at_source, source_name
-from esb.plugin.sources import Accepted, Incoming
+from esb.plugin.sources import Accepted, Body, Incoming
+
+
+def _hash_file(path: Path) -> bytes:
+    try:
+        with path.open("rb") as file:
+            return hashlib.file_digest(file, "sha256").digest()
+    except OSError:
+        return b""  # the acceptor reports it
+
+
+async def hash_body(body: Body) -> bytes:
+    """Empty for a stream, which can be read only once."""
+    if isinstance(body, Path):
+        return await asyncio.to_thread(_hash_file, body)
+    return hashlib.sha256(body).digest() if isinstance(body, bytes) else b""
 
 
 class OwnIdsAccept:
@@ -36,9 +56,9 @@ class OwnIdsAccept:
         self._running = running
         self._register = register
         self._in_order = asyncio.Lock()
-        """Keeps a call from overtaking an earlier one while that reads the store."""
+        """Keeps a call from overtaking an earlier one while that reads the store or a file."""
         self._is_first = state.name == source_name(state.route.name, 0)
-        self._has_ids_of_esb = running.registry.is_shipped(state.spec.component) or "subscription" in state.spec.traits
+        self._has_ids_of_esb = not self._is_of_plugin(state.spec)
         self._address = marks_of(state.spec).address
 
     def close(self) -> None:
@@ -65,21 +85,39 @@ class OwnIdsAccept:
         if not source_ids:
             return messages
         taken = set(source_ids)
-        if self._is_first:
-            async with self._in_order:
-                taken = await self._register.find_taken_ids(route.name, source_ids)
         twins = self._find_twins()
-        return [self._with_own_id(item, taken, twins) if self._may_collide(item) else item for item in messages]
+        async with self._in_order:
+            if self._is_first:
+                taken = await self._register.find_taken_ids(route.name, source_ids)
+            return [await self._with_own_id(message, taken, twins) for message in messages]
+
+    def _is_of_plugin(self, source: SourceSpec) -> bool:
+        return not self._running.registry.is_shipped(source.component) and "subscription" not in source.traits
 
     def _may_collide(self, message: Incoming) -> bool:
         """Without `may_differ`, the id of a shipped source is unique, or has a digest of the body."""
         return message.source_id is not None and (message.may_differ or not self._has_ids_of_esb)
 
-    def _with_own_id(self, message: Incoming, taken: set[str], twins: Sequence[str]) -> Incoming:
+    async def _with_own_id(self, message: Incoming, taken: set[str], twins: Sequence[str]) -> Incoming:
+        if not self._may_collide(message):
+            return message
         seed = message.id_seed
-        if message.source_id in taken:
+        digest = await hash_body(message.body) if self._is_named_by_body(message) else b""
+        if digest:
+            seed = f"{digest.hex()} {message.source_id}"
+        elif message.source_id in taken:
             seed = seed_at_source(self._state.name, seed or str(message.source_id))
         return replace(message, id_seed=seed, twins=twins if message.position is None else ())
+
+    def _is_named_by_body(self, message: Incoming) -> bool:
+        """With `may_differ` the body would give a source's own repeat another id."""
+        state = self._state
+        if state.share.has_checkpoint or message.position is not None or message.may_differ:
+            return False
+        if message.keep == "all" and not self._register.is_clustered:
+            return False
+        removed_kinds = [marks.kind for marks in self._register.removed_sources(state.route.name).values()]
+        return sum(map(self._is_of_plugin, state.route.sources)) > 1 or state.spec.component.name in removed_kinds
 
     def _find_twins(self) -> list[str]:
         state = self._state

@@ -631,6 +631,10 @@ class BusServices(Services):
     async def positions(self, source: str, /) -> Mapping[str, int]:
         return {} if self.position_reader is None else await self.position_reader(source)
 
+    async def has_position(self, source: str, /) -> bool:
+        """Whether a source has saved a checkpoint or an offset."""
+        return await self.checkpoint(source, "") is not None or bool(await self.positions(source))
+
     async def next_refused(self, source: str, returned: RefusedRows | None, /) -> RefusedRows | None:
         return None if self.refusal_reader is None else await self.refusal_reader(source, returned)
 

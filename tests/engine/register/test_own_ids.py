@@ -4,88 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing, nullcontext
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec import Struct
 from support.branches import Branches
-from support.waiting import hang, until
+from support.feeds import CONFIG, Feeds, with_feeds
+from support.order_bus import count_rows
+from support.waiting import until
 
-from esb import Accept, Accepted, Component, Context, Incoming, Position, hook
-from esb.config.loader import load
+from esb import Incoming, Position
 from esb.engine.register.keeper import RegisterKeeper
 from esb.engine.register.own_ids import OwnIdsAccept
 from esb.message.ids import uid_of_source_id
-from esb.plugin.registry import load_plugins
-from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
+from esb.testing.harness import Harness, open_harness
 
 pytestmark = pytest.mark.slow
-
-CONFIG = 'esb = 2\n[target.erp]\nmemory = "erp"\n[route.sales]\nowner = "a"\nto = ["erp"]\nfrom = [{}]\n'
-
-
-class Options(Struct, frozen=True, forbid_unknown_fields=True):
-    feed: str
-
-
-class Feed(Struct):
-    running: dict[str, tuple[Accept, Context]]
-    name: str
-    context: Context
-
-    async def run(self, accept: Accept) -> None:
-        self.running[self.name] = accept, self.context
-        try:
-            await hang()
-        finally:
-            del self.running[self.name]
-
-
-class Feeds:
-    """A plugin, for whose sources the test acts."""
-
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.running: dict[str, tuple[Accept, Context]] = {}
-
-    @hook
-    def esb_sources(self) -> list[Component[Any]]:
-        def open_feed(options: Options, context: Context) -> nullcontext[Feed]:
-            return nullcontext(Feed(self.running, options.feed, context))
-
-        return [
-            Component(
-                kind="source",
-                name="feed",
-                about="A feed",
-                options=Options,
-                main="feed",
-                open=open_feed,
-                example='from = { feed = "a" }',
-            )
-        ]
-
-    @asynccontextmanager
-    async def bus(self, names: str) -> AsyncIterator[Harness]:
-        registry = load_plugins(extra=[self])
-        config = load(write_config(self.folder, with_feeds(names), {}), registry)
-        async with open_config_harness(config, registry, self.folder, sources=True) as bus:
-            yield bus
-
-    async def bring(self, name: str, body: bytes, **fields: Any) -> Accepted:
-        accept, _ = await until(lambda: self.running.get(name))
-        return await accept(Incoming(body=body, source_id="1", **fields))
-
-    async def checkpoint(self, name: str) -> bytes | None:
-        _, context = await until(lambda: self.running.get(name))
-        return await context.checkpoint()
-
-
-def with_feeds(names: str) -> str:
-    return CONFIG.format(", ".join(f'{{ feed = "{name}" }}' for name in names))
 
 
 @pytest.fixture
@@ -249,3 +184,27 @@ async def test_equal_rows_of_two_tables_in_one_database_are_two_messages(tmp_pat
         await until(lambda: has_checkpoints(bus))
         await bus.settled()
         assert len(bus.targets["erp"].bodies) == 2
+
+
+async def test_queues_that_keep_only_undelivered_messages_give_equal_messages_one_id(
+    feeds: Feeds, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def bring(name: str, source_id: str, body: bytes) -> str:
+        accept, _ = await until(lambda: feeds.running.get(name))
+        [result] = await accept.many([Incoming(body=body, source_id=source_id, keep="undelivered")])
+        await bus.settled()
+        return result.id
+
+    monkeypatch.setattr("esb.engine.store.unsaved_messages.SEND_FIRST_S", 60.0)
+    async with feeds.bus("ab") as bus:
+        for name in "ab":
+            await bring(name, name, b"sample")
+        assert await bring("a", "1", b"order") == await bring("b", "1", b"order")
+        assert await bring("a", "2", b"order") != await bring("b", "2", b"return")
+        assert await count_rows(bus, "message") == 2
+
+
+async def test_the_only_plugin_of_a_route_keeps_its_ids(feeds: Feeds) -> None:
+    async with feeds.bus("a") as bus:
+        await bus.apply_config(CONFIG.format('{ feed = "a" }, { timer = "t", every = "1h" }'))
+        assert (await feeds.bring("a", b"order", keep="undelivered")).id == uid_of_source_id("sales", "1")

@@ -12,7 +12,6 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 
-from esb.config.model import SourceSpec
 from esb.engine.cluster import Placement
 from esb.engine.ingress.source_runner import LeaseLost, SourceState
 from esb.engine.routing.component_services import BusServices
@@ -65,19 +64,29 @@ class Leases:
     _with_checkpoint: set[str] = field(default_factory=set)
     _borrowed: set[str] = field(default_factory=set)
 
-    def lease_source(self, source: str, spec: SourceSpec) -> AbstractAsyncContextManager[Share]:
+    def lease_source(self, state: SourceState) -> AbstractAsyncContextManager[Share]:
         """The lease of a source that runs on one node."""
+        source = state.name
+        spec = state.spec
         if spec.node is not None:
             return self.lease(source)
         if spec.is_sole_reader:
             return self.lease(source, can_wait=True, is_strict=True)
+        has_siblings = sum(other.may_reread for other in state.route.sources) > 1
         if spec.rereads is None and not self._services.registry.is_shipped(spec.component):
-            return self.lease(source, can_wait=True, may_borrow=source not in self._with_checkpoint)
-        return self.lease(source, can_wait=bool(spec.rereads))
+            may_borrow = source not in self._with_checkpoint
+            return self.lease(source, can_wait=True, may_borrow=may_borrow, has_siblings=has_siblings)
+        return self.lease(source, can_wait=bool(spec.rereads), has_siblings=has_siblings)
 
     @asynccontextmanager
     async def lease(
-        self, source: str, *, can_wait: bool = False, is_strict: bool = False, may_borrow: bool = False
+        self,
+        source: str,
+        *,
+        can_wait: bool = False,
+        is_strict: bool = False,
+        may_borrow: bool = False,
+        has_siblings: bool = False,
     ) -> AsyncIterator[Share]:
         """Runs the block at one node at a time, as long as the broker is connected. Raises EsbError when another node
         has taken over. With `can_wait`, a lease that another node held is not taken while the broker is unreachable.
@@ -87,7 +96,9 @@ class Leases:
         share = LeasedShare(self._broker, name)
         end = share.end
         try:
-            while not await self._acquire(name, source, can_wait=can_wait, is_strict=is_strict):
+            while not await self._acquire(
+                name, source, can_wait=can_wait, is_strict=is_strict, has_siblings=has_siblings
+            ):
                 share.is_borrowed = not await self._leave_to_holder(name, source, may_borrow=may_borrow)
                 if share.is_borrowed:
                     self._borrowed.add(source)
@@ -107,7 +118,7 @@ class Leases:
                 self._with_checkpoint.add(source)
             await self._broker.exclusive_locks.release(name)
 
-    async def _acquire(self, name: str, source: str, *, can_wait: bool, is_strict: bool) -> bool:
+    async def _acquire(self, name: str, source: str, *, can_wait: bool, is_strict: bool, has_siblings: bool) -> bool:
         """Returns whether the source may run. It may not if the broker is away, and another node had the lease."""
         locks, away, refused = self._broker.exclusive_locks, 0.0, 0.0
         while not locks.holds(name):
@@ -118,7 +129,7 @@ class Leases:
             elif can_wait and (
                 refused > CHECK_INTERVAL_S
                 or source in self._borrowed
-                or (away + CHECK_INTERVAL_S > BROKER_TIMEOUT_S and await self._was_elsewhere(source))
+                or (away + CHECK_INTERVAL_S > BROKER_TIMEOUT_S and await self._needs_group(source, has_siblings))
             ):
                 return False
             elif not is_strict and (away := away + CHECK_INTERVAL_S) > BROKER_TIMEOUT_S:
@@ -143,6 +154,12 @@ class Leases:
             await asyncio.sleep(BROKER_TIMEOUT_S)  # the holder connects again meanwhile, and keeps the lease
         self._broker.exclusive_locks.request(name)
         return not limit.expired()
+
+    async def _needs_group(self, source: str, has_siblings: bool) -> bool:
+        """One of several sources does not begin without the group, where its name may belong to another of them."""
+        if has_siblings and not await self._services.has_position(source):
+            return True
+        return await self._was_elsewhere(source)
 
     async def _was_elsewhere(self, source: str) -> bool:
         """Whether another node held the lease when this machine last asked, also before a restart."""
@@ -187,4 +204,4 @@ class NodePlacement:
     def _lease(self, state: SourceState) -> AbstractAsyncContextManager[Share]:
         if not state.spec.runs_on_one_node:
             return nullcontext(Share())
-        return self._leases.lease_source(state.name, state.spec)
+        return self._leases.lease_source(state)

@@ -16,12 +16,10 @@ partner, which repeats them at any node, so they stay shared.
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from pathlib import Path
 from typing import Final
 from uuid import uuid4
 
@@ -29,13 +27,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.ingress.ingress_context import ClosableAccept
+from esb.engine.register.own_ids import hash_body
 from esb.engine.store.sqlite import uid_index
 from esb.engine.store.store import Store
 from esb.features.cluster.nodes.read_ids import DIGEST_BYTES, Results
 from esb.message.guesses import note_guess
 from esb.message.ids import uid_of_source_id
 from esb.message.source_names import seed_at_source
-from esb.plugin.sources import Accepted, Body, Incoming, Share
+from esb.plugin.sources import Accepted, Incoming, Share
 
 MAX_BODIES: Final = 2000
 """Different bodies that a source remembers, and passes on with its position."""
@@ -53,21 +52,6 @@ class RecentBodies(OrderedDict[bytes, bytes]):
         if len(self) > MAX_BODIES:
             self.popitem(last=False)
         return first == name
-
-
-def _hash_file(path: Path) -> bytes:
-    try:
-        with path.open("rb") as file:
-            return hashlib.file_digest(file, "sha256").digest()
-    except OSError:
-        return b""  # the acceptor reports it
-
-
-async def _hash_body(body: Body) -> bytes:
-    """Empty for a stream, which can be read only once."""
-    if isinstance(body, Path):
-        return await asyncio.to_thread(_hash_file, body)
-    return hashlib.sha256(body).digest() if isinstance(body, bytes) else b""
 
 
 class SeedingAccept(Struct, frozen=True, kw_only=True):
@@ -140,7 +124,7 @@ class SeedingAccept(Struct, frozen=True, kw_only=True):
             self._note_missing_declaration()
         if not self._may_repeat():
             return uuid4().hex
-        digest = await _hash_body(message.body)
+        digest = await hash_body(message.body)
         is_identified = self.rereads or (bool(digest) and self.bodies.note(digest, message.source_id))
         return f"{message.source_id}#{digest.hex()}" if is_identified else uuid4().hex
 

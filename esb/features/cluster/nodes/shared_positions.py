@@ -36,7 +36,7 @@ from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
 from esb.features.cluster.nodes.plugin_ids import RecentBodies, SeedingAccept
 from esb.features.cluster.nodes.read_ids import ReadIds, SkippingAccept
-from esb.features.cluster.nodes.shared_register import SharedRegister
+from esb.features.cluster.nodes.shared_register import Misnamed, SharedRegister
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
 from esb.features.cluster.rabbitmq.interfaces import Broker, MarkBroker, MarkUnavailable, Rejected, Unconfirmed
 from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES
@@ -263,6 +263,8 @@ class SharedPosition:
             try:
                 await self._publish(is_holder, self.ids.take_recent())
                 failures, self.problem = 0, ""
+            except Misnamed:
+                self._state.changed.set()  # closes the source, and its next start reports the reason
             except _FAILURES as error:
                 if (failures := failures + 1) == 2:  # one failure may be the end of a connection
                     self.problem = describe(error)
@@ -315,7 +317,7 @@ class SharedPosition:
         )
 
     async def _read_broker(self) -> Position:
-        """Has the number 0 if the broker has no position. Raises MarkUnavailable."""
+        """Has the number 0 if the broker has no position. Raises MarkUnavailable or Misnamed."""
         await self._register.confirm(self._state.route.name)
         data = await self._broker.read_mark(self._source)
         try:

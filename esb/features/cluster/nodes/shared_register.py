@@ -11,12 +11,19 @@ import msgspec
 from esb.engine.cluster import GroupRegister
 from esb.engine.peers import Disconnected
 from esb.engine.register.matching import REGISTER_OWNER, Register, decode_register, find_renumbered, merge
+from esb.errors import EsbError
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable, Rejected, Unconfirmed
 
 log = logging.getLogger("esb.cluster")
 
 RETRY_DELAY_S = 5.0
+
+
+class Misnamed(EsbError):
+    """A source must not run here, because it would use the position and the message ids of another source."""
+
+    code = "S722"
 
 
 class SharedRegister(GroupRegister):
@@ -45,12 +52,12 @@ class SharedRegister(GroupRegister):
             self._has_news.set()
 
     async def confirm(self, route: str) -> None:
-        """Raises MarkUnavailable unless the sources of a route have the same names here as in the group. They may
-        differ if this node has chosen them without the broker."""
+        """Raises Misnamed unless the sources of a route have the same names here as in the group. They may
+        differ if this node has chosen them without the broker. Raises MarkUnavailable too."""
         if self._found is None:
             self._found = await self._read_broker()
         if route in find_renumbered(self._own, self._found):
-            raise MarkUnavailable(f"the group has other names for the sources of route {route}; restart this node")
+            raise Misnamed(f"the group has other names for the sources of route {route}; restart this node")
 
     async def run(self) -> None:
         """Adds each change to the record at the broker. Runs until cancelled."""

@@ -19,6 +19,7 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from msgspec.structs import replace
 from support.branches import Branches
+from support.feeds import Feeds
 from support.memory_broker import Cluster, MemoryBroker
 from support.nodes import BEGIN, Node, controlled
 from support.servers.rabbit import Rabbit
@@ -613,5 +614,69 @@ async def test_a_node_that_has_named_its_sources_alone_takes_no_position_of_anot
     monkeypatch.setattr(SharedRegister, "read", GroupRegister.read)
     async with shop.node("b", branches.route("y")) as node:
         await until(lambda: "other names for the sources of route sales" in caplog.text)
-        await until(node.accepted)
+        assert not await node.accepted()
     assert all(cluster.marks[name] == marks[name] for name in ("register", "route.sales"))
+
+
+@pytest.mark.parametrize("sources", ["yx", "y"])
+async def test_a_new_node_without_its_broker_skips_no_row_of_moved_sources(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, sources: str
+) -> None:
+    async def has_begun() -> bool:
+        return "stays with another node" in caplog.text or bool(await node.accepted())
+
+    branches = Branches(shop.folder)
+    branches.sell("xxx")
+    for earlier in ("xy", sources):
+        await sell_at(shop, branches, "a", earlier)
+    caplog.set_level("INFO", "esb.cluster")
+    monkeypatch.setattr("esb.features.cluster.nodes.leases.BROKER_TIMEOUT_S", 0.02)
+    with monkeypatch.context() as outage:
+        outage.setattr(MemoryBroker, "connected", False)
+        outage.setattr(MemoryBroker, "holds", lambda self, name: False)
+        outage.setattr(MemoryBroker, "read_mark", AsyncMock(side_effect=MarkUnavailable("away")))
+        async with shop.node("b", branches.route(sources)) as node:
+            await until(has_begun)
+            assert bool(await node.accepted()) == (sources == "y")
+            outage.undo()
+            await until(lambda: "other names for the sources of route sales" in caplog.text)
+            await until(lambda: not any(state.is_local for state in node.bus.inbound.sources))
+    branches.sell(sources)
+    async with shop.node("b", branches.route(sources)):
+        await until(lambda: len(set(shop.target.bodies)) == len(branches.sold))
+
+
+@pytest.fixture
+def feeds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Feeds:
+    feeds = Feeds(tmp_path)
+    monkeypatch.setattr("support.nodes.load_plugins", lambda: load_plugins(extra=[feeds]))
+    return feeds
+
+
+def feed_route(names: str) -> str:
+    sources = ", ".join(f'{{ feed = "{name}", placement = "every node" }}' for name in names)
+    return f'[route.sales]\nto = ["erp"]\nfrom = [{sources}]'
+
+
+async def test_checkpoints_that_a_node_has_saved_under_its_own_names_are_not_crossed(
+    shop: Shop, cluster: Cluster, feeds: Feeds, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with shop.node("a", feed_route("xy")):
+        await until(lambda: "register" in cluster.marks)
+    with monkeypatch.context() as outage:
+        outage.setattr(SharedRegister, "read", GroupRegister.read)
+        async with shop.node("b", feed_route("yx")):
+            for name in "xy":
+                await feeds.bring(name, name.encode(), checkpoint=name.encode())
+    async with shop.node("b", feed_route("yx")):
+        assert [await feeds.checkpoint(name) for name in "xy"] == [b"x", b"y"]
+    assert "S722" in caplog.text
+
+
+@pytest.mark.parametrize("body", [b"order", b"return"])
+async def test_two_queues_on_two_nodes_give_one_id_only_to_one_message(shop: Shop, feeds: Feeds, body: bytes) -> None:
+    async with shop.node("a", feed_route("xy")):
+        first = await feeds.bring("x", b"order")
+    async with shop.node("b", feed_route("xy")):
+        second = await feeds.bring("y", body)
+    assert (first.id == second.id) == (body == b"order")

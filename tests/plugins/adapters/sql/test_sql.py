@@ -708,7 +708,7 @@ async def test_a_source_whose_node_keeps_its_position_is_not_taken_over_without_
     monkeypatch.setenv("SQL_PASSWORD", PASSWORD)
 
     @asynccontextmanager
-    async def lease(self: Leases, name: str, *, can_wait: bool = False) -> AsyncIterator[None]:
+    async def lease(self: Leases, name: str, *, can_wait: bool = False, **_: bool) -> AsyncIterator[None]:
         asked.append(can_wait)
         yield await asyncio.Future()  # another node has it
 
