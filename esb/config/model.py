@@ -86,8 +86,8 @@ class ComponentSpec(Struct, frozen=True, kw_only=True):
 
     @property
     def main_value(self) -> Any:
-        """The value beside the component's key."""
-        return getattr(self.options, self.component.main)
+        """The value beside the component's key. It is empty for a target that the bus makes for itself."""
+        return getattr(self.options, self.component.main) if self.component.main else ""
 
     @property
     def source_fields(self) -> frozenset[str] | None:

@@ -34,5 +34,5 @@ def _fetches(spec: ComponentSpec) -> bool:
 
 
 def _uses_broker(spec: ComponentSpec, hosts: Sequence[tuple[str, int]]) -> bool:
-    remote = Remote.of_url(str(spec.main_value) if spec.component.main else "")
+    remote = Remote.of_url(str(spec.main_value))
     return (remote.host, remote.port) in hosts
