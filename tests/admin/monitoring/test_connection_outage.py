@@ -182,7 +182,9 @@ async def test_lookups_that_were_never_read_belong_to_their_connection(tmp_path:
 async def test_the_reason_of_a_source_is_read_only_without_a_code(
     bus: PageBus, reason: str, code: str, is_outage: bool
 ) -> None:
-    bus.harness.bus.services.health("route.files.1", "down", reason, code)
+    services = bus.harness.bus.services
+    await until(lambda: "route.files.1" in services.healths, "the report of the first poll")
+    services.health("route.files.1", "down", reason, code)
     [line] = list_problems(json.loads(await read(bus, "/status")))
     assert line.startswith("! Connection share is down") == is_outage
 
