@@ -134,7 +134,7 @@ def join_group(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clust
         running=node.positions,
         node_id=node.membership.local_id,
         has_home=lambda route: route in node.homes.groups,
-        services=setup.running.services,
+        current=setup.running,
     )
     setup.slots.wrap_source.append(with_positions.wrap_source)
     return replace(

@@ -32,6 +32,7 @@ from esb.engine.ingress.source_runner import SourceState, is_spare_worker, sourc
 from esb.engine.ingress.stored_problems import StoredProblem, read_problems, save_problems
 from esb.engine.peers import Disconnected
 from esb.engine.routing.component_services import BusServices
+from esb.engine.running_config import RunningConfig
 from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
 from esb.features.cluster.nodes.plugin_ids import RecentBodies, SeedingAccept
@@ -112,7 +113,7 @@ class PositionPlacement(Struct, frozen=True):
     position_of: Callable[[SourceState], SharedPosition]
     worker: int
     running: dict[str, SharedPosition]
-    services: BusServices
+    current: RunningConfig
     node_id: str
     has_home: Callable[[str], bool]
 
@@ -131,7 +132,7 @@ class PositionPlacement(Struct, frozen=True):
 
     def wrap_source(self, accept: ClosableAccept, state: SourceState, context: IngressContext) -> ClosableAccept:
         accept = self._with_skipping(accept, state)
-        if self.services.registry.is_shipped(state.spec.component):
+        if self.current.registry.is_shipped(state.spec.component):
             return accept
         position = self.running.get(state.name)
         return SeedingAccept(
@@ -139,7 +140,7 @@ class PositionPlacement(Struct, frozen=True):
             route=state.route.name,
             source=state.name,
             rereads=state.spec.rereads,
-            is_strict=lambda: self.services.config.is_strict(state.route.name),
+            is_strict=lambda: self.current.config.is_strict(state.route.name),
             is_on_every_node=not state.spec.runs_on_one_node,
             has_home=lambda: self.has_home(state.route.name),
             node_id=self.node_id,

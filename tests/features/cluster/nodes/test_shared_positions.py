@@ -263,6 +263,18 @@ async def test_a_guess_at_equal_items_is_a_notice_and_strict_keeps_their_ids_apa
     assert ("declare rereads" in str(status["information"])) == (not declared)
 
 
+async def test_strict_keeps_the_ids_apart_from_its_reload_on(shop: Shop, cluster: Cluster, monkeypatch: Any) -> None:
+    sell = install_till(shop, monkeypatch)
+    shop.begin += "strict = false\n"
+    async with shop.node("a") as node:
+        await node.take(node.bus.config.file.read_text().replace("strict = false", "strict = true"))
+        first = await sell()
+    cluster.marks = {}
+    async with shop.node("b"):
+        second = await sell()
+    assert first.id != second.id
+
+
 async def test_an_item_that_may_differ_has_one_id_at_all_nodes(shop: Shop, monkeypatch: Any) -> None:
     sell = install_till(shop, monkeypatch, placement="every node")
     shop.source = 'till = "amends"'
