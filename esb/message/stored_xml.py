@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 
-from esb.message.xml_document import XmlDocument
+from esb.message.xml_document import XmlDocument, list_strings
 from esb.message.xml_losses import Loss, Losses, Markup, confirm_losses
 
 
@@ -25,6 +26,16 @@ class StoredTree(XmlDocument, kw_only=True, eq=False):
 
     def find_losses(self, result: Markup, copied: Collection[str], inherited: Collection[str]) -> Iterator[Loss]:
         return confirm_losses(self.losses, result, copied, inherited)
+
+    def find_losses_in_texts(self, trees: list[Any], lossy: Collection[str]) -> Iterator[Loss]:
+        """The losses of `toXml` whose names are still in a tag, within a string of these trees."""
+        for loss in self.losses:
+            if not loss.is_in_text or loss.kind in lossy:
+                continue
+            names = "|".join(map(re.escape, loss.names))
+            pattern = f' (?:{names})="' if loss.kind == "attribute namespaces" else f"<(?:{names})[ />]"
+            if any(re.search(pattern, text) for text in list_strings(trees)):
+                yield loss
 
     def list_elements(self) -> list[Any]:
         elements: list[Any] = []
@@ -74,6 +85,6 @@ def join_losses(losses: Iterable[Loss]) -> Losses:
     """The losses as they are stored: each namespace once, with all its names."""
     joined: defaultdict[Loss, set[str]] = defaultdict(set)
     for loss in losses:
-        key = loss if loss.kind == "order" else Loss(loss.kind, (), loss.uri)
+        key = loss if loss.kind == "order" else loss._replace(names=())
         joined[key].update(loss.names)
-    return tuple(Loss(key.kind, tuple(sorted(names)), key.uri) for key, names in joined.items())
+    return tuple(key._replace(names=tuple(sorted(names))) for key, names in joined.items())

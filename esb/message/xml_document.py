@@ -101,8 +101,7 @@ class XmlDocument(Struct, kw_only=True, eq=False):
     def is_text_in(self, trees: list[Any]) -> bool:
         """Whether the document is within a string of these trees, where `toXml` has put it."""
         text = self.raw.decode(errors="replace").strip()
-        fields = [value for element in _objects_in(trees) for value in element.values()]
-        return any(isinstance(value, str) and text in value for value in _items_of([*trees, *fields]))
+        return any(text in value for value in list_strings(trees))
 
 
 class _NameIndex:
@@ -124,6 +123,11 @@ class _NameIndex:
         if letters:
             letters.difference_update(*(element for element in elements if id(element) in ids))
         return names - letters
+
+
+def list_strings(trees: list[Any]) -> list[str]:
+    fields = [value for element in _objects_in(trees) for value in element.values()]
+    return [value for value in _items_of([*trees, *fields]) if isinstance(value, str)]
 
 
 def _objects_in(trees: list[Any]) -> list[dict[str, Any]]:

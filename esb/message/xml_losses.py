@@ -16,6 +16,8 @@ class Loss(NamedTuple):
     kind: Literal["order", "attribute namespaces", "element namespaces"]
     names: Names
     uri: str = ""
+    is_in_text: bool = False
+    """It has happened in a string of `toXml`, which is stored with its tree."""
 
 
 Losses = tuple[Loss, ...]

@@ -74,8 +74,12 @@ def list_written_losses(message: Message) -> Losses:
     with extra_time(sum(len(document.raw) for document in documents) * EXTRA_S_PER_BYTE):
         for written in documents:
             copies = list(_list_copies(written, sources, ())) if written.is_written else []
+            if not copies:
+                continue
+            is_in_text = written.is_text_in([_tree_of(message), dict(message.local)])
             with suppress(DecodeError):
-                losses += _list_losses(copies, written.markup, sources) if copies else ()
+                found = _list_losses(copies, written.markup, sources)
+                losses += [loss._replace(is_in_text=is_in_text) for loss in found]
     return join_losses(losses)
 
 
@@ -99,6 +103,10 @@ def note_xml_losses(
     """Reports the losses in the `sent` body of a message, and in the `values` of its target. They hold the message only
     with `strict`, and only if the body `is_final`: otherwise it may still be repaired or converted."""
     documents = with_documents(message).documents
+    for stored in documents:
+        if isinstance(stored, StoredTree):
+            losses = stored.find_losses_in_texts([_tree_of(message), values], lossy)
+            _note_losses(losses, WORK.get().place, is_final=is_final)
     if len(documents) < 2:
         return
     sources = [document for document in documents if not document.is_written]
@@ -109,9 +117,18 @@ def note_xml_losses(
             result = _find_result(written, message, sent, values) if copies else None
             if result is None:
                 continue
-            work = replace(WORK.get(), place=written.place, is_strict=is_final and WORK.get().is_strict)
-            for loss in _first_of_each_kind(_list_losses(copies, result, sources)):
-                call_with(WORK, work, _note_loss, loss)
+            _note_losses(_list_losses(copies, result, sources), written.place, is_final=is_final)
+
+
+def _note_losses(losses: Iterator[Loss], place: tuple[str | int, ...], *, is_final: bool) -> None:
+    work = replace(WORK.get(), place=place, is_strict=is_final and WORK.get().is_strict)
+    for loss in _first_of_each_kind(losses):
+        call_with(WORK, work, _note_loss, loss)
+
+
+def _tree_of(message: Message) -> Any:
+    """The body, or the tree that it was written from."""
+    return message.body if message.tree is None else message.tree
 
 
 def _list_losses(copies: Sequence[_Copy], result: Markup, sources: Sequence[XmlDocument]) -> Iterator[Loss]:
@@ -142,7 +159,7 @@ def _list_copies(written: XmlDocument, sources: Sequence[XmlDocument], lossy: Co
 
 def _find_result(written: XmlDocument, message: Message, sent: bytes, values: Mapping[str, str]) -> Markup | None:
     """The XML that the receiver gets of a written document; None if it gets none."""
-    tree = message.body if message.tree is None else message.tree
+    tree = _tree_of(message)
     with suppress(DecodeError):
         if sent is written.raw or written.is_text_in([tree, values]):
             return written.markup

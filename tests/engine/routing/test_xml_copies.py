@@ -47,6 +47,8 @@ Note.Load = 'parseXml(raw).Cart.Load'
 Note.Load = 'local.echo.Cart.Load'
 [map.text]
 text = 'toXml({"Load": body.Cart.Load})'
+[map.texts]
+rows = '[{"text": toXml({"Load": body.Cart.Load})}]'
 [map.named]
 Note.Load.Title."@lang" = 'body.Cart.Load.Title["@lang"]'
 Note.Load.Title."#text" = 'body.Cart.Load.Title["#text"]'
@@ -70,6 +72,8 @@ WAYS = {
     "part": [READ, '{ split = "body.Cart.Load" }', '{ map = "part" }', WRITE],
     "parseXml": ['{ read = "text" }', '{ map = "parsed" }', WRITE],
     "toXml": [READ, '{ map = "text" }', '{ write = "json" }'],
+    "toXml and gather": [READ, '{ map = "text" }', GATHER, '{ write = "json" }'],
+    "toXml and split": [READ, '{ map = "texts" }', '{ split = "body.rows" }', ASK, '{ write = "json" }'],
     "response": [READ, CALL, '{ map = "asked" }', WRITE],
     "before a stop": [READ, MAP, CALL, WRITE],
     "gather": [READ, GATHER, MAP, WRITE],
@@ -138,6 +142,7 @@ async def test_a_new_root_or_a_changed_copy_is_checked_too(steps):
         [READ, MAP, '{ write = "json" }'],
         [READ, GATHER, MAP, '{ write = "json" }'],
         ['{ read = "xml", lossy = ["order", "namespaces"] }', CARRY, CARRIED, GATHER, WRITE],
+        [READ, '{ map = "text" }', GATHER, '{ set = { "body.text" = "1" } }', '{ write = "json" }'],
         [READ, SET, WRITE, READ, '{ write = "json" }'],
         [READ, '{ set = { "local.text" = "toXml(body)" } }', WRITE],
         [READ, '{ set = { "body.Cart.Load.More" = "1" } }', WRITE],
