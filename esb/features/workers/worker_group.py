@@ -103,15 +103,15 @@ class WorkerGroup:
             yield Share()
 
     def save_checkpoint(self, source: str, checkpoint: bytes) -> None:
-        """Saves the position of a source for the worker that runs it next. Only the first one needs an fsync: a worker
-        that resumes from an older position reads messages again, and they are recognised by their source message id."""
+        """Saves the position of a source for the worker that runs it next. A power cut may leave an older position.
+        The worker then reads messages again, and they are recognised by their source message id."""
         path = self.shared_file(source, "checkpoint")
         part = path.with_suffix(f".{uuid4().hex}")
         part.write_bytes(seal_for(path, checkpoint))
+        fsync_file(part)  # else a power cut can leave the new name without its content
         is_first = not path.exists()
         part.rename(path)
         if is_first or source == REGISTER_OWNER:  # an older register could give a name to another source
-            fsync_file(path)
             fsync_folder(path.parent)
 
     def read_checkpoint(self, source: str) -> bytes | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 from support.store_builders import NOW, accept, opened, settle
@@ -58,3 +59,17 @@ async def test_workers_know_the_position_of_a_source_from_before_there_were_work
     crew.save_checkpoint("timer", b"\x08")
     copy_source_positions(tmp_path, 2)
     assert crew.read_checkpoint("timer") == b"\x08"
+
+
+def test_a_position_is_on_disk_before_it_replaces_the_last_one(tmp_path: Path, monkeypatch) -> None:
+    copy_source_positions(tmp_path, 2)
+    crew = WorkerGroup(2, 2, tmp_path)
+    crew.save_checkpoint("timer", b"old")
+    synced = []
+
+    def record(descriptor: int) -> None:
+        synced.append((os.pread(descriptor, 9, 0), crew.read_checkpoint("timer")))
+
+    monkeypatch.setattr(os, "fsync", record)
+    crew.save_checkpoint("timer", b"new")
+    assert synced == [(b"new", b"old")]
