@@ -331,15 +331,18 @@ class Bus:
         await self.park_orphans()
         await self.outbound.order_waiting(self.services.environment)
         await self.cluster.node.start()
-        await self.cluster.membership.load(only_workers=not self.cluster.node.is_clustered)
+        is_clustered = self.cluster.node.is_clustered
+        await self.cluster.membership.load(only_workers=not is_clustered)
+        if not is_clustered:
+            await self._name_sources()  # before the lanes, which would deliver before a test has set up its doubles
         for lane in self.outbound.lanes.values():
             self.outbound.manager.start(lane)
         self.staged.start(self.tasks)
         start(self.pauses.connections.run(), name="pauses of connections")
         self.report_stopped()
         await self.cluster.node.wait_until_unique()
-        await self.inbound.register.start()
-        apply_pool_sizes(self.config, self.services.pools)  # the sources have their names only now
+        if is_clustered:
+            await self._name_sources()  # the broker has the names, and the lanes must not wait for it
         start(self.maintenance.run(), name="maintenance")
         await self.subscriptions.apply(self.config)
         if self.cluster.remote_topics is not None:
@@ -347,6 +350,11 @@ class Bus:
         for name, (route, source) in self.inbound.local_sources(self.config).items():
             self.inbound.start_source(name, route, source, self.pauses.for_source(route))
         start(self.cluster.membership.run(), name="membership")
+
+    async def _name_sources(self) -> None:
+        """Gives the sources their stored names, by which their pools know them too."""
+        await self.inbound.register.start()
+        apply_pool_sizes(self.config, self.services.pools)
 
     async def start_features(self) -> None:
         """Runs the steps and starts the tasks that the hook `esb_open` has added."""
