@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from datetime import datetime
 from itertools import islice, takewhile
-from threading import Thread
+from threading import Lock, Thread
 from typing import Any, Final, Protocol, TypeVar
 
 from esb_plugins.adapters.sql.columns import Column
@@ -64,6 +64,8 @@ class ThreadedDatabase:
         self._thread = ThreadPoolExecutor(1, "esb-sql")
         self._connection: Any = None
         self._cursor: Any = None
+        self._cursor_lock = Lock()
+        """Keeps the cursor open during its interruption. An ODBC driver would use freed memory."""
         self._must_begin = False
         self._is_closed = False
         self._was_cancelled = False
@@ -177,10 +179,9 @@ class ThreadedDatabase:
             await asyncio.shield(asyncio.wrap_future(closed))
 
     def _interrupt(self) -> None:
-        cursor = self._cursor
-        if cursor is not None:
-            with suppress(self._driver.error):
-                self._driver.interrupt(self._connection, cursor)
+        with self._cursor_lock, suppress(self._driver.error):
+            if self._cursor is not None:
+                self._driver.interrupt(self._connection, self._cursor)
 
     def _begin(self) -> None:
         self._driver.verify(self._connection)
@@ -207,7 +208,8 @@ class ThreadedDatabase:
                     self._begin()
                     return use(self._cursor)
                 finally:
-                    self._cursor = None
+                    with self._cursor_lock:
+                        self._cursor = None
 
         return await self._call(run)
 

@@ -1,0 +1,32 @@
+"""The interruption of a statement runs beside the thread of its connection."""
+
+import asyncio
+from threading import Event
+from unittest.mock import Mock
+
+from esb_plugins.adapters.sql.threaded import ThreadedDatabase
+from support.waiting import TIMEOUT_S, until
+
+
+async def test_a_cursor_is_not_closed_while_its_driver_interrupts_it():
+    """An ODBC driver would use the freed statement, and end the process."""
+    interrupted = Event()
+    closed = Event()
+    closed_too_early = []
+
+    def interrupt(connection, cursor):
+        interrupted.set()
+        closed_too_early.append(closed.wait(0.2))
+
+    cursor = Mock(close=closed.set, nextset=lambda: False)
+    cursor.execute.side_effect = lambda *_: Mock(rowcount=interrupted.wait(TIMEOUT_S))
+    connection = Mock(cursor=lambda: cursor)
+    driver = Mock(connect=lambda: (connection, None), interrupt=interrupt, error=OSError)
+    database = await ThreadedDatabase(driver).open()
+
+    running = asyncio.create_task(database.execute("CALL work()", ()))
+    await until(lambda: cursor.execute.called)
+    await database.close()
+    await running
+    await until(lambda: connection.close.called)
+    assert closed_too_early == [False]
