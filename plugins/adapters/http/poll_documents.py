@@ -18,8 +18,10 @@ from msgspec import Struct
 from esb import Context, Rejected, quoted
 
 MAX_SHOWN_CHARACTERS: Final = 200
-MAX_CODE_DIGITS: Final = 4
+_SHORT_NUMBER: Final = re.compile(r"-?\d{1,4}")
 """A longer number in a page is a time or an id, and no part of its form."""
+_LETTERED_CODE: Final = re.compile(r"[A-Z][A-Z_-]*\d{1,5}")
+"""Such as E401 or ORA-01017."""
 _WORD: Final = re.compile(r"[\w-]+")
 _NOTICE: Final = "notice "
 _ACKNOWLEDGED: Final = "acknowledged "
@@ -124,10 +126,14 @@ def _describe_fields(fields: Iterable[tuple[str, Any]]) -> Iterator[str]:
             yield from _describe_fields([(name, value[0])])
         else:
             text = str(value)
-            is_code = text.isdecimal() and len(text) <= MAX_CODE_DIGITS
+            is_code = name.lower().endswith("code") or _SHORT_NUMBER.fullmatch(text)
             yield f'{name} = "{text if is_code else _without_numbers(text)}"'
 
 
 def _without_numbers(text: str) -> str:
-    """Replaces each word that has a digit by `#`."""
-    return _WORD.sub(lambda word: "#" if any(map(str.isdigit, word[0])) else word[0], text)
+    """Replaces each word that has a digit by `#`, unless it is a code."""
+    return _WORD.sub(lambda word: "#" if _may_vary(word[0]) else word[0], text)
+
+
+def _may_vary(word: str) -> bool:
+    return any(map(str.isdigit, word)) and not _LETTERED_CODE.fullmatch(word)

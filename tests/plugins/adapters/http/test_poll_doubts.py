@@ -167,6 +167,22 @@ async def test_a_confirmed_page_stays_empty_and_an_error_with_its_names_does_not
         assert "D543" in await shop.problems()
 
 
+@pytest.mark.parametrize(
+    ("name", "empty", "error"),
+    [("result", "E100", "E401"), ("note", "see API-0100", "see API-0401"), ("errcode", 40100, 40401), ("rc", -1, -2)],
+)
+async def test_a_page_with_another_code_is_not_confirmed(shop: Shop, name: str, empty: object, error: object) -> None:
+    async with shop.running(WINDOW):
+        shop.build_page = lambda _: {name: empty}
+        await shop.poll(2)
+        await shop.confirm()
+        await shop.poll()
+        assert await shop.problems() == ""
+        shop.build_page = lambda _: {name: error}
+        await shop.poll()
+        assert "D543" in await shop.problems()
+
+
 async def test_a_whole_list_with_counted_pages_comes_with_each_poll(shop: Shop) -> None:
     async with shop.running('poll = "GET URL"\n' + COUNTED):
         await shop.poll(2)
