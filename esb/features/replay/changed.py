@@ -18,6 +18,7 @@ from esb.admin.access.redactor import masking_redactor
 from esb.admin.api.merge_rules import Latest, OldestFirst
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.failed_deliveries import DeliveryTrial, StoredItem, read_stored, try_stored
+from esb.admin.repair.comparison import has_old_value
 from esb.admin.request_parsing import parse_limit, parse_selection, parse_time
 from esb.admin.serializers import format_time
 from esb.admin.store.dead_letter_queries import Selection, read_keys
@@ -33,7 +34,6 @@ from esb.features.replay.handlers import ReplayStarted, describe_trial, start_re
 from esb.features.replay.job import BATCH_ITEMS
 from esb.features.replay.replaced import ReplacedValues
 from esb.features.replay.requests import ChangedRequest, ListingChanged, ResendChanged, ResendChangedRequest
-from esb.message.diff import changed_values
 
 MAX_COMPARED: Final = 10_000
 """The newest deliveries of each store that are compared."""
@@ -168,17 +168,6 @@ class _Search:
             return False
         went, was, now = (self._running.fields(one.outputs[0].body, one.outputs[0].media) for one in (sent, old, new))
         return old.verdict == "same" or has_old_value(went, was, now)
-
-
-def has_old_value(went: Any, was: Any, now: Any) -> bool:
-    """Whether a field that a change has replaced went out with its old value. None is a body without fields."""
-    if None in (went, was, now) or was == now:
-        return True
-    return bool(_changed_paths(was, now) - _changed_paths(was, went))
-
-
-def _changed_paths(old: Any, new: Any) -> set[str]:
-    return {path for path, _, _ in changed_values(old, new)}
 
 
 def _read_candidates(db: sqlite3.Connection, which: Selection, bounds: Mapping[str, object]) -> list[int]:

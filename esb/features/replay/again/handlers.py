@@ -11,14 +11,15 @@ from typing import Any, Final
 
 from esb.admin.access.redactor import masking_redactor
 from esb.admin.control_bus import ControlBus
+from esb.admin.repair.comparison import Difference, compare_requests, list_other_marks
+from esb.admin.repair.families import Family, Member
+from esb.admin.repair.kinds import Kind
+from esb.admin.repair.pairing import Pairing
 from esb.admin.request_parsing import SELECTION_OPTIONS, BadRequest, format_cursor, parse_cursor, parse_limit
 from esb.admin.serializers import format_time
 from esb.config.pseudonyms import build_mask
 from esb.engine.routing.purpose import previewing
-from esb.features.replay.again.comparison import Difference, compare_requests, list_other_marks
-from esb.features.replay.again.families import Family, Member
-from esb.features.replay.again.pairing import Pairing
-from esb.features.replay.again.report import AgainPreview, Finding, Kind
+from esb.features.replay.again.report import AgainPreview, Finding
 from esb.features.replay.again.search import Compared, Search
 from esb.features.replay.again.sending import ProcessingAgain, list_targets
 from esb.features.replay.changed import Change

@@ -5,12 +5,12 @@ from __future__ import annotations
 import csv
 import io
 from collections.abc import Mapping, Sequence
-from typing import Final, Literal, TypedDict
+from typing import Final, TypedDict
 
 from esb.admin.api.merge_rules import Cursors, Identity, Latest, OldestFirst, merge_values
+from esb.admin.repair.kinds import Kind
 from esb.message.csv_formulas import guard_cell
 
-Kind = Literal["different", "missing", "wrong", "withdrawn", "outdated", "left_out"]
 KIND_WORDS: Final[Mapping[Kind, str]] = {
     "different": "different",
     "missing": "missing",

@@ -14,6 +14,12 @@ from msgspec.structs import replace
 from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.resent_files import find_resent, read_letters
+from esb.admin.repair.comparison import Comparison, Difference, Rules, is_selected
+from esb.admin.repair.families import Family, Member, read_families, select_heads
+from esb.admin.repair.inputs import Inputs
+from esb.admin.repair.later_messages import LaterMessages
+from esb.admin.repair.pairing import Wanted
+from esb.admin.repair.rows import check_row, divide_head
 from esb.admin.request_parsing import parse_selection, parse_time
 from esb.admin.store.message_queries import key_spellings
 from esb.config.route_graph import RouteGraph
@@ -22,12 +28,6 @@ from esb.engine.routing.purpose import planning_with
 from esb.engine.store.outbox.ages import age_reader
 from esb.engine.store.outbox.newer_values import HOME_MOVED, NewerValues, Outdated, Planned, read_departures
 from esb.errors import BodyDamaged
-from esb.features.replay.again.comparison import Comparison, Difference, Rules, is_selected
-from esb.features.replay.again.families import Family, Member, read_families, select_heads
-from esb.features.replay.again.inputs import Inputs
-from esb.features.replay.again.later_messages import LaterMessages
-from esb.features.replay.again.pairing import Wanted
-from esb.features.replay.again.rows import check_row, divide_head
 from esb.features.replay.changed import TIME_STEP_S, Change
 from esb.features.replay.job import BATCH_ITEMS
 from esb.message.topic_names import TOPIC_PREFIX

@@ -20,14 +20,14 @@ from msgspec.structs import replace
 
 from esb.admin.changes.config_versions import withdraw_rows
 from esb.admin.control_bus import ControlBus
+from esb.admin.repair.families import read_version
+from esb.admin.repair.repairs import Repair, list_repairs
 from esb.admin.store.replay import Selected, read_deliveries
 from esb.engine.store.outbox.facts import IS_ASKING, IS_NOT_IN_TURN, PLAN_AGAIN
 from esb.engine.store.outbox.reentry import PlanAgain, Update, Withdraw, reenter
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.selects import select_value
 from esb.features.replay import records
-from esb.features.replay.again.families import read_version
-from esb.features.replay.again.repairs import Repair, list_repairs
 from esb.features.replay.again.search import Compared, Search
 from esb.features.replay.job import POLL_S, Ended, Groups, check_halts
 

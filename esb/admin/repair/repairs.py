@@ -6,14 +6,14 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from esb.admin.repair import rows
+from esb.admin.repair.comparison import Difference, list_other_marks
+from esb.admin.repair.families import Family, Member, Sent
+from esb.admin.repair.pairing import Start, Wanted
 from esb.config.model import Config
 from esb.engine.store.outbox.reentry import Add, Output, PlanAgain, Replay, Update, Withdraw
 from esb.engine.store.outbox.rows import DeliveryParams
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
-from esb.features.replay.again import rows
-from esb.features.replay.again.comparison import Difference, list_other_marks
-from esb.features.replay.again.families import Family, Member, Sent
-from esb.features.replay.again.pairing import Start, Wanted
 from esb.groups import group_by
 from esb.message.delivery_marks import PAIR_KEY, PROCESSED_KEY, RESPONSE_ROUTE_KEY, VARIABLES_KEY
 from esb.message.joined_rows import read_part_rows

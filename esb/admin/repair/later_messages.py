@@ -12,6 +12,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from esb.admin.repair.comparison import Difference
+from esb.admin.repair.families import Family
 from esb.config.model import Config
 from esb.engine.store.encryption.statements import any_form
 from esb.engine.store.outbox.ages import age_reader
@@ -19,8 +21,6 @@ from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.rows import keyed_rows
 from esb.engine.store.outbox.value_index import has_later_message
-from esb.features.replay.again.comparison import Difference
-from esb.features.replay.again.families import Family
 from esb.groups import group_pairs
 from esb.message.joined_rows import ANY_KEY
 

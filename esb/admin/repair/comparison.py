@@ -5,20 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import chain
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.repair.families import Family, Member, Sent
+from esb.admin.repair.inputs import DELETED, Inputs
+from esb.admin.repair.kinds import Kind
+from esb.admin.repair.pairing import HELD, WHOLE_LIST, Pairing, Routes, Stored, Wanted
 from esb.admin.store.dead_letter_queries import Selection
 from esb.config.model import Config
 from esb.dry_run.request_changes import RequestChange
 from esb.engine.store.records import NewDelivery, StoredDelivery
-from esb.features.replay.again.families import Family, Member, Sent
-from esb.features.replay.again.inputs import DELETED, Inputs
-from esb.features.replay.again.pairing import HELD, WHOLE_LIST, Pairing, Routes, Stored, Wanted
-from esb.features.replay.again.report import Kind
-from esb.features.replay.changed import has_old_value
 from esb.message.delivery_marks import PROCESSED_KEY, planned_values
+from esb.message.diff import changed_values
 from esb.message.message import HOPS_HEADER
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.component import ListKey
@@ -295,3 +296,14 @@ def _may_be_same_system(config: Config, old: str, new: str) -> bool:
         return True
     members = config.targets[new].members if new in config.targets else ()
     return bool({old, *config.targets[old].members} & {new, *members})
+
+
+def has_old_value(went: Any, was: Any, now: Any) -> bool:
+    """Whether a field that a change has replaced went out with its old value. None is a body without fields."""
+    if None in (went, was, now) or was == now:
+        return True
+    return bool(_changed_paths(was, now) - _changed_paths(was, went))
+
+
+def _changed_paths(old: Any, new: Any) -> set[str]:
+    return {path for path, _, _ in changed_values(old, new)}

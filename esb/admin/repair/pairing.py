@@ -13,6 +13,8 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.repair.families import MEMBER_ORIGINS, Family, Member, Sent, is_made_by_steps, part_of
+from esb.admin.repair.inputs import DELETED, Inputs, LeftOut, check_plan, has_body, has_same_input
 from esb.config.route_graph import RouteGraph
 from esb.config.tools.affected_routes import targets_behind
 from esb.dry_run.differences import FAILED_STATES
@@ -21,8 +23,6 @@ from esb.dry_run.seen_messages import SeenMessages
 from esb.dry_run.stale_inputs import may_get_other_reply
 from esb.engine.staged.resume import decisions_of, read_body
 from esb.engine.store.records import NewDelivery, NewMessage, has_unplanned
-from esb.features.replay.again.families import MEMBER_ORIGINS, Family, Member, Sent, is_made_by_steps, part_of
-from esb.features.replay.again.inputs import DELETED, Inputs, LeftOut, check_plan, has_body, has_same_input
 from esb.groups import group_by
 from esb.message.caller_rules import CALLER_HEADER
 from esb.message.delivery_marks import LISTED_KEY, PAIR_KEY, PROCESSED_KEY

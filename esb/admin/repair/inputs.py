@@ -8,13 +8,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from esb.admin.held.sent_requests import RequestComparison
+from esb.admin.repair.families import Member
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.step_runner import PlanListener
 from esb.engine.staged.resume import read_body
 from esb.engine.store.records import NewMessage
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import NotReady
-from esb.features.replay.again.families import Member
 from esb.message.delivery_marks import VARIABLES_KEY
 
 MAX_BODY_BYTES: Final = 100_000_000

@@ -6,14 +6,14 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from esb.admin.repair.comparison import Difference, list_other_marks
+from esb.admin.repair.families import Family, Member, Sent
+from esb.admin.repair.inputs import has_body
 from esb.config.model import Config
 from esb.engine.staged.resume import decisions_of, read_body
 from esb.engine.staged.row_parts import divide_part
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.engine.store.staged.left_rows import keys_of_row
-from esb.features.replay.again.comparison import Difference, list_other_marks
-from esb.features.replay.again.families import Family, Member, Sent
-from esb.features.replay.again.inputs import has_body
 from esb.groups import group_by
 from esb.message.ids import derived_uid
 from esb.message.joined_rows import ANY_KEY, DeliveryRows, join_bodies, read_part_rows

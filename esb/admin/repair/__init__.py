@@ -1,0 +1,1 @@
+"""Says what a stored delivery should be now, for all repairs. Begin with `comparison.py`."""
