@@ -137,7 +137,7 @@ tests:
           - exp_labels: {severity: warn, target: erp}
             exp_annotations:
               summary: erp has new dead letters
-              do: esb dead list
+              do: esb held list
       - {alertname: EsbDeadLettersGrow, eval_time: 40m, exp_alerts: []}
       - alertname: EsbParkedGrow
         eval_time: 10m
@@ -145,7 +145,7 @@ tests:
           - exp_labels: {severity: warn, target: erp}
             exp_annotations:
               summary: erp has new parked deliveries
-              do: esb parked list
+              do: esb held list
       - {alertname: EsbParkedGrow, eval_time: 40m, exp_alerts: []}
       - alertname: EsbQueueGone
         eval_time: 10m
@@ -168,7 +168,7 @@ tests:
           - exp_labels: {severity: warn, route: orders}
             exp_annotations:
               summary: Route orders has quarantined messages
-              do: esb quarantine list
+              do: esb held list
       - {alertname: EsbMessagesQuarantined, eval_time: 10m, exp_alerts: []}
       - alertname: EsbMessagesParked
         eval_time: 5m
@@ -176,7 +176,7 @@ tests:
           - exp_labels: {severity: warn, route: orders}
             exp_annotations:
               summary: Route orders has parked messages
-              do: esb parked list
+              do: esb held list
       - {alertname: EsbMessagesParked, eval_time: 10m, exp_alerts: []}
       - alertname: EsbMessagesDead
         eval_time: 5m
@@ -184,7 +184,7 @@ tests:
           - exp_labels: {severity: warn, route: orders}
             exp_annotations:
               summary: Route orders has dead messages
-              do: esb dead list
+              do: esb held list
       - {alertname: EsbMessagesDead, eval_time: 10m, exp_alerts: []}
   - name: Outdated items need nobody, but the next one does
     interval: 5m
@@ -213,7 +213,7 @@ tests:
           - exp_labels: {severity: warn, route: orders}
             exp_annotations:
               summary: Route orders has dead messages
-              do: esb dead list
+              do: esb held list
   - name: Lost log lines, refused logins and an overdue review
     interval: 5m
     input_series:

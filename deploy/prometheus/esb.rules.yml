@@ -84,7 +84,7 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "{{ $labels.target }} has new dead letters"
-          do: esb dead list
+          do: esb held list
       - alert: EsbParkedGrow
         expr: >-
           max by (target) (delta(esb_parked[15m])) > 0 unless
@@ -92,7 +92,7 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "{{ $labels.target }} has new parked deliveries"
-          do: esb parked list
+          do: esb held list
       - alert: EsbMessagesQuarantined
         expr: >-
           sum by (route) (esb_quarantined_messages) > 0 unless
@@ -100,7 +100,7 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "Route {{ $labels.route }} has quarantined messages"
-          do: esb quarantine list
+          do: esb held list
       - alert: EsbMessagesParked
         expr: >-
           sum by (route) (esb_parked_messages) > 0 unless
@@ -108,7 +108,7 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "Route {{ $labels.route }} has parked messages"
-          do: esb parked list
+          do: esb held list
       - alert: EsbMessagesDead
         expr: >-
           sum by (route) (esb_dead_messages) > 0 unless
@@ -116,7 +116,7 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "Route {{ $labels.route }} has dead messages"
-          do: esb dead list
+          do: esb held list
       - alert: EsbLogLinesLost
         expr: max by (instance) (esb_log_lines_lost) > 0
         labels: {severity: warn}

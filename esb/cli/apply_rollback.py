@@ -218,7 +218,7 @@ def _finish_change(file: Path | None, response: Applied, update: bool | None, wh
     print_lines(response.get("leftovers", ()), prefix="! ", err=True)  # an older bus has none
     for item in response["back"]:
         homeless = counted(item["homeless"], "delivery is", "deliveries are")
-        result = f"{homeless} parked for {item['target']}, which exists again"
+        result = f"{homeless} held for {item['target']}, which exists again"
         print_line(f"! {result}: {release_command([item])}", err=True)
     offer_update(file, [item["target"] for item in response["waiting"]], update, why)
     print_next({"next": release_command(response["back"])})

@@ -88,7 +88,7 @@ def _with_verbs(group: click.Group, kind: str) -> click.Group:
 
 
 def list_command(kind: str) -> click.Command:
-    """`esb dead list`."""
+    """`esb held list`."""
 
     @click.command("list", epilog=f"Example: esb {kind} list --fail-if-any")
     @selection_options
@@ -117,7 +117,7 @@ def list_command(kind: str) -> click.Command:
             print_line(f"! {warning}")
         _print_contacts([*groups[:limit], *found], err=True)
         ids = [item["id"] for item in found]
-        print_next({"next": next_list_command(kind, {"ids": ids} if single else request, ids)})
+        print_next({"next": next_list_command({"ids": ids} if single else request, ids)})
         if fail_if_any and found:
             raise CommandError(f"{total} {'item is' if total == 1 else 'items are'} {STATE_OF_KIND[kind]}", 1)
 
@@ -125,7 +125,7 @@ def list_command(kind: str) -> click.Command:
 
 
 def show_command(kind: str) -> click.Command:
-    """`esb dead show`."""
+    """`esb held show`."""
 
     @click.command("show", epilog=f"Example: esb {kind} show ID; esb {kind} show --since 2025-03-01 --json")
     @selection_options
@@ -149,7 +149,7 @@ def show_command(kind: str) -> click.Command:
 
 
 def release_command(kind: str) -> click.Command:
-    """`esb dead release`."""
+    """`esb held release`."""
 
     @click.command("release", epilog=f"Example: esb {kind} release ID")
     @selection_options
@@ -170,7 +170,7 @@ def release_command(kind: str) -> click.Command:
 
 
 def discard_command(kind: str) -> click.Command:
-    """`esb dead discard`."""
+    """`esb held discard`."""
 
     @click.command("discard", epilog=f'Example: esb {kind} discard ID --reason "a test order"')
     @selection_options
@@ -185,11 +185,11 @@ def discard_command(kind: str) -> click.Command:
 
 
 def waive_command(kind: str) -> click.Command:
-    """`esb quarantine waive`."""
+    """`esb held waive`."""
 
     @click.command("waive", epilog=f'Example: esb {kind} waive ID --rule body.total --why "agreed with the sender"')
     @selection_options
-    @click.option("--rule", required=True, help="The rule or the field, as in esb quarantine list.")
+    @click.option("--rule", required=True, help="The rule or the field, as in esb held list.")
     @click.option("--why", "--reason", "why", required=True, help="The reason; it is stored with your name.")
     @overwrite_option
     @config_option
@@ -216,9 +216,7 @@ def waive_command(kind: str) -> click.Command:
         failed = [item for item in response.get("held_again", ()) if item["kind"] != "quarantine"]
         check_setbacks(kind, failed, response.get("outdated", []))
         if not response["waived"]:
-            raise CommandError(
-                f"no selected message is quarantined because of {rule}: esb {kind} show lists the rules", 1
-            )
+            raise CommandError(f"no selected message is held because of {rule}: esb held show ID lists the rules", 1)
         print_next(response)
 
     return waived

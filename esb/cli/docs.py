@@ -26,7 +26,7 @@ _REFERENCE: Final = MANUAL / "reference"
 _LINK: Final = re.compile(r"!?\[([^\[\]]*)\]\(([^)#:\s]*)(?:#[^)]*)?\)")
 """A link within the manual: its label and its path."""
 _HEADING: Final = re.compile(r"#+ (?:esb ([a-z -]+)|(?:Step |Login )?`\[*(\w+))")
-"""The name in a heading such as "esb dead show ID", "Step `map`" or "`[retry.NAME]`"."""
+"""The name in a heading such as "esb held show ID", "Step `map`" or "`[retry.NAME]`"."""
 _HTML: Final = re.compile(r'^<!--.*-->\n+|<a id="[^"]*"></a>\n?', re.MULTILINE)
 
 

@@ -32,7 +32,7 @@ Form = Literal["original", "failing", "release"]
 
 
 def export_command(kind: str) -> click.Command:
-    """`esb dead export`."""
+    """`esb held export`."""
 
     @click.command("export", epilog=f"Example: esb {kind} export ID > order.xml; esb {kind} export --all -o {kind}")
     @selection_options
@@ -124,7 +124,7 @@ def body_text(body: BodyJson | None) -> str:
 
 
 def edit_command(kind: str) -> click.Command:
-    """`esb dead edit`."""
+    """`esb held edit`."""
 
     @click.command("edit", epilog=f"Example: esb {kind} edit ID mended.xml")
     @selection_options
@@ -169,7 +169,7 @@ def _edit_all(
             counts["edited" if edited else "unchanged"] += 1
         else:
             counts["absent"] += 1
-    return {**counts, "next": f"esb {kind} list"}
+    return {**counts, "next": "esb held list"}
 
 
 def _print_edited(response: Mapping[str, object]) -> None:

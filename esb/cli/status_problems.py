@@ -69,7 +69,7 @@ def next_command(response: BusStatus) -> str:
     ]
     failing = ["esb waiting"] if any(item["failing"] for item in targets) else []
     unbalanced = [] if response.get("totals_balance", True) else ["esb account"]
-    held = [f"esb {kind} list" for kind in QUEUES if any(item.held == kind for item in find_problems(response))]
+    held = ["esb held list"] if any(item.held for item in find_problems(response)) else []
     own = [item["command"] for item in response["problems"] if "command" in item]
     alerts = [item["command"] for item in response.get("alerts", ())]
     outages = [item.command for item in find_problems(response) if item.parts]
@@ -78,9 +78,7 @@ def next_command(response: BusStatus) -> str:
 
 
 def _halt_command(target: TargetStatus) -> str:
-    """The first command for a halted target. A retry policy may park rejected deliveries, and an operator may have
-    handled all of them already."""
+    """The first command for a halted target. An operator may have handled all its rejected deliveries already."""
     command, name = target["halt"]["type"] if target["halt"] else "", target["name"]
-    if not command.startswith("esb dead list") or target["dead"]:
-        return command
-    return f"esb parked list --target {name}" if target["parked"] else f"esb resume target {name}"
+    is_handled = command.startswith("esb held list") and not (target["dead"] or target["parked"])
+    return f"esb resume target {name}" if is_handled else command

@@ -289,11 +289,11 @@ class Demo:
         esb("dead", "replay", "--since", since, "--through", "now")
         if self.taken(self.shop)[f"X{TRIED[0]}"]["customer"] != "ACME":
             raise SystemExit("the order should have arrived with its customer")
-        say("   The shop has refused a wrong order. It is sent again with the right customer (esb dead replay).")
+        say("   The shop has refused a wrong order. It is sent again with the right customer (esb held replay).")
 
     def dead_letter(self) -> None:
         (group,) = json.loads(esb("dead", "list", "--json"))["groups"]
-        say("7. The shop also refused an order of a new customer. esb keeps it as a dead letter (esb dead list):")
+        say("7. The shop also refused an order of a new customer. esb keeps it as a dead letter (esb held list):")
         say(f"       the shop {group['reason']}: {json.loads(group['answer'])['error']}")
         if "X5" in self.taken(self.shop):
             raise SystemExit("the order of an unknown customer should have been refused")

@@ -121,13 +121,13 @@ def test_a_dead_delivery_is_shown_with_all_that_is_known_of_it(shop: Shop) -> No
     assert shown["table"] == shop.json("status")["hash"]
     assert [item["n"] for item in shown["history"]] == [1]
     assert "already exists" in shown["history"][0]["said"]["text"]
-    assert f"esb dead edit {name} FILE" in shown["next"]
+    assert f"esb held edit {name} FILE" in shown["next"]
     assert (shown["edited"], shown["note"]) == (None, "")
     text = shop.call("dead", "show", name)
     for words in (
         '{"total": 2}', '{"total":4}', "step: deliver, class: permanent, D471 at target.strict", shown["table"][:12],
-        "  1. ", "next: the target rejected it: fix the configuration, then esb dead replay --target strict --through now --diff; "
-        f"or correct only this one: esb dead edit {name} FILE, then esb dead release {name}",
+        "  1. ", f"next: the target rejected it: fix the configuration, then esb held replay {name} --through now --diff; "
+        f"or correct the message: esb held edit {name} FILE, then esb held release {name}",
     ):  # fmt: skip
         assert words in text.output
 
@@ -157,7 +157,7 @@ def test_a_quarantined_message_shows_what_it_was_at_the_step_that_failed_r20(sho
     assert shown["original"]["text"] == '{"total": 7}'
     assert json.loads(shown["failing"]["text"]) == {"total": 14}
     assert shown["errors"][0]["place"] == "body.total"
-    assert shown["next"].startswith(f"esb quarantine edit {name} FILE")
+    assert shown["next"].startswith(f"esb held edit {name} FILE")
     broken = shop.send("checked", "{")
     (shown,) = shop.json("quarantine", "show", broken)["letters"]
     assert (shown["step"], shown["class"], shown["failing"]["text"]) == ("read", "decode", "{")
@@ -208,10 +208,10 @@ def test_every_list_ends_with_the_command_that_gives_the_ids_and_then_shows_one(
     names = shop.dead('{"total": 1}', '{"total": 2}')
     listed = shop.call("dead", "list", "--target", "strict")
     assert listed.stdout.startswith("2\torders\tstrict\t")
-    assert listed.stderr == f"next: esb dead list --target strict --all {shop.option}\n"
+    assert listed.stderr == f"next: esb held list --target strict --all {shop.option}\n"
     ids = shop.call(*listed.stderr.split()[2:])
     assert [line.split("\t")[0] for line in ids.stdout.splitlines()] == names
-    assert ids.stderr == f"next: esb dead show {names[0]} {shop.option}\n"
+    assert ids.stderr == f"next: esb held show {names[0]} {shop.option}\n"
     assert shop.call(*ids.stderr.split()[2:]).stdout.startswith(names[0])
     group = shop.json("dead", "list")["groups"][0]["group"]
     assert all(shlex.split(line)[-1] == group for line in (listed.stdout, *ids.stdout.splitlines())), "ready to paste"
@@ -305,12 +305,11 @@ def test_the_suggested_commands_for_bad_data_waive_or_release_it(shop: Shop, tmp
     name = shop.send("checked", '{"total": 7}')
     output = shop.call("quarantine", "show", name)
     assert output.stderr.endswith(
-        f"; or accept it as it is: esb quarantine waive {name} --rule body.total --why REASON"
-        f" (each with {shop.option})\n"
+        f"; or accept it as it is: esb held waive {name} --rule body.total --why REASON (each with {shop.option})\n"
     )
     (tmp_path / "mended.json").write_text('{"total": 5}')
     assert shop.call("quarantine", "edit", name, str(tmp_path / "mended.json"), "--why", "a slip").exit_code == 0
-    assert shop.call("quarantine", "show", name).stderr == f"next: esb quarantine release {name} {shop.option}\n"
+    assert shop.call("quarantine", "show", name).stderr == f"next: esb held release {name} {shop.option}\n"
     assert "1 dead again\n" in shop.call("quarantine", "release", name).stderr, "it passes, and its target refuses it"
     again = shop.call("quarantine", "release", name)
     assert (again.exit_code, again.stderr) == (1, f"no selected item is quarantined: esb messages show {name}\n")

@@ -186,13 +186,13 @@ def test_a_review_day_that_is_past_or_no_date_is_a_warning(tmp_path: Path, day: 
 
 
 def test_unchanged_content_is_not_advised_for_a_replay(shop: CommandBus) -> None:
-    assert shop.json("dead", "replay", "--all", "--diff")["next"].startswith("esb dead show ")
+    assert shop.json("dead", "replay", "--all", "--diff")["next"].startswith("esb held show ")
 
 
 def test_a_failing_target_comes_before_dead_letters(shop: CommandBus) -> None:
 
     status = shop.json("status")
-    assert next_command(status) == "esb dead list"
+    assert next_command(status) == "esb held list"
     status["targets"][1]["failing"] = "connection refused"
     assert next_command(status) == "esb waiting"
 

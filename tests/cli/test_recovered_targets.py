@@ -77,10 +77,10 @@ def test_deliveries_parked_for_a_target_that_is_back_are_reported_and_released_r
     shop.write(HEAD + ROUTE % "wms")
     assert shop.call("apply", shop.json("plan")["hash"]).exit_code == 0
     block_until(lambda: "! target.erp has parked deliveries: 2" in shop.output_lines("status"))
-    assert shop.output_lines("status")[-1] == f"next: esb parked list {shop.option}"
+    assert shop.output_lines("status")[-1] == f"next: esb held list {shop.option}"
     output = shop.output_lines("rollback")
-    assert "! 2 deliveries are parked for erp, which exists again: esb parked release --target erp" in output
-    assert output[-1] == f"next: esb parked release --target erp {shop.option}"
+    assert "! 2 deliveries are held for erp, which exists again: esb held release --target erp" in output
+    assert output[-1] == f"next: esb held release --target erp {shop.option}"
     assert "any more" not in " ".join(shop.output_lines("parked", "list")), "it has one again"
     assert shop.follow(output)[0] == "2 released"
     assert shop.call("resume", "target", "erp").exit_code == 0
@@ -94,7 +94,7 @@ def test_a_target_that_paused_itself_is_shown_so_by_every_command(shop: Shop) ->
         (shop.folder / "erp" / name).touch()
     dead = shop.send("a", "b", "c")
     block_until(lambda: len(shop.json("dead", "list")["deliveries"]) == 3)
-    block_until(lambda: shop.output_lines("status")[-1] == f"next: esb dead list --target erp {shop.option}")
+    block_until(lambda: shop.output_lines("status")[-1] == f"next: esb held list --target erp {shop.option}")
     (line,) = [line for line in shop.output_lines("status") if line.startswith("! target.erp is ")]
     assert line.startswith("! target.erp is paused by the bus: 3 messages rejected in a row: ")
     assert "fix the target, then esb resume target erp" in line
@@ -102,7 +102,7 @@ def test_a_target_that_paused_itself_is_shown_so_by_every_command(shop: Shop) ->
         output = shop.output_lines(*words)
         assert output[0] == "0 deliveries are sent now"
         assert output[1].startswith("! nothing is sent: paused by the bus: 3 messages rejected in a row: ")
-        assert output[-1] == f"next: esb dead list --target erp {shop.option}"
+        assert output[-1] == f"next: esb held list --target erp {shop.option}"
     ended = shop.call("dead", "replay", "--target", "erp", "--through", "now")
     assert (ended.exit_code, ended.stdout) == (1, "")
     assert ended.stderr.startswith("erp accepts nothing now, paused by the bus: 3 messages rejected in a row: ")

@@ -55,11 +55,13 @@ class History(WithNext):
 
 
 class RestoredTarget(TypedDict):
-    """A target that exists again. Of its `parked` deliveries, `homeless` were parked because it was removed."""
+    """A target that exists again. Of its `parked` deliveries, `homeless` were parked because it was removed.
+    `held` includes its dead letters."""
 
     target: Identity[str]
     homeless: int
     parked: int
+    held: int
 
 
 class Applied(WithNext):
@@ -158,8 +160,8 @@ async def roll_back_config(control: ControlBus, request: RollbackRequest) -> Rol
 async def _describe_change(bus: Bus, before: Config, plan: Plan) -> Applied:
     parked = await bus.store.query(dead_letter_queries.count_without_target)
     restored: list[RestoredTarget] = [
-        {"target": name, "homeless": orphaned, "parked": count}
-        for name, (orphaned, count) in parked.items()
+        {"target": name, "homeless": orphaned, "parked": count, "held": held}
+        for name, (orphaned, count, held) in parked.items()
         if name in bus.config.targets
     ]
     return {

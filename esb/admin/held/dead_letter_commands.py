@@ -151,7 +151,7 @@ async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
         "groups": [],
         "deliveries": [],
         "messages": [],
-        "next": next_list_command(kind, request, [item.id for item in rows]),
+        "next": next_list_command(request, [item.id for item in rows]),
     }
     for group in groups:
         shown = group_json(group, redactor)
@@ -184,7 +184,7 @@ async def show_held(control: ControlBus, request: HeldDetailsRequest) -> HeldPag
     node = control.access.node
     after = parse_cursor(request, node)
     if after is None:
-        return {"letters": [], "after": None, "next": f"esb {kind} list"}
+        return {"letters": [], "after": None, "next": "esb held list"}
     rows = await control.query(dead_letter_queries.read_dead_letters, kind, selection, limit=limit, after=after)
     redactor = await control.redactor(request, f"{kind} {' '.join(item.id for item in rows)}")
     cut = None if request.get("body") else PREVIEW_BYTES
@@ -201,7 +201,7 @@ async def show_held(control: ControlBus, request: HeldDetailsRequest) -> HeldPag
         next(item for item in items if item["id"] == message.uid)["release"] = preview
     is_last = selection.ids or len(rows) < limit
     cursor = None if is_last else format_cursor(node, dead_letter_queries.last_rows(rows, after))
-    return {"letters": items, "after": cursor, "next": items[0]["next"] if items else f"esb {kind} list"}
+    return {"letters": items, "after": cursor, "next": items[0]["next"] if items else "esb held list"}
 
 
 async def release_held(control: ControlBus, request: ReleaseRequest) -> Released:
@@ -295,7 +295,7 @@ def parse_outputs(text: str) -> Sequence[EncodedOutput]:
     try:
         return _decode_outputs(base64.b64decode(text, validate=True)) if text else []
     except (ValueError, msgspec.DecodeError) as error:
-        raise BadRequest(f"the output is not from esb dead replay: {error}") from None
+        raise BadRequest(f"the output is not from esb held replay: {error}") from None
 
 
 async def write_outputs(control: ControlBus, outputs: Sequence[EncodedOutput]) -> Sequence[Output]:
@@ -331,7 +331,7 @@ async def waive_rule(control: ControlBus, request: WaiveRequest) -> Waived:
     release = await RunningRelease.begin(control, request, action)
     for some in in_batches(messages):
         await release.send([PlanAgain(row, waived=rule) for row in await release.leave_needless(some)])
-    response: Waived = {"waived": release.count, "left": len(messages) - release.count, "next": "esb quarantine list"}
+    response: Waived = {"waived": release.count, "left": len(messages) - release.count, "next": "esb held list"}
     release.report(response, (await release.find_held_again({}))[0])
     await release.report_dropped(response)
     warnings = release.list_warnings()
@@ -366,7 +366,7 @@ async def _replace_body(control: ControlBus, request: EditRequest | FixRequest, 
         raise NotFound(f"{name!r:.60} is not a dead, parked or quarantined item")
     versions = await details_reader(control).read_bodies(name)
     if request.get("other") and body in versions:
-        return {"edited": 0, "next": f"esb {kind} list"}
+        return {"edited": 0, "next": "esb held list"}
     if contains_pseudonym(body) and not any(map(contains_pseudonym, filter(None, versions))):
         raise BadRequest(
             "this body contains pseudonyms (pii:7f3a9c01): export it with --unmask, then edit the exported file"
@@ -376,7 +376,7 @@ async def _replace_body(control: ControlBus, request: EditRequest | FixRequest, 
             # Each row gets a copy of the body, because a later edit deletes the file of the one it replaces.
             edit = Edit(number, await control.access.bodies.write(body), is_message)
             await control.access.commit(partial(reenter, items=[edit], act=action))
-    return {"edited": len(deliveries) + len(messages), "next": f"esb {kind} release {name}"}
+    return {"edited": len(deliveries) + len(messages), "next": f"esb held release {name}"}
 
 
 async def fix_held(control: ControlBus, request: FixRequest) -> Edited:
@@ -391,7 +391,7 @@ async def fix_held(control: ControlBus, request: FixRequest) -> Edited:
         body, media, encoding = found
         edited = await asyncio.to_thread(apply_edit, body, media, text, encoding)
         if edited == body:
-            return {"edited": 0, "next": f"esb {kind} release {name}"}
+            return {"edited": 0, "next": f"esb held release {name}"}
         if request["base"] != fingerprint(body):
             raise BadRequest(
                 "this text was not made of the stored body: it had hidden values, or somebody has changed it since"

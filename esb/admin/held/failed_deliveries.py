@@ -209,7 +209,7 @@ def _try_item(item: StoredItem, plans: _OriginPlans | None, mask: Mask, as_sent:
     if sent is not None and as_sent:
         return _stored_trial(item, sent, plans, mask)
     if message.made == "tap":
-        return _new_trial(letter, mask, "untried", ("it is a copy made by a tap: esb dead release sends it unchanged",))
+        return _new_trial(letter, mask, "untried", ("it is a copy made by a tap: esb held release sends it unchanged",))
     if sent is not None and LISTED_KEY in sent.values:
         return _new_trial(letter, mask, "untried", ("it is a whole list: send it as stored, or send its file again",))
     if message.body is None and message.body_file is None:

@@ -151,24 +151,25 @@ def batch_ids(ids: Iterable[str]) -> list[list[str]]:
     return [uids[start : start + MAX_NAMED_IDS] for start in range(0, len(uids), MAX_NAMED_IDS)]
 
 
-def next_list_command(kind: str, request: Mapping[str, Any], ids: Sequence[str]) -> str:
+def next_list_command(request: Mapping[str, Any], ids: Sequence[str]) -> str:
     """The next command after a list: from groups to their ids, and from one id to its details."""
     if not ids:
         return "esb status"
     if len(ids) == 1 or request.get("ids"):
-        return f"esb {kind} show {ids[0]}"
+        return f"esb held show {ids[0]}"
     options = {name: request[name] for name in ("group", "since", "until", "route", "target") if request.get(name)}
     words = [f"--{name} {shlex.quote(str(value))}" for name, value in options.items()]
-    return " ".join([f"esb {kind} list", *words, "--all"])
+    return " ".join(["esb held list", *words, "--all"])
 
 
 def release_command(targets: Sequence[Mapping[str, Any]]) -> str:
     """The command that releases what was parked for a target that exists again; it lists them first when other
-    deliveries are parked there too."""
+    deliveries are held there too."""
     if not targets:
         return "esb status"
     first = targets[0]
-    return f"esb parked {'release' if first['homeless'] == first['parked'] else 'list'} --target {first['target']}"
+    verb = "release" if first["homeless"] == first.get("held") else "list"  # an older bus has no such field
+    return f"esb held {verb} --target {first['target']}"
 
 
 def single_hit(response: Mapping[str, Any]) -> str | None:

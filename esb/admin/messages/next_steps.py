@@ -22,8 +22,6 @@ _CLASS_OF_CODE = {
     "M295": "poison",
 }
 """The error class of a message whose planning failed, by the beginning of its code."""
-_COMMAND_OF_STATE = {"quarantined": "quarantine", "unmatched": "parked"}
-"""The command for a state whose name differs from it."""
 
 
 def error_class_of(record: DeadLetterRecord) -> str:
@@ -47,16 +45,14 @@ def dead_letter_next_step(record: DeadLetterRecord, *, edited: bool = False) -> 
     """The next step for one dead letter. `edited` says that a person has edited it since it failed."""
     letter = record.letter
     if edited:
-        return f"esb {_COMMAND_OF_STATE.get(letter.state, letter.state)} release {letter.id}"
+        return f"esb held release {letter.id}"
     if letter.kind == "delivery":
         return delivery_next_step(letter.id, letter.state, letter.target, error_class_of(record), letter.cause)
     text = message_next_step(letter.id, letter.state, letter.route, error_class_of(record), letter.cause)
     rules = broken_rules({"errors": [item for item in record.errors if item.get("code") in FINDING_CODES]})
     if letter.state != "quarantined" or not rules:
         return text
-    return (
-        f"{text}; or accept it as it is: esb quarantine waive {letter.id} --rule {shlex.quote(rules[0])} --why REASON"
-    )
+    return f"{text}; or accept it as it is: esb held waive {letter.id} --rule {shlex.quote(rules[0])} --why REASON"
 
 
 def journey_next_step(journey: Journey) -> str:
@@ -74,7 +70,7 @@ def delivery_next_step(name: str, state: str, target: str, kind: str, cause: Cau
     """The next step for a delivery that failed with this error class and cause."""
     if state not in ("dead", "parked"):
         return f"esb messages show {name}"
-    release, discard = f"esb {state} release {name}", f"esb {state} discard {name} --why REASON"
+    release, discard = f"esb held release {name}", f"esb held discard {name} --why REASON"
     match kind:
         case _ if cause == "unconfirmed":
             return f"to keep the rows of the table, {discard}; to delete those that the list lacks, {release}"
@@ -87,20 +83,18 @@ def delivery_next_step(name: str, state: str, target: str, kind: str, cause: Cau
         case _ if cause == "whole-list":
             return f"send the corrected list, then {discard}; if the fault is in the table, fix that, then {release}"
         case "permanent" if state == "dead":
-            replay = f"fix the configuration, then esb dead replay --target {target} --through now --diff"
+            replay = f"fix the configuration, then esb held replay {name} --through now --diff"
             return (
-                f"the target rejected it: {replay}; or correct only this one: esb dead edit {name} FILE, then {release}"
+                f"the target rejected it: {replay}; or correct the message: esb held edit {name} FILE, then {release}"
             )
         case "permanent":
-            return f"the target rejected it: correct it with esb {state} edit {name} FILE, then {release}"
+            return f"the target rejected it: correct it with esb held edit {name} FILE, then {release}"
         case "auth":
             return f"correct the login of {target}; esb probe {target} tests it; then {release}"
         case "transient" | "throttled":
             return f"{release} when {target} works again; esb probe {target} tests it"
         case "unknown":
-            return (
-                f"check whether {target} has received {name}; if not, {release}; if it has, esb {state} discard {name}"
-            )
+            return f"check whether {target} has received {name}; if not, {release}; if it has, esb held discard {name}"
         case "fault":
             return f"fix the plugin of {target} (the log has its traceback; esb plugin list names it), then {release}"
         case "poison":
@@ -117,12 +111,11 @@ def message_next_step(uid: str, state: str, route: str, kind: str, cause: Cause)
     if state not in HELD_STATES:
         return "esb status"
     if state == "unmatched" and cause == "no-case":
-        return f"add a case to route {route}, then esb parked release {uid}"
+        return f"add a case to route {route}, then esb held release {uid}"
     if state == "unmatched":
-        return f"decide by its reason: esb parked release {uid}, or esb parked discard {uid} --why REASON"
-    command = _COMMAND_OF_STATE.get(state, state)
+        return f"decide by its reason: esb held release {uid}, or esb held discard {uid} --why REASON"
     if cause == "order-unknown":
-        return f"compare it with the target, then esb {command} discard {uid} --why REASON, or release it"
+        return f"compare it with the target, then esb held discard {uid} --why REASON, or release it"
     if kind in ("fault", "timeout", "poison"):
-        return f"fix the step's plugin or the configuration, then esb {command} release {uid}"
-    return f"esb {command} edit {uid} FILE, or fix the configuration; then esb {command} release {uid}"
+        return f"fix the step's plugin or the configuration, then esb held release {uid}"
+    return f"esb held edit {uid} FILE, or fix the configuration; then esb held release {uid}"

@@ -107,7 +107,7 @@ _HALTS: Mapping[str, tuple[str, str, str]] = {
         "paused by the bus: {reason}",
         f"fix the target, then {_RESUME}; or fix the configuration and run esb waiting replay {{name}} --through now "
         "first; without a fix the waiting deliveries are rejected too",
-        "esb dead list --target {name}",
+        "esb held list --target {name}",
     ),
     "restore": ("paused: {reason}", f"esb resume bus; {_RESUME} resumes only this target", "esb resume bus"),
     "person": ("paused: {reason}", _RESUME, _RESUME),
@@ -259,7 +259,7 @@ def _explain_dead_letter(row: DeliveryRow) -> WaitReason:
 def _explain_order(row: DeliveryRow, ahead: str, state: str) -> WaitReason:
     line = "on the same routing slip" if is_slip(row.order_key) else f"with the same order key {row.order_key or ''}"
     why = f"waiting for {ahead} ({state}), {line.rstrip()}"
-    do = f"esb {state} show {ahead}" if state in ("dead", "parked") else f"esb messages show {ahead}"
+    do = f"esb held show {ahead}" if state in ("dead", "parked") else f"esb messages show {ahead}"
     return WaitReason(why, row.accepted_at, None, do, do)
 
 

@@ -382,7 +382,7 @@ def _of_target(target: TargetStatus, problems: Sequence[ProblemJson]) -> Iterato
         )
     for kind, words in (("dead", "dead letters"), ("parked", "parked deliveries")):
         if count := count_needing_person(target, kind):
-            what, command = f"has {words}: {count}", f"esb {kind} list --target {name}"
+            what, command = f"has {words}: {count}", f"esb held list --target {name}"
             yield Incident(
                 "attention", component, f"Target {name} {what}", command=command, line=f"{component} {what}", held=kind
             )
@@ -409,7 +409,7 @@ def _of_routes(status: BusStatus) -> Iterator[Incident]:
                     "attention",
                     f"route.{name}",
                     f"Route {name} has {on_page}: {count}",
-                    command=f"esb {kind} list",
+                    command=f"esb held list --route {name}",
                     line=f"route.{name} has {in_terminal}: {count}",
                     held=kind,
                 )

@@ -185,8 +185,9 @@ _MESSAGE_GROUPS = f"""SELECT {_NAMES["m"]}, m.route, '', m.state, max({opened("m
 min(m.accepted_at), max(m.accepted_at), max(m.id), sum((SELECT h.is_outdated {_HELD_MESSAGE}))
 FROM message m INDEXED BY message_held {_HELD_MESSAGES}"""
 
-_WITHOUT_TARGET = f"""SELECT target, sum({DELIVERY_CAUSE} = 'no-target'), count(*)
-FROM delivery d INDEXED BY delivery_held WHERE state IN ('dead', 'parked') AND state = 'parked' GROUP BY target"""
+_WITHOUT_TARGET = f"""SELECT target, sum(state = 'parked' AND {DELIVERY_CAUSE} = 'no-target'),
+    sum(state = 'parked'), count(*)
+FROM delivery d INDEXED BY delivery_held WHERE state IN ('dead', 'parked') GROUP BY target"""
 _HELD_BY_ROUTE = "SELECT route, sum(n) FROM held_group WHERE state = :state AND target = '' GROUP BY route"
 _OUTDATED = "SELECT route, target, state, sum(n) FROM held_group WHERE is_outdated GROUP BY 1, 2, 3"
 _COUNTED_GROUPS = """SELECT state, route, target, fingerprint, is_outdated, n FROM held_group
@@ -195,10 +196,10 @@ _GROUP_END = """SELECT accepted_at, id FROM held WHERE state = ? AND route = ? A
 AND is_outdated = ? ORDER BY accepted_at {0}, id {0} LIMIT 1"""
 
 
-def count_without_target(db: sqlite3.Connection) -> dict[str, tuple[int, int]]:
-    """For each target: how many deliveries are parked because the configuration had no target of its name, and how many
-    are parked for any reason."""
-    return {name: (missing, parked) for name, missing, parked in db.execute(_WITHOUT_TARGET) if missing}
+def count_without_target(db: sqlite3.Connection) -> dict[str, tuple[int, int, int]]:
+    """For each target: how many deliveries are parked because the configuration had no target of its name, how many
+    are parked for any reason, and how many are held."""
+    return {name: (missing, parked, held) for name, missing, parked, held in db.execute(_WITHOUT_TARGET) if missing}
 
 
 def count_held_messages(db: sqlite3.Connection) -> dict[str, dict[HeldQueue, int]]:

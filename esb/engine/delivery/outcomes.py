@@ -661,7 +661,7 @@ class OutcomeWriter:
         if reported_state == state:
             self._counters(row).ended(row.route, row.target, state)
         event = f"delivery.{state}" if reported_state == state else "attempt.failed"
-        failed_request = "a failed request (if it holds its message: esb quarantine list; an undo: esb dead list)"
+        failed_request = "a failed request (if its message or its undo is held: esb held list)"
         log.warning(
             "%s of route %s is %s: %s",
             row.id,

@@ -115,7 +115,7 @@ class DoubtWarnings:
         if not warnings:
             return None
         first = warnings[0]
-        insist = f"esb quarantine waive ID --rule {quote(_rule_of(first))} --why REASON"
+        insist = f"esb held waive ID --rule {quote(_rule_of(first))} --why REASON"
         errors = [Problem(warning.code, warning.message, warning.hint, place=warning.place) for warning in warnings]
         reason = f"{self.describe(first)}. Then release it, or insist with {insist}"
         return MessageError(reason, code=first.code, errors=errors)

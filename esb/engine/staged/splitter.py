@@ -71,7 +71,7 @@ PAGE_MESSAGES = 16
 UNWRAPPED_ROWS = (
     None,
     b"",
-    "rows are rejected. They came encrypted or signed, and are not here: esb quarantine export",
+    "rows are rejected. They came encrypted or signed, and are not here: esb held export ID",
 )
 """Stands for rejected rows, which a source would write unencrypted beside the encrypted file."""
 
@@ -80,13 +80,13 @@ def log_quarantined(progress: Progress) -> None:
     """Logs the quarantined messages of a committed chunk. The lines have no reasons, which may quote hidden values."""
     whole, parts = progress.message, [item for item in progress.made if item.state == "quarantined"]
     for part in parts[:MAX_NAMED_PARTS]:
-        text = "%s of %s is quarantined: esb quarantine show %s"
+        text = "%s of %s is held: esb held show %s"
         log.warning(text, name_part(part.part, part.trace), whole.uid, part.uid, extra=about_message(part, _EVENT))
     if more := len(parts[MAX_NAMED_PARTS:]):
-        text = "%d more rows of %s are quarantined: esb quarantine list --route %s"
+        text = "%d more rows of %s are held: esb held list --route %s"
         log.warning(text, more, whole.uid, whole.route, extra=about_message(whole, _EVENT))
     if progress.state == "quarantined":
-        log.warning("a message is quarantined: esb quarantine show %s", whole.uid, extra=about_message(whole, _EVENT))
+        log.warning("a message is held: esb held show %s", whole.uid, extra=about_message(whole, _EVENT))
 
 
 class Splitter:

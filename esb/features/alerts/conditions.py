@@ -273,7 +273,7 @@ def _check_held(spec: AlertSpec, scope: str, counts: HeldCounts | TargetStatus, 
         limit, count = getattr(spec, kind), held[word]
         if count and (count >= (limit or inf) or total >= (spec.held or inf)):
             noun = "dead letters" if kind == "dead" else f"{kind} {'deliveries' if scope == 'target' else 'messages'}"
-            command = f"esb {word} list" + (f" --target {name}" if scope == "target" else "")
+            command = f"esb held list --{scope} {name}"
             title, page = f"{scope.capitalize()} {name} has {noun}: {count}", f"/ui/held/{word}?{scope}={name}"
             yield Symptom(subject, kind, title, command, page, causes=_held_causes(subject, kind, seen))
         elif (limit or spec.held or spec.problems) and seen.is_partial:

@@ -92,7 +92,7 @@ async def score_routes(control: ControlBus, request: QualityRequest) -> Quality:
     ]
     routes.sort(key=lambda item: (-item["refused"] - item["quarantined"], item["name"]))
     news = await list_drift(control)
-    command = f"esb quality agree {news[0]['name']}" if news else "esb quarantine list"
+    command = f"esb quality agree {news[0]['name']}" if news else "esb held list"
     return {"routes": routes, "drift": news, "next": command}
 
 
@@ -199,7 +199,7 @@ def _figures(count: Callable[[str], int]) -> Figures:
 
 
 async def _keep_own(limit: Limit, request: Fields, response: Fields) -> Fields:
-    return {**{name: of_routes(limit, response[name]) for name in ("routes", "drift")}, "next": "esb quarantine list"}
+    return {**{name: of_routes(limit, response[name]) for name in ("routes", "drift")}, "next": "esb held list"}
 
 
 ENDPOINTS: Final = (

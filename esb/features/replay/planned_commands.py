@@ -123,7 +123,7 @@ def run_replay(
     else:
         _check_halts(file, ready)
         if ready and request["kind"] != "delivered" and not (as_json or options.overwrite):
-            options = replace(options, overwrite=_confirm_overwriting(request["kind"], warnings))
+            options = replace(options, overwrite=_confirm_overwriting(warnings))
         response |= _send(file, request, ready, options)
         more = " --first-time" if request["kind"] == "delivered" and not (only_changed or request["first_time"]) else ""
         more += "" if options.rate == DEFAULT_RATE else f" --rate {shlex.quote(options.rate)}"
@@ -155,13 +155,15 @@ def _list_risks(response: ReplayPreview | ReplayStarted) -> list[str]:
     return [*response.get("repeats", ()), *response.get("unguarded", ())]
 
 
-def _confirm_overwriting(kind: str, warnings: Sequence[str]) -> bool:
+def _confirm_overwriting(warnings: Sequence[str]) -> bool:
     """Asks at a terminal whether newer values are overwritten. Ends with 1 after a no."""
     if not (warnings and os.isatty(0)):
         return False
     print_lines(warnings, prefix="! ")
     if not click.confirm("Replay, and overwrite the newer values?", err=True):
-        raise CommandError(f"nothing was sent: discard these with esb {kind} discard, then replay the others", 1)
+        raise CommandError(
+            "nothing was sent: discard these with esb held discard ID --why REASON, then replay the others", 1
+        )
     return True
 
 
@@ -170,7 +172,7 @@ def _next_after_diff(
 ) -> str:
     is_same = all(item.verdict == "same" for item in ready)
     if request["kind"] not in ("delivered", "waiting") and is_same:
-        return f"esb {request['kind']} show {trials[0].id}"  # the same content would fail again
+        return f"esb held show {trials[0].id}"  # the same content would fail again
     if request["kind"] == "delivered" and not is_same and not request["changed"]:
         return f"{command} --changed"
     return command if ready else "esb status"

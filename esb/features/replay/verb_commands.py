@@ -214,11 +214,9 @@ def list_verbs(group: str) -> list[click.Command]:
 
 
 def replay_command(kind: str) -> click.Command:
-    """`esb dead replay`."""
+    """`esb held replay`."""
 
-    release = "esb dead replay --target erp; " if kind == "dead" else ""
-
-    @click.command("replay", epilog=f"Example: {release}esb {kind} replay --all --diff")
+    @click.command("replay", epilog=f"Example: esb {kind} replay --all --diff")
     @selection_options
     @click.option(
         "--delivered", is_flag=True, help="Also send delivered items again, with a new number added to the ID."

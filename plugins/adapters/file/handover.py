@@ -315,7 +315,7 @@ class Handover:
                 durable_files.write_new_file(place, bad_name, content)
 
     async def _on_refused(self, item: FileItem, reason: str, message: str = "") -> bool:
-        text = f"{reason}\n" + (f"message {message}: esb quarantine show {message}" if message else "")
+        text = f"{reason}\n" + (f"message {message}: esb held show {message}" if message else "")
         place = await self._move_to_bad(
             item.path, item.name, item.folder, text.rstrip("\n"), member=item.member, is_held=bool(message)
         )

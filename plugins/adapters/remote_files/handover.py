@@ -186,7 +186,7 @@ async def _returned(item: Fetched, outcome: Accepted | Exception) -> Returned:
     if isinstance(outcome, Exception) or outcome.planned is None or not item.message.can_reject:
         return Returned()
     planned = await outcome.planned()
-    reason = f"{planned.reason}\nmessage {outcome.id}: esb quarantine show {outcome.id}"
+    reason = f"{planned.reason}\nmessage {outcome.id}: esb held show {outcome.id}"
     return Returned(
         reason if planned.state == "quarantined" else None, planned.rejected, is_held=True, format=planned.format
     )

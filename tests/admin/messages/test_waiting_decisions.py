@@ -76,7 +76,7 @@ def test_each_kind_of_wait_has_its_explanation(
 DOES = {
     "a probe": (row(), Halt("probed", "login refused", until=NOW + 9), "resumes it by itself", "esb probe erp"),
     "rejected": (row(), Halt("bus", "20 messages rejected in a row", cause="rejections"), "are rejected too",
-                 "esb dead list --target erp"),
+                 "esb held list --target erp"),
     "no probe": (row(), Halt("bus", "its plugin has a fault"), "esb does not resume it by itself", "esb resume target erp"),
     "a stopped bus": (
         row(), Halt("person", "by hand", stopped=True), "esb run; then esb resume target erp", "esb run"
@@ -130,7 +130,7 @@ def test_a_blocked_order_key_names_the_delivery_that_blocks_it_r14() -> None:
     waits = explain_delivery(row(due=None, order_key="M1"), None, None, ("V.erp", "dead"), NOW)
     assert waits is not None
     assert waits.why == "waiting for V.erp (dead), with the same order key M1"
-    assert waits.do == "esb dead show V.erp"
+    assert waits.do == "esb held show V.erp"
 
 
 def test_an_ended_delivery_waits_for_nothing() -> None:

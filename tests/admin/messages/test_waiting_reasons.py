@@ -149,7 +149,7 @@ def test_the_line_of_a_dead_letter_says_what_to_do(hall: Hall) -> None:
         block_until(lambda: bool(hall.json("dead", "list")["groups"]))
         (row,) = hall.json("messages", "show", name)["deliveries"]
         assert row["waits"]["why"].startswith("dead: ")
-        assert f"esb dead edit {name}.strict FILE" in row["waits"]["do"]
+        assert f"esb held edit {name}.strict FILE" in row["waits"]["do"]
 
 
 def test_messages_that_wait_for_others_are_listed_with_the_start_of_the_wait(hall: Hall) -> None:

@@ -129,7 +129,7 @@ async def test_rejected_rows_beyond_the_limit_are_counted(tmp_path: Path, monkey
         await store.staged.save_progress(Progress(message=row, made=made, next_index=5, state="split"))
         *rows, last = await store.staged.rejected_parts(row.uid)
         assert len(rows) == 2
-        assert last == (None, b"", "and 3 more, which are not in this file: esb quarantine export")
+        assert last == (None, b"", "and 3 more, which are not in this file: esb held export ID")
 
 
 async def test_ordered_parts_stand_in_line_across_chunks_r14(tmp_path: Path) -> None:

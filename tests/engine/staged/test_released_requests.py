@@ -296,7 +296,7 @@ async def test_the_log_of_a_refused_request_points_to_the_quarantine(caplog: pyt
     async with open_harness(config_text(CONFIRM)) as bus:
         await refused(bus)
         (line,) = (text for text in caplog.messages if text.startswith(ids(bus, "confirm")[0]))
-        assert "esb quarantine list" in line
+        assert "esb held list" in line
         assert "is dead" not in line
 
 

@@ -193,7 +193,7 @@ async def test_rejected_rows_are_not_written_unencrypted_beside_their_file(peer:
     async with file_bus(tmp_path, text):
         await until((tmp_path / "drop/done/rows.csv.pgp").exists)
     (note,) = (file.read_text() for file in (tmp_path / "drop/bad").iterdir())
-    assert ("esb quarantine export" in note, "private" in note) == (True, False), note
+    assert ("esb held export" in note, "private" in note) == (True, False), note
 
 
 async def test_a_split_reads_a_large_content_in_bounded_memory(peer: GnuPG) -> None:

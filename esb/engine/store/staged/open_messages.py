@@ -151,5 +151,5 @@ def rejected_parts(
         db.execute(_COUNT_REJECTED, given).fetchone()[0] - MAX_REJECTED_PARTS if len(found) == MAX_REJECTED_PARTS else 0
     )
     if more > 0:
-        found.append((None, b"", f"and {more} more, which are not in this file: esb quarantine export"))
+        found.append((None, b"", f"and {more} more, which are not in this file: esb held export ID"))
     return found

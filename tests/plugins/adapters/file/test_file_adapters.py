@@ -74,7 +74,7 @@ async def test_a_file_that_cannot_be_read_at_all_goes_to_bad_with_its_reason(tmp
     async with running(tmp_path, WHOLE):
         (tmp_path / "drop" / "a.csv").write_text('id,n\n1,"never closed\n')
         await until((tmp_path / "drop" / "bad" / "a.csv").exists)
-        assert "esb quarantine show" in (tmp_path / "drop" / "bad" / "a.csv.reason.txt").read_text()
+        assert "esb held show" in (tmp_path / "drop" / "bad" / "a.csv.reason.txt").read_text()
 
 
 SHARED = """
@@ -153,7 +153,7 @@ async def test_each_of_several_bad_files_of_one_name_has_its_own_reason(tmp_path
         held = [item.id for item in await bus.store.query(read_dead_letters, "quarantine")]
     output = [(bad / f"{name}.reason.txt").read_text() for name in ("a.csv", "a-2.csv")]
     assert len(held) == 2
-    assert all(f"esb quarantine show {message}" in text for message, text in zip(held, output, strict=True))
+    assert all(f"esb held show {message}" in text for message, text in zip(held, output, strict=True))
 
 
 async def test_a_claim_that_a_crash_left_is_finished_at_the_next_start_r2(tmp_path: Path) -> None:

@@ -331,7 +331,7 @@ async def test_a_member_that_cannot_be_read_comes_back_by_itself_and_the_others_
     bad = tmp_path / "drop" / "bad"
     assert {path.name for path in bad.iterdir()} == {"day.zip-2-b.csv", "day.zip-2-b.csv.reason.txt"}
     assert (bad / "day.zip-2-b.csv").read_bytes() == b'id\n"open\n'
-    assert "esb quarantine show" in (bad / "day.zip-2-b.csv.reason.txt").read_text()
+    assert "esb held show" in (bad / "day.zip-2-b.csv.reason.txt").read_text()
 
 
 @pytest.mark.slow
