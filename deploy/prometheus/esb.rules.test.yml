@@ -136,7 +136,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warn, target: erp}
             exp_annotations:
-              summary: erp has new dead letters
+              summary: erp has new held deliveries (dead)
               do: esb held list
       - {alertname: EsbDeadLettersGrow, eval_time: 40m, exp_alerts: []}
       - alertname: EsbParkedGrow
@@ -144,7 +144,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warn, target: erp}
             exp_annotations:
-              summary: erp has new parked deliveries
+              summary: erp has new held deliveries (parked)
               do: esb held list
       - {alertname: EsbParkedGrow, eval_time: 40m, exp_alerts: []}
       - alertname: EsbQueueGone
@@ -167,7 +167,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warn, route: orders}
             exp_annotations:
-              summary: Route orders has quarantined messages
+              summary: Route orders has held messages (quarantined)
               do: esb held list
       - {alertname: EsbMessagesQuarantined, eval_time: 10m, exp_alerts: []}
       - alertname: EsbMessagesParked
@@ -175,7 +175,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warn, route: orders}
             exp_annotations:
-              summary: Route orders has parked messages
+              summary: Route orders has held messages (parked)
               do: esb held list
       - {alertname: EsbMessagesParked, eval_time: 10m, exp_alerts: []}
       - alertname: EsbMessagesDead
@@ -183,7 +183,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warn, route: orders}
             exp_annotations:
-              summary: Route orders has dead messages
+              summary: Route orders has held messages (dead)
               do: esb held list
       - {alertname: EsbMessagesDead, eval_time: 10m, exp_alerts: []}
   - name: Outdated items need nobody, but the next one does
@@ -212,7 +212,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warn, route: orders}
             exp_annotations:
-              summary: Route orders has dead messages
+              summary: Route orders has held messages (dead)
               do: esb held list
   - name: Lost log lines, refused logins and an overdue review
     interval: 5m

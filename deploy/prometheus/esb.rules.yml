@@ -83,7 +83,7 @@ groups:
           sum by (target) (esb_held_deliveries{state="dead"}) <= sum by (target) (esb_outdated{kind="dead"})
         labels: {severity: warn}
         annotations:
-          summary: "{{ $labels.target }} has new dead letters"
+          summary: "{{ $labels.target }} has new held deliveries (dead)"
           do: esb held list
       - alert: EsbParkedGrow
         expr: >-
@@ -91,7 +91,7 @@ groups:
           sum by (target) (esb_held_deliveries{state="parked"}) <= sum by (target) (esb_outdated{kind="parked"})
         labels: {severity: warn}
         annotations:
-          summary: "{{ $labels.target }} has new parked deliveries"
+          summary: "{{ $labels.target }} has new held deliveries (parked)"
           do: esb held list
       - alert: EsbMessagesQuarantined
         expr: >-
@@ -99,7 +99,7 @@ groups:
           sum by (route) (esb_quarantined_messages) <= sum by (route) (esb_outdated{target="",kind="quarantine"})
         labels: {severity: warn}
         annotations:
-          summary: "Route {{ $labels.route }} has quarantined messages"
+          summary: "Route {{ $labels.route }} has held messages (quarantined)"
           do: esb held list
       - alert: EsbMessagesParked
         expr: >-
@@ -107,7 +107,7 @@ groups:
           sum by (route) (esb_parked_messages) <= sum by (route) (esb_outdated{target="",kind="parked"})
         labels: {severity: warn}
         annotations:
-          summary: "Route {{ $labels.route }} has parked messages"
+          summary: "Route {{ $labels.route }} has held messages (parked)"
           do: esb held list
       - alert: EsbMessagesDead
         expr: >-
@@ -115,7 +115,7 @@ groups:
           sum by (route) (esb_dead_messages) <= sum by (route) (esb_outdated{target="",kind="dead"})
         labels: {severity: warn}
         annotations:
-          summary: "Route {{ $labels.route }} has dead messages"
+          summary: "Route {{ $labels.route }} has held messages (dead)"
           do: esb held list
       - alert: EsbLogLinesLost
         expr: max by (instance) (esb_log_lines_lost) > 0

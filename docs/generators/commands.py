@@ -21,14 +21,12 @@ _GROUP_TEXTS: Final = {
     " `release`, `replay`, `discard` and `edit` also work on a stopped bus. The others need a running bus.",
     "Backup": "The backup contains the store. Back up the configuration, its folders and its secrets as files.",
     "Personal data": "A subject is a person, named by a business key. The commands also work on a stopped bus.",
-    "Dead letters, parked and quarantined messages": "Lists also work on a stopped bus. `esb held` covers all three "
+    "Held items": "Lists also work on a stopped bus. `esb held` covers all three "
     "kinds, and `dead`, `parked` and `quarantine` cover one each. All four have the subcommands that are described "
-    "under `dead`; `held` and `quarantine` also have `waive`.",
+    "under `held`, but `dead` and `parked` have no `waive`.",
 }
-_SHARED_VERBS: Final = ("held", "parked", "quarantine")
-"""Groups whose verbs are documented once, under `dead`."""
-_OWN_SECTIONS: Final = ("held", "quarantine waive")
-"""The commands of these groups that `dead` has no equal of."""
+_SHARED_VERBS: Final = ("dead", "parked", "quarantine")
+"""Groups whose verbs are documented once, under `held`."""
 _COMMON_OPTIONS: Final = {"--help", "--json", "-f", "--file", "--env"}
 
 
@@ -58,7 +56,7 @@ def render_page() -> str:
         rows = "\n".join(f"| `esb {name}` | {COMMANDS[name].about} |" for name in names)
         parts.append(f"## {title}\n\n{_GROUP_TEXTS[title]}\n\n| command | does |\n| --- | --- |\n{rows}\n")
         for name, command in commands.items():
-            if name.split()[0] in names and (name.split()[0] not in _SHARED_VERBS or name in _OWN_SECTIONS):
+            if name.split()[0] in names and name.split()[0] not in _SHARED_VERBS:
                 parts.append(_render_section(name, command))
     return "\n".join(parts)
 

@@ -96,8 +96,8 @@ GROUPS: Final = {
     "Personal data": {
         "subject": ("features.erasure.commands", "Find, export or erase the data of one person, or put it on hold"),
     },
-    "Dead letters, parked and quarantined messages": {
-        "held": ("dead_letters", "List and repair dead letters, parked and quarantined messages"),
+    "Held items": {
+        "held": ("dead_letters", "List held items, and correct, retry, send or discard them"),
         "dead": ("dead_letters", "Dead letters: deliveries that failed permanently"),
         "parked": ("dead_letters", "Parked deliveries and messages: they wait for a decision"),
         "quarantine": ("dead_letters", "Messages with invalid data"),

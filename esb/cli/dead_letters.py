@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 from click.core import ParameterSource
@@ -46,6 +46,26 @@ if TYPE_CHECKING:
     from esb.admin.monitoring.status import BusStatus
     from esb.admin.serializers import BodyJson, GroupJson, HeldItemJson
 
+_ACTIONS: Final = {
+    "edit": "Correct: replace the body with a corrected file.",
+    "release": "Try again, after you have removed the cause.",
+    "waive": "Send anyway: pass one rule or doubt, with a reason.",
+    "discard": "Discard: do not send it, and record the reason.",
+}
+"""The subcommands for the four actions of the web page."""
+
+
+class _HeldGroup(click.Group):
+    """Its help begins with the four actions."""
+
+    def format_options(self, context: click.Context, formatter: click.HelpFormatter) -> None:
+        with formatter.section("Actions"):
+            formatter.write_dl(list(_ACTIONS.items()))
+        others = [name for name in self.commands if name not in _ACTIONS]
+        with formatter.section("More commands"):
+            formatter.write_dl([(name, self.commands[name].get_short_help_str(formatter.width)) for name in others])
+        click.Command.format_options(self, context, formatter)
+
 
 def dead_letter_group(kind: str, about: str) -> click.Group:
     """The group of commands for one kind."""
@@ -63,13 +83,10 @@ def held_group() -> click.Group:
     listed = list_command("held")
     list_options: list[click.Parameter] = [item for item in listed.params if isinstance(item, click.Option)]
 
-    @click.group("held", params=list_options, invoke_without_command=True, epilog="Example: esb held")
+    @click.group("held", cls=_HeldGroup, params=list_options, invoke_without_command=True, epilog="Example: esb held")
     @click.pass_context
     def group(context: click.Context, /, file: Path | None, **options: Any) -> None:
-        """List everything that waits for your decision, grouped by cause.
-
-        A dead letter is a delivery that has failed permanently, and a quarantined message has invalid data. An item
-        is parked if esb cannot know what is right. The subcommands work on all three kinds."""
+        """List everything that waits for your decision, grouped by cause."""
         if (verb := context.invoked_subcommand) is None:
             context.invoke(listed, file=file, names=(), **options)
         elif any(context.get_parameter_source(name) is ParameterSource.COMMANDLINE for name in options):

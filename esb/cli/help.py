@@ -10,7 +10,7 @@ from esb.cli.output import print_response
 from esb.cli.terminal import print_text
 
 
-@click.command("help", epilog="Example: esb help all; esb help dead replay")
+@click.command("help", epilog="Example: esb help all; esb help held replay")
 @click.argument("words", metavar="[all|COMMAND]", nargs=-1)
 @json_option
 @click.pass_context

@@ -130,7 +130,7 @@ def _release_outdated(file: Path | None, request: Mapping[str, Any], ids: Sequen
 def check_setbacks(kind: str, again: Sequence[HeldAgain], outdated: Sequence[str]) -> None:
     """Ends with 1 if items were left alone because of a newer value. Items that are held again end only `esb held`
     with 1: scripts rely on the 0 of the commands for one kind."""
-    states = sorted({STATE_OF_KIND[item.get("kind", kind)] for item in again})
+    states = ["held"] if kind == "held" else sorted({STATE_OF_KIND[item.get("kind", kind)] for item in again})
     texts = [f"{len(again)} {' or '.join(states)} again"] if again else []
     if outdated:
         advice = "check the target, then discard them or insist with --overwrite"

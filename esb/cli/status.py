@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import os
 import shutil
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import redirect_stdout
 from datetime import datetime
@@ -145,9 +146,10 @@ def _without_idle_parts(response: BusStatus) -> BusStatus:
 
 
 def _format_totals(response: BusStatus, problems: int) -> list[str]:
+    held = sum(_count_held(in_rows(item)) for item in response["targets"])
     return [
         _format_sums("route", response["routes"], "accepted", "open"),
-        _format_sums("target", response["targets"], "delivered", "waiting", "parked", "dead"),
+        _format_sums("target", response["targets"], "delivered", "waiting") + f", {held} held",
         f"{counted(problems, 'problem') + '; ' if problems else ''}esb status --all lists every route and target",
     ]
 
@@ -166,16 +168,27 @@ def _format_figures(response: BusStatus) -> list[str]:
     return output.getvalue().strip().splitlines()
 
 
+def _count_held(target: TargetStatus) -> int:
+    return target["parked"] + target["dead"]
+
+
+def _format_states(states: Mapping[str, int]) -> str:
+    shown: Counter[str] = Counter()
+    for state, count in states.items():
+        is_held = state in ("quarantined", "unmatched", "dead")
+        shown["held" if is_held and is_interactive() else state] += count
+    return " ".join(f"{state}={count}" for state, count in shown.items())
+
+
 def _print_figures(response: BusStatus) -> None:
+    """A terminal gets one figure for held items. A pipe gets one for each kind, because scripts read them."""
     restored = restore_reasons(response)
     routes = [
         [
             item["name"],
             item["accepted"],
             item["open"],
-            " ".join(
-                f"{'parked' if k == 'unmatched' and is_interactive() else k}={n}" for k, n in item["states"].items()
-            ),
+            _format_states(item["states"]),
             _pause_reason(item, restored),
         ]
         for item in map(in_rows, response["routes"])
@@ -189,8 +202,7 @@ def _print_figures(response: BusStatus) -> None:
             item["name"],
             item["delivered"],
             format_waiting(item),
-            item["parked"],
-            item["dead"],
+            *([_count_held(item)] if is_interactive() else [item["parked"], item["dead"]]),
             format_age(item["oldest"]) if item["oldest"] and is_interactive() else item["oldest"],
             _pause_reason(item, restored),
         ]
@@ -198,7 +210,7 @@ def _print_figures(response: BusStatus) -> None:
     ]
     print_table(
         targets,
-        ["target", "delivered", "waiting", "parked", "dead", "oldest", "paused"],
+        ["target", "delivered", "waiting", "held", "oldest", "paused"],
         with_headers=bool(targets) or not os.isatty(1),
     )
     for item in response["targets"]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from esb.admin.monitoring.incidents import find_problems, problems_by_line
+from esb.admin.monitoring.incidents import STATE_OF_QUEUE, find_problems, problems_by_line
 from esb.errors import counted
 
 if TYPE_CHECKING:
@@ -13,9 +13,9 @@ if TYPE_CHECKING:
     from esb.admin.monitoring.status import BusStatus
 
 
-QUEUES = ("dead", "parked", "quarantine")
-STATE_OF_KIND = {"held": "held", "dead": "dead", "parked": "parked", "quarantine": "quarantined"}
-"""The state of an item for each kind of dead letters."""
+QUEUES = tuple(STATE_OF_QUEUE)
+STATE_OF_KIND = {"held": "held", **STATE_OF_QUEUE}
+"""The state of an item for each kind of held items."""
 
 
 def list_problems(response: BusStatus) -> list[str]:

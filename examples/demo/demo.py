@@ -282,23 +282,23 @@ class Demo:
         esb("apply", json.loads(esb("plan", "--json"))["hash"])
         for number in TRIED:
             self.post(number)
-        tried, dead = ("canary", "status", "--json"), ("dead", "list", "--since", since, "--json")
+        tried, held = ("canary", "status", "--json"), ("held", "list", "--since", since, "--json")
         self.wait(lambda: json.loads(esb(*tried))["state"] == "undone", "the canary to be undone")
         say("   esb sees that the results differ, and undoes the change by itself.")
-        self.wait(lambda: json.loads(esb(*dead))["deliveries"], "the shop to refuse the wrong order")
-        esb("dead", "replay", "--since", since, "--through", "now")
+        self.wait(lambda: json.loads(esb(*held))["deliveries"], "the shop to refuse the wrong order")
+        esb("held", "replay", "--since", since, "--through", "now")
         if self.taken(self.shop)[f"X{TRIED[0]}"]["customer"] != "ACME":
             raise SystemExit("the order should have arrived with its customer")
         say("   The shop has refused a wrong order. It is sent again with the right customer (esb held replay).")
 
     def dead_letter(self) -> None:
-        (group,) = json.loads(esb("dead", "list", "--json"))["groups"]
-        say("7. The shop also refused an order of a new customer. esb keeps it as a dead letter (esb held list):")
+        (group,) = json.loads(esb("held", "list", "--json"))["groups"]
+        say("7. The shop also refused an order of a new customer. The order is held (esb held list):")
         say(f"       the shop {group['reason']}: {json.loads(group['answer'])['error']}")
         if "X5" in self.taken(self.shop):
             raise SystemExit("the order of an unknown customer should have been refused")
         call(f"http://127.0.0.1:{self.shop}/learn", b"")
-        esb("dead", "replay", "--target", "shop")
+        esb("held", "replay", "--target", "shop")
         self.wait(lambda: "X5" in self.taken(self.shop), "the replayed order")
         say("   The customer is added to the shop, and the order is sent again. It arrives.")
         self.wait(lambda: json.loads(esb("account", "--json"))["balanced"], "the accounting to balance")

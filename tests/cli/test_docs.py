@@ -40,7 +40,7 @@ def test_without_a_topic_it_lists_every_page_once_beginning_with_getting_started
         ("retry", "## `[retry.NAME]`"),
         ("parked", "## Dead letters, parked"),
         ("status", "### esb status"),
-        ("dead replay", "### esb dead replay"),
+        ("held replay", "### esb held replay"),
     ],
 )
 def test_a_topic_is_a_page_a_component_a_code_a_section_or_a_command(words: str, heading: str) -> None:

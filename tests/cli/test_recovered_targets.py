@@ -76,7 +76,7 @@ def test_deliveries_parked_for_a_target_that_is_back_are_reported_and_released_r
     shop.send("one", "two")
     shop.write(HEAD + ROUTE % "wms")
     assert shop.call("apply", shop.json("plan")["hash"]).exit_code == 0
-    block_until(lambda: "! target.erp has parked deliveries: 2" in shop.output_lines("status"))
+    block_until(lambda: "! target.erp has held deliveries (parked): 2" in shop.output_lines("status"))
     assert shop.output_lines("status")[-1] == f"next: esb held list {shop.option}"
     output = shop.output_lines("rollback")
     assert "! 2 deliveries are held for erp, which exists again: esb held release --target erp" in output

@@ -40,8 +40,8 @@ def test_the_status_fits_the_screen_and_ends_with_the_problems(company: CommandB
     assert lines[0].endswith(", environment prod") and len(lines) < 10
     assert "60 routes: 0 accepted, 0 open" in lines
     company.post("r7", "{")
-    problem = "! route.r7 has quarantined messages: 1"
-    assert [line.split()[0] for line in show_status(company) if "quarantined=1" in line] == ["r7"]
+    problem = "! route.r7 has held messages (quarantined): 1"
+    assert [line.split()[0] for line in show_status(company) if "held=1" in line] == ["r7"]
     for n in range(20):
         company.json("pause", "target", f"t{n}", "--reason", "move", "--env", "prod")
     lines = show_status(company)
@@ -49,7 +49,8 @@ def test_the_status_fits_the_screen_and_ends_with_the_problems(company: CommandB
     lines = show_status(company, "--all")
     assert len(lines) > 120 and lines[-2] == problem
     piped = company.call("status")
-    assert piped.stdout.splitlines()[1] == problem and "\nt59\t0\t" in piped.stdout
+    assert piped.stdout.splitlines()[1] == problem and "\nt59\t0\t0\t0\t0\t" in piped.stdout
+    assert "quarantined=1" in piped.stdout
     assert ("environment" in piped.stdout, "environment prod" in piped.stderr) == (False, True)
 
 

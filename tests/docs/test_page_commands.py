@@ -174,7 +174,7 @@ def test_the_job_csv_to_database_and_api(reader: Reader) -> None:
         assert posted(erp, 2)[0][1] == b'{"number":"A-1","amount":1234.50,"day":"2026-12-21"}'
         assert "quarantined" in json.loads(posted(chat, 1)[0][1])["title"]
         (problem,) = (line for line in reader.terminal.type("esb status").text.splitlines() if line.startswith("! "))
-        assert problem.startswith("! incident") and "quarantined messages: 2" in problem
+        assert problem.startswith("! incident") and "held messages (quarantined): 2" in problem
         assert "1 accepted message became 4 parts" in reader.terminal.type("esb quality").text
     with closing(sqlite3.connect(reader.folder / "orders.db")) as database:
         assert sorted(database.execute("SELECT number, amount FROM orders")) == [("A-1", 1234.5), ("A-3", 12.5)]

@@ -41,7 +41,7 @@ ENDS = {
     "esb sources reset ROUTE --set start=VALUE": 2,
     **{f"esb sources reset orders --set start={at}": 2 for at in ("2026-03-01T02:10:07Z", 1200, "earliest", "latest")},
     "esb restore SRC": 3,
-    "esb dead list --fail-if-any": 1,
+    "esb held list --fail-if-any": 1,
     "esb test --coverage --fail-under 80": 1,
     "esb convert --from csv --to json rows.csv": 1,
     "esb eval 'body.PID.5.1' --input message.hl7 --format hl7": 2,
@@ -60,9 +60,9 @@ ENDS = {
     "esb key new privacy ann": 2,
     "esb user password NAME": 2,
     "esb user password ann": 2,
-    'esb quarantine waive ID --rule max_bad --why "agreed by phone"': 1,
-    'esb quarantine waive ID --rule body.total --why "agreed by phone"': 1,
-    'esb quarantine waive ID --rule body.total --why "agreed with the sender"': 1,
+    'esb held waive ID --rule max_bad --why "agreed by phone"': 1,
+    'esb held waive ID --rule body.total --why "agreed by phone"': 1,
+    'esb held waive ID --rule body.total --why "agreed with the sender"': 1,
     "esb lookups NAME": 2,
     "esb lookups products": 2,
     "esb topics replay billing --from 2026-03-01T02:10:00+01:00": 2,
@@ -99,13 +99,12 @@ ENDS = {
     "esb new --target": 2,
     "esb apply HASH --probe": 1,
     "esb plan --move": 2,
-    "esb parked release GROUP": 1,
     "esb messages replay --route ROUTE --target TARGET --config-hash HASH --diff": 1,
     "esb waiting replay erp --through now --diff": 1,
     "esb messages replay ID": 1,
     "esb messages replay --group NAME": 1,
     "esb resume notice NAME": 1,
-    "esb quarantine waive ID --rule PLACE --why REASON": 1,
+    "esb held waive ID --rule PLACE --why REASON": 1,
     'esb pause connection erp --reason "upgrade"': 2,
     "esb resume connection erp": 2,
     "esb replays show NAME": 1,
@@ -152,7 +151,7 @@ NOT_HERE = {
 
 
 def names_only(line: str) -> bool:
-    """Whether a sentence names a command that nobody types without more words: `esb dead show`."""
+    """Whether a sentence names a command that nobody types without more words: `esb held show`."""
     context = click.Context(esb)
     command: click.Command | None = esb
     words = line.split()[1:]
@@ -187,7 +186,7 @@ def page_commands() -> list[str]:
 
 def _takes(line: str) -> bool:
     """Whether nothing is held any more when it has been typed."""
-    return "dead" in line and "--target" in line and "--diff" not in line
+    return line.startswith("esb held") and "GROUP" in line
 
 
 @pytest.fixture(scope="module")
@@ -202,8 +201,8 @@ def typed(incident: Incident, line: str) -> str:
     output = CliRunner().invoke(esb, words[1:], prog_name="esb")
     assert output.exception is None or isinstance(output.exception, SystemExit), output.exception
     # Nobody removes the causes in this incident, so a release may find its items held again.
-    is_held_again = re.search(r"^\d+ (?:dead|parked|quarantined)[ a-z]* again$", output.output, re.M)
-    end = 1 if is_held_again and words[1] not in ("dead", "parked", "quarantine") else ENDS.get(line, 0)
+    is_held_again = re.search(r"^\d+ held again$", output.output, re.M)
+    end = 1 if is_held_again else ENDS.get(line, 0)
     assert output.exit_code == end, f"{shlex.join(words)} ended with {output.exit_code}\n{output.output}"
     return output.output
 

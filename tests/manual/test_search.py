@@ -53,7 +53,7 @@ def test_one_of_the_first_hits_answers_a_question(questions: dict[str, str], fir
         ("titleCase", "functions.md#strings", "titleCase()"),
         ("pause_after", "#retryname-permanent", "pause_after · "),
         ("[bus.outbox]", "#busoutbox", ""),
-        ("esb dead release", "commands.md#esb-dead-release", ""),
+        ("esb held release", "commands.md#esb-held-release", ""),
         ("e203", "errors/E203.md", ""),
         ("routes.toml:3:28 E203 no step named x", "errors/E203.md", "There is no"),
         ("what does pause_after do", "#retryname-permanent", "pause_after · "),

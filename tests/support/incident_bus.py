@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import shlex
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -116,6 +117,8 @@ class Incident:
             known["NAME"] = "erp"
         if "ID" in words:
             known["ID"] = self.an_id("dead" if kind == "held" else kind)
+        if kind == "held" and "GROUP" in words:
+            known["GROUP"] = shlex.quote(self.ask("/held/parked")["groups"][0]["group"])
         return " ".join(known.get(word, word) for word in words) if known.keys() & set(words) else line
 
     def an_id(self, kind: str) -> str:

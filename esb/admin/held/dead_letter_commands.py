@@ -363,7 +363,7 @@ async def _replace_body(control: ControlBus, request: EditRequest | FixRequest, 
     kind, name, action = request["kind"], request["id"], parse_action(request, "edit")
     deliveries, messages = await _select_rows(control, kind, Selection(ids=(name,)))
     if not deliveries and not messages:
-        raise NotFound(f"{name!r:.60} is not a dead, parked or quarantined item")
+        raise NotFound(f"{name!r:.60} is not a held item")
     versions = await details_reader(control).read_bodies(name)
     if request.get("other") and body in versions:
         return {"edited": 0, "next": "esb held list"}
@@ -387,7 +387,7 @@ async def fix_held(control: ControlBus, request: FixRequest) -> Edited:
         deliveries, messages = await _select_rows(control, kind, Selection(ids=(name,)))
         found = await details_reader(control).read_current(name) if len(deliveries) + len(messages) == 1 else None
         if found is None:
-            raise NotFound(f"{name!r:.60} is not a dead, parked or quarantined item with a body")
+            raise NotFound(f"{name!r:.60} is not a held item with a body")
         body, media, encoding = found
         edited = await asyncio.to_thread(apply_edit, body, media, text, encoding)
         if edited == body:

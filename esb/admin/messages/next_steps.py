@@ -94,7 +94,7 @@ def delivery_next_step(name: str, state: str, target: str, kind: str, cause: Cau
         case "transient" | "throttled":
             return f"{release} when {target} works again; esb probe {target} tests it"
         case "unknown":
-            return f"check whether {target} has received {name}; if not, {release}; if it has, esb held discard {name}"
+            return f"check whether {target} has received {name}; if not, {release}; if it has, {discard}"
         case "fault":
             return f"fix the plugin of {target} (the log has its traceback; esb plugin list names it), then {release}"
         case "poison":

@@ -26,12 +26,7 @@ Severity = Literal["failing", "attention", "paused"]
 """The severity of an incident. "failing" holds up messages, "attention" waits for a person, "paused" is on purpose."""
 SEVERITIES: Final = ("failing", "attention", "paused")
 _INTENDED_HALTS: Final = frozenset({"off", "table", "person", "connection", "window"})
-_HELD_WORDS: Final = {
-    "dead": ("dead letters", "dead messages"),
-    "parked": ("parked messages", "parked (unmatched) messages"),
-    "quarantine": ("quarantined messages", "quarantined messages"),
-}
-"""For each kind: the words on the page, and in the terminal."""
+STATE_OF_QUEUE: Final = {"dead": "dead", "parked": "parked", "quarantine": "quarantined"}
 _OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "guess", "review", "subscription", "requests"})
 """Kinds of components whose name begins with a route's name."""
 _UNTIL_RESUMED: Final = "; paused until esb resume bus"
@@ -380,11 +375,23 @@ def _of_target(target: TargetStatus, problems: Sequence[ProblemJson]) -> Iterato
         yield Incident(
             severity, component, f"Target {name} {what}", error, f"esb waiting --target {name}", line=line, code=code
         )
-    for kind, words in (("dead", "dead letters"), ("parked", "parked deliveries")):
-        if count := count_needing_person(target, kind):
-            what, command = f"has {words}: {count}", f"esb held list --target {name}"
+    yield from list_held_incidents("target", target)
+
+
+def list_held_incidents(scope: str, counts: HeldCounts | TargetStatus) -> Iterator[Incident]:
+    """An incident for each kind of held items of a route or a target."""
+    name = counts["name"]
+    noun = "deliveries" if scope == "target" else "messages"
+    for queue, state in STATE_OF_QUEUE.items():
+        if count := count_needing_person(counts, queue):
+            what = f"has held {noun} ({state}): {count}"
             yield Incident(
-                "attention", component, f"Target {name} {what}", command=command, line=f"{component} {what}", held=kind
+                "attention",
+                f"{scope}.{name}",
+                f"{scope.capitalize()} {name} {what}",
+                command=f"esb held list --{scope} {name}",
+                line=f"{scope}.{name} {what}",
+                held=queue,
             )
 
 
@@ -402,17 +409,7 @@ def _halt_line(target: TargetStatus, halt: HaltJson, problems: Sequence[ProblemJ
 
 def _of_routes(status: BusStatus) -> Iterator[Incident]:
     for held in status.get("held", ()):
-        name = held["name"]
-        for kind, (on_page, in_terminal) in _HELD_WORDS.items():
-            if count := count_needing_person(held, kind):
-                yield Incident(
-                    "attention",
-                    f"route.{name}",
-                    f"Route {name} has {on_page}: {count}",
-                    command=f"esb held list --route {name}",
-                    line=f"route.{name} has {in_terminal}: {count}",
-                    held=kind,
-                )
+        yield from list_held_incidents("route", held)
     reported = {item["component"] for item in status["problems"]}
     for route in status["routes"]:
         name, component = route["name"], f"route.{route['name']}"

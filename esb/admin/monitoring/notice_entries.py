@@ -123,7 +123,7 @@ def _describe_repair(item: _Stored, config: Config) -> str:
     is_of_delivery = item.made.within == ("target", item.made.target)
     if is_of_delivery and _is_only_asked(item.made, config):
         return f"a replay would use the same response, so get the messages again from their sender; {acknowledge}"
-    which = f"--target {item.made.target}" if is_of_delivery else "--changed"
+    which = f"--target {item.made.target}" if is_of_delivery else "--process-again"
     bound = f"only the first {MAX_NAMED_MESSAGES} messages are known; " if row.named >= MAX_NAMED_MESSAGES else ""
     return f"{bound}to send again: esb messages replay --group {row.name} {which}; {acknowledge}"
 

@@ -18,6 +18,7 @@ from esb.admin.monitoring.incidents import (
     count_needing_person,
     halt_kind,
     is_paused_on_purpose,
+    list_held_incidents,
     list_incidents,
     route_of,
 )
@@ -269,13 +270,13 @@ def _check_held(spec: AlertSpec, scope: str, counts: HeldCounts | TargetStatus, 
     name, subject = counts["name"], f"{scope}.{counts['name']}"
     held = {word: count_needing_person(counts, word) for _, word in HELD_QUEUES}
     total = sum(held.values())
+    incidents = {item.held: item for item in list_held_incidents(scope, counts)}
     for kind, word in HELD_QUEUES:
         limit, count = getattr(spec, kind), held[word]
         if count and (count >= (limit or inf) or total >= (spec.held or inf)):
-            noun = "dead letters" if kind == "dead" else f"{kind} {'deliveries' if scope == 'target' else 'messages'}"
-            command = f"esb held list --{scope} {name}"
-            title, page = f"{scope.capitalize()} {name} has {noun}: {count}", f"/ui/held/{word}?{scope}={name}"
-            yield Symptom(subject, kind, title, command, page, causes=_held_causes(subject, kind, seen))
+            item = incidents[word]
+            page = f"/ui/held/{word}?{scope}={name}"
+            yield Symptom(subject, kind, item.title, item.command, page, causes=_held_causes(subject, kind, seen))
         elif (limit or spec.held or spec.problems) and seen.is_partial:
             yield Undecided(subject, kind)
 

@@ -11,6 +11,7 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from esb.admin.monitoring.incidents import STATE_OF_QUEUE
 from esb.features.page.figures import Overview, Rates, Row
 from esb.features.page.formats import format_age, format_duration, format_number, format_percent, to_seconds
 from esb.redaction import printable
@@ -59,10 +60,7 @@ def _age(moment: str | None, now: float) -> str:
     return format_age(moment, now) if moment else "-"
 
 
-def _held(head: str, kind: str, rank: int) -> Column:
-    return Column(head, rank, lambda row: format_number(row.held.get(kind, 0)))
-
-
+_HELD: Final = Column("held", 2, lambda row: format_number(sum(row.held.get(kind, 0) for kind in STATE_OF_QUEUE)))
 _STATE: Final = Column("state", 0, lambda row: row.state.word, False)
 _RATES: Final = (
     Column("/min", 1, lambda row: format_number(row.rates.per_minute)),
@@ -77,9 +75,7 @@ _ROUTE_COLUMNS: Final = (
     *_RATES,
     Column("waiting", 1, lambda row: format_number(row.route["open"])),
     Column("oldest", 5, _oldest),
-    _held("dead", "dead", 2),
-    _held("quar.", "quarantine", 2),
-    _held("parked", "parked", 4),
+    _HELD,
     Column("last message", 8, _last_message),
     Column("next run", 9, lambda row: _age(row.route.get("next_run"), row.now)),
     _OWNER,
@@ -91,8 +87,7 @@ _TARGET_COLUMNS: Final = (
     *_RATES,
     Column("waiting", 1, lambda row: format_number(row.target["waiting"] + row.target.get("in_turn", 0))),
     Column("oldest", 5, _oldest),
-    _held("dead", "dead", 2),
-    _held("parked", "parked", 4),
+    _HELD,
     _OWNER,
 )
 

@@ -116,7 +116,7 @@ def run_replay(
         record_view(load_reachable_config(file)[0], f"{command} --diff", [item.id for item in trials])
         response["warnings"] += _ask_for_risks(file, request)
         response["replaces_edits"] = 0 if request["kind"] == "waiting" else count_replaced_edits(ready, options.through)
-        response["next"] = _next_after_diff(f"{command} --through {options.through}", request, trials, ready)
+        response["next"] = _next_after_diff(command, options.through, request, trials, ready)
     elif request["kind"] == "waiting":
         response |= _replan(file, request["target"], ready, options)
         response["next"] = f"esb waiting --target {request['target']}"
@@ -168,13 +168,19 @@ def _confirm_overwriting(warnings: Sequence[str]) -> bool:
 
 
 def _next_after_diff(
-    command: str, request: Mapping[str, Any], trials: Sequence[DeliveryTrial], ready: Sequence[DeliveryTrial]
+    typed: str,
+    through: str,
+    request: Mapping[str, Any],
+    trials: Sequence[DeliveryTrial],
+    ready: Sequence[DeliveryTrial],
 ) -> str:
+    command = f"{typed} --through {through}"
     is_same = all(item.verdict == "same" for item in ready)
     if request["kind"] not in ("delivered", "waiting") and is_same:
         return f"esb held show {trials[0].id}"  # the same content would fail again
     if request["kind"] == "delivered" and not is_same and not request["changed"]:
-        return f"{command} --changed"
+        can_process = through == "now" and not request["first_time"]
+        return f"{typed} --process-again" if can_process else f"{command} --changed"
     return command if ready else "esb status"
 
 

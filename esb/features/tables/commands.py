@@ -400,7 +400,7 @@ def _resend(file: Path | None, fields: Mapping[str, Any], dry_run: bool, reason:
 _add_follow_up("update", "Update the waiting deliveries that a change alters.")
 _add_follow_up(
     "replay",
-    "Replay the dead letters and parked messages that a change alters.",
+    "Replay the held items that a change alters.",
     click.option("--delivered", is_flag=True, help="Instead send again what was delivered with the old value."),
     click.option("--overwrite", is_flag=True, help="With --delivered: also send what a newer value has replaced."),
     click.option("--since", help="With --delivered: only messages accepted from this time on, such as 3d."),

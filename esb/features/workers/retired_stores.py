@@ -52,7 +52,7 @@ class StoreContents(Struct, frozen=True):
 
     def __str__(self) -> str:
         return (
-            f"{self.waiting} waiting deliveries, {self.held} dead, parked or quarantined items, {self.keys} idempotency"
+            f"{self.waiting} waiting deliveries, {self.held} held items, {self.keys} idempotency"
             f" keys, {self.journeys} stored messages{', the counters of the bus' if self.has_counters else ''}"
         )
 

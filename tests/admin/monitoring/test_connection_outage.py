@@ -103,7 +103,7 @@ async def probe(bus: PageBus, name: str, user: str = "ada") -> Any:
         ([Unavailable("no table a"), Unavailable("no table b")], ["target.shop-erp fails", "target.stock-erp fails"]),
         (
             [UNREACHABLE, Rejected("wrong"), Unavailable("busy")],
-            ["Connection erp is down", "target.stock-erp has dead letters"],
+            ["Connection erp is down", "target.stock-erp has held deliveries (dead)"],
         ),
     ],
 )

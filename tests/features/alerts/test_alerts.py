@@ -159,7 +159,7 @@ async def test_repeats_are_folded_until_a_reminder_an_escalation_or_something_wo
         assert await bus.events(MINUTE) == ["pager escalated target.erp"]
         (reminder,) = await bus.check(3.5 * HOUR)
         assert (reminder["to"], reminder["event"]) == ("ops", "reminder")
-        assert reminder["title"] == "Target erp has dead letters: 2"
+        assert reminder["title"] == "Target erp has held deliveries (dead): 2"
         await bus.send("down")
         assert await bus.events() == ["ops worsened target.erp", "pager worsened target.erp"]
         await bus.harness.run_until_done(MINUTE)
@@ -298,7 +298,7 @@ async def test_checks_that_fail_for_minutes_are_an_incident_and_resolve_no_other
                 with pytest.raises(StoreError):
                     await bus.check(seconds)
             titles = [json.loads(item.body)["title"] for item in bus.hook.seen]
-            assert titles == ["Target erp has dead letters: 1", "The alerts cannot be checked"]
+            assert titles == ["Target erp has held deliveries (dead): 1", "The alerts cannot be checked"]
         bus.restart()
         assert await bus.events() == ["ops resolved alerts"]
 

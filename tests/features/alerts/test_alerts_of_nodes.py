@@ -49,7 +49,7 @@ async def test_two_nodes_notify_once_for_their_sum_and_the_second_resolves(broke
         await until(lambda: has_sent_all(one))
         await until(lambda: has_sent_all(two), what="the watcher gives the other node its copy")
         assert [item["summary"] for item in (await two.ask("/status"))["alerts"]] == [
-            "Route orders has quarantined messages: 2"
+            "Route orders has held messages (quarantined): 2"
         ]
         first.cancel()
         await two.ask("/held/quarantine/discard", all=True, reason="test")

@@ -54,7 +54,7 @@ async def test_workers_notify_once_and_resolve_the_incident_after_a_restart(tmp_
             await asyncio.to_thread(bus.accepted, "orders", "{}")
             await until(lambda: all(is_notified_in_store_of(worker, tmp_path) for worker in (1, 2)))
             (incident,) = json.loads((await call("alerts", "--json")).stdout)["incidents"]
-            assert (incident["summary"], incident["notified"]) == ("Target erp has dead letters: 1", ["ops"])
+            assert (incident["summary"], incident["notified"]) == ("Target erp has held deliveries (dead): 1", ["ops"])
             status = await call("status", "--fail-if-any")
             assert (status.exit_code, status.stdout.count(f"! incident {incident['name']}")) == (1, 1)
             assert (await call("alerts", "test", "ops")).exit_code == 0

@@ -166,8 +166,8 @@ async def test_with_workers_the_commands_send_each_changed_delivery_once(tmp_pat
             await until(lambda: have_arrived(5))
             await correct(3100)
             suggested = (await call("messages replay --route orders --target wms --diff"))["next"]
-            assert suggested.endswith(" --changed")
-            assert [(await call(suggested.removeprefix("esb ")))["replayed"] for _ in range(2)] == [3, 0]
+            assert suggested.endswith(" --process-again")
+            assert [(await call(suggested.removeprefix("esb ")))["ready"] for _ in range(2)] == [3, 0]
             line = f"tables replay plants.csv {await correct(3000)} --delivered"
             assert (await call(line))["selected"] == 3
             await until(lambda: have_arrived(11))

@@ -21,9 +21,7 @@ async def test_a_store_without_a_worker_is_kept_while_it_has_deliveries_keys_or_
     async with opened(folder) as store:
         assert not count_contents(folder, NOW)
         stored = await accept(store, "erp", "shop", key="k")
-        assert str(count_contents(folder, NOW)).startswith(
-            "2 waiting deliveries, 0 dead, parked or quarantined items, 1 idempotency"
-        )
+        assert str(count_contents(folder, NOW)).startswith("2 waiting deliveries, 0 held items, 1 idempotency")
         await settle(store, stored.deliveries[0])
         await settle(store, stored.deliveries[1], "dead")
         found = count_contents(folder, NOW)
