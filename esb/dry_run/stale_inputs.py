@@ -1,10 +1,9 @@
-"""Finds the events and replies that a message keeps when it is planned again, and that may be outdated."""
+"""Finds the replies that a message keeps when it is planned again, and that may be outdated."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from esb.config.route_graph import RouteGraph
 from esb.dry_run.replan import Replanner, ReplanResult, with_successors
 from esb.engine.routing.purpose import previewing
 from esb.engine.store.staged.stages import OpenMessage
@@ -12,16 +11,10 @@ from esb.errors import BodyDamaged, NotReady
 
 
 def find_stale_routes(replanner: Replanner, message: OpenMessage) -> tuple[str, ...]:
-    """The route that has published a message, and the called routes if they may give it another reply now."""
-    graph = RouteGraph(replanner.config.routes)
-    routes: list[str] = []
-    source = message.source
-    if "event" in source and message.route in graph.subscribers(str(source.get("topic"))):
-        routes.append(str(source.get("route")))
-    route = graph.routes.get(message.route)
-    if route is not None and route.called_routes and may_get_other_reply(replanner, message):
-        routes += route.called_routes
-    return tuple(routes)
+    """The called routes, if they may give the message another reply now."""
+    route = replanner.config.routes.get(message.route)
+    called = tuple(route.called_routes) if route else ()
+    return called if called and _may_get_other_reply(replanner, message) else ()
 
 
 def includes_changed(routes: Collection[str], changed: Collection[str] | None) -> bool:
@@ -29,7 +22,7 @@ def includes_changed(routes: Collection[str], changed: Collection[str] | None) -
     return any(changed is None or route in changed for route in routes)
 
 
-def may_get_other_reply(replanner: Replanner, message: OpenMessage) -> bool:
+def _may_get_other_reply(replanner: Replanner, message: OpenMessage) -> bool:
     """Whether the deliveries may differ if the called routes run again. Only a plan `to_compare` runs them."""
     if message.body is None and message.body_file is None:
         return True

@@ -16,6 +16,7 @@ from esb.admin.changes.unplanned_messages import list_unplanned
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import Resent, parse_outputs, write_outputs
 from esb.admin.messages.message_words import release_command
+from esb.admin.repair.families import find_corrected
 from esb.admin.request_parsing import BadRequest, parse_action, parse_limit
 from esb.admin.request_types import (
     ApplyRequest,
@@ -35,6 +36,7 @@ from esb.engine.bus import Bus
 from esb.engine.store.config_changes import Plan, read_history
 from esb.engine.store.journeys import DeliveryRow
 from esb.engine.store.outbox import engine_queries
+from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.reentry import Update
 
 
@@ -183,8 +185,8 @@ async def replan_deliveries(control: ControlBus, request: OutputsRequest) -> Res
     outputs = {name: parse_outputs(text) for name, text in request["deliveries"].items()}
     if not all(outputs.values()):
         raise BadRequest("replan needs the new output of each delivery")
-    conflicts = await control.query(outdated_deliveries.find_conflicts, outputs)
-    excluded = {*conflicts, *await control.query(outdated_deliveries.find_corrected, outputs)}
+    conflicts = await control.query(outdated_deliveries.find_conflicts, NewerValues(bus.config), outputs)
+    excluded = {*conflicts, *await control.query(find_corrected, outputs)}
     rows = await control.query(replay.read_deliveries, [name for name in outputs if name not in excluded])
     with withdraw_rows(bus, rows) as names:
         wanted = {name: await write_outputs(control, outputs[name]) for name in names}

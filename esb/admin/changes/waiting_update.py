@@ -20,6 +20,9 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.messages.message_names import name_messages
+from esb.admin.repair.commands import UPDATE
+from esb.admin.repair.families import find_corrected
+from esb.admin.repair.kinds import Cause
 from esb.admin.request_parsing import check_name, format_cursor, parse_action, parse_cursor
 from esb.admin.request_types import OutdatedRequest, UpdateWaitingRequest
 from esb.admin.serializers import format_time
@@ -53,7 +56,8 @@ class Finding(NamedTuple):
     name: str
     """A key of the groups in `waiting_report`, or "same". "rekeyed" stands for "changes" too."""
     stale_routes: tuple[str, ...] = ()
-    """As in `DeliveryTrial`."""
+    is_partial: bool = False
+    """Both as in `DeliveryTrial`."""
 
 
 Findings = dict[Candidate, Finding]
@@ -149,7 +153,18 @@ async def _scan(
         known |= findings
         for item in known.keys() - candidates:
             del known[item]
+    if last is None:
+        (await _find_planning(control)).origins.clear()
     return findings, last
+
+
+async def _find_planning(control: ControlBus) -> Planning:
+    """The requests of one update share it, so that a large file is split once."""
+
+    async def begin() -> Planning:
+        return Planning(control.config, control.require_bus().registry, command=UPDATE)
+
+    return await control.remember("planning of updates", begin)
 
 
 async def _no_findings() -> Findings:
@@ -175,22 +190,30 @@ async def _compare(
     if not batch:
         return {}, {}
     bus = control.require_bus()
-    tried = await try_items(control, Planning(bus.config, bus.registry), [Selected(item.row) for item in batch])
+    tried = await try_items(control, await _find_planning(control), [Selected(item.row) for item in batch])
     trials = {item.id: item for item in tried}
-    verdicts: dict[str, str] = {item.id: item.verdict for item in tried}
-    outputs = {item.id: item.outputs for item in tried if item.verdict in REPLACED}
-    verdicts |= await control.query(outdated_deliveries.find_overwriting, NewerValues(bus.config), outputs)
-    verdicts |= await control.query(outdated_deliveries.find_conflicts, outputs)
+    verdicts = {item.id: _name_verdict(item) for item in tried}
+    outputs = {item.id: item.outputs for item in tried if verdicts[item.id] in UPDATE.verdicts}
+    verdicts |= await control.query(outdated_deliveries.find_conflicts, NewerValues(bus.config), outputs)
     for item in batch:
         if verdicts.get(item.id) == "changes" and outputs[item.id][0].order_key not in (None, item.order_key):
             verdicts[item.id] = "rekeyed"
-    edits = await control.query(outdated_deliveries.find_corrected, [item.id for item in batch if item.edited])
+    edits = await control.query(find_corrected, [item.id for item in batch if item.edited])
     is_restored = (pause := _find_pause(bus, target)) is not None and pause.by == RESTORE_ACTOR
     findings: Findings = {}
     for item in batch:
         name = _judge(item, verdicts.get(item.id, "same"), item.id in edits, is_restored)
-        findings[item] = Finding(name, await _find_stale_routes(control, item, trials.get(item.id)))
+        trial = trials.get(item.id)
+        findings[item] = Finding(name, await _find_stale_routes(control, item, trial), bool(trial and trial.is_partial))
     return findings, trials
+
+
+def _name_verdict(trial: DeliveryTrial) -> str:
+    if trial.cause is Cause.EDITED:
+        return "edited"
+    if trial.verdict == "elsewhere" and not trial.outputs:
+        return "unwanted"
+    return "unclear" if trial.is_unclear else trial.verdict
 
 
 async def _find_stale_routes(control: ControlBus, item: Candidate, trial: DeliveryTrial | None) -> tuple[str, ...]:
@@ -227,19 +250,10 @@ def _reported(bus: Bus, item: Candidate, result: Finding, routes: Routes) -> Ite
         yield finding
     if not is_older or finding not in ("same", *REPLACED):
         return
-    if _has_earlier_steps(bus, item):
+    if result.is_partial:
         yield "derived"
     elif includes_changed(result.stale_routes, routes):
         yield "stale"
-
-
-def _has_earlier_steps(bus: Bus, item: Candidate) -> bool:
-    """Whether steps made the stored message, apart from the reading and splitting of its input."""
-    route = bus.config.routes.get(item.route)
-    if item.made != "part" or item.parent_made != "source" or route is None:
-        return item.made != "source"
-    planner = bus.planners.all().get(item.route)
-    return planner is None or (planner.route.split_index or 0) > 1
 
 
 async def _update(control: ControlBus, target: str, batch: Sequence[Candidate], action: OperatorAction) -> Findings:

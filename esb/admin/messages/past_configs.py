@@ -142,10 +142,10 @@ class PastConfigs(Struct, frozen=True):
 
     @asynccontextmanager
     async def open_rerun(
-        self, config: Config, route: str, registry: Registry | None = None
+        self, config: Config, route: str, registry: Registry | None = None, earlier: Sequence[str] = ()
     ) -> AsyncIterator[Replanner]:
         """Plans messages of a route again, for the duration of the block. The planners of the running bus are used when
-        it has the same configuration. Raises ConfigUnavailable."""
+        it has the same configuration. The `earlier` routes are opened too, if they run. Raises ConfigUnavailable."""
         if route in config.stopped_routes or route not in config.routes:
             why = config.stopped_routes.get(route)
             text = (
@@ -157,8 +157,9 @@ class PastConfigs(Struct, frozen=True):
                 config, self.bus.planners.all(), self.bus.services.codec, self.bus.watchdog, services=self.bus.services
             )
             return
+        routes = {route, *earlier} & (config.routes.keys() - config.stopped_routes)
         try:
-            async with open_watched_replanner(config, registry or self.registry, SystemClock(), {route}) as rerun:
+            async with open_watched_replanner(config, registry or self.registry, SystemClock(), routes) as rerun:
                 yield rerun
         except ConfigError as error:
             raise ConfigUnavailable(f"configuration {config.hash[:12]} cannot be loaded any more: {error}") from error

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import chain
 from typing import Any
@@ -10,54 +10,44 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.repair.commands import PROCESS_AGAIN, Command
+from esb.admin.repair.difference import Difference, list_other_marks
 from esb.admin.repair.families import Family, Member, Sent
-from esb.admin.repair.inputs import DELETED, Inputs
-from esb.admin.repair.kinds import Kind
-from esb.admin.repair.pairing import HELD, WHOLE_LIST, Pairing, Routes, Stored, Wanted
+from esb.admin.repair.inputs import Inputs
+from esb.admin.repair.kinds import Cause
+from esb.admin.repair.pairing import Pairing, Stored, Wanted
+from esb.admin.repair.rows import divide_head, list_row_facts
 from esb.admin.store.dead_letter_queries import Selection
 from esb.config.model import Config
-from esb.dry_run.request_changes import RequestChange
-from esb.engine.store.records import NewDelivery, StoredDelivery
+from esb.dry_run.replan import Replanner
+from esb.engine.routing.purpose import planning_with
 from esb.message.delivery_marks import PROCESSED_KEY, planned_values
 from esb.message.diff import changed_values
-from esb.message.message import HOPS_HEADER
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.component import ListKey
-
-
-class Difference(Struct, frozen=True, kw_only=True):
-    """One finding, with the delivery that is stored and the one that is `wanted`."""
-
-    kind: Kind
-    member: Member
-    routes: Routes
-    target: str = ""
-    sent: Sent | None = None
-    wanted: Wanted | None = None
-    note: str = ""
-    count: int = 1
-    is_overtaken: bool = False
-    """It is sent after a later message of its key."""
-
-    @property
-    def is_sent(self) -> bool:
-        return self.kind in ("different", "missing")
-
-    def left_out(self, reason: str) -> Difference:
-        """The finding with this obstacle, if there is one."""
-        return replace(self, kind="left_out", note=reason) if reason else self
 
 
 class Rules(Struct, frozen=True, kw_only=True):
     """The settings of one search. With `before` it finds only the effects of the change since that configuration."""
 
     inputs: Inputs
-    before: Inputs | None
-    selection: Selection
-    now: float
+    command: Command = PROCESS_AGAIN
+    before: Inputs | None = None
+    selection: Selection = Selection()
+    now: float = 0.0
 
 
-class Comparison:
+def compare(family: Family, rules: Rules, heads: Sequence[Member] | None = None) -> list[Difference]:
+    """Says what each delivery of a family should be now, without any effect. Raises BodyDamaged and OSError.
+
+    `heads` limits a part to some of the rows that `divide_head` gives.
+    """
+    with planning_with(counts=False, logs=False):
+        heads = divide_head(family) if heads is None else heads
+        return [item for head in heads for item in _Comparison(rules, family, head).list_differences()]
+
+
+class _Comparison:
     """Compares one message, or one row of a part. Raises BodyDamaged and OSError."""
 
     def __init__(self, rules: Rules, family: Family, head: Member) -> None:
@@ -65,80 +55,99 @@ class Comparison:
         self._config = rules.inputs.replanner.config
         self._family = family
         self._head = head
-        self._sides = Pairing(rules.inputs, family, head)
+        self._sides = Pairing(rules.inputs, family, head, rules.command)
         stored = [item for item in self._sides.stored if not item.last.is_withdrawn]
-        self._pairs, self._unwanted, self._missing = _match(stored, self._sides.wanted)
+        self._pairs, self._unwanted, self._missing = _match(stored, self._sides.wanted, rules.inputs.replanner)
 
     def list_differences(self) -> list[Difference]:
         missing = [self._judge_missing(wanted) for wanted in self._missing]
         found = [*chain.from_iterable(self._judge_pair(*pair) for pair in self._pairs), *missing]
         found += self._list_wrong()
         for member, routes, reason in self._sides.left_out:
-            found.append(Difference(kind="left_out", member=member, routes=routes, note=reason))
+            gap = Difference(kind="left_out", member=member, routes=routes, failure=reason.failure)
+            found.append(gap.because(reason.cause, *reason.names))
         if found and self._rules.before is not None:
-            found = self._keep_effects(found, Pairing(self._rules.before, self._family, self._head))
+            found = self._keep_effects(
+                found, Pairing(self._rules.before, self._family, self._head, self._rules.command)
+            )
         found = [item for item in found if is_selected(item, self._rules.selection)]
         found = [self._check_start(item, found) for item in found]
         if any(item.kind == "missing" for item in found):
             found = list(map(_withdraw, found))
-        return found
+        if self._head is not self._family.head:
+            found = [item.left_out(self._find_obstacle(list_row_facts(item))) for item in found]
+        return [replace(item, sides=self._sides) for item in found]
+
+    def _find_obstacle(self, facts: Iterable[Cause]) -> Cause | None:
+        return next((fact for fact in facts if fact not in self._rules.command.ignores), None)
 
     def _judge_pair(self, stored: Stored, wanted: Wanted) -> Iterator[Difference]:
         last = stored.last
         found = Difference(
             kind="different", member=stored.member, routes=wanted.routes, target=stored.target, sent=last, wanted=wanted
         )
-        is_same = _is_same(stored, wanted) and not compare_requests(self._rules.inputs, last, wanted)
-        if not is_same and last.delivery.values.get(PROCESSED_KEY) != self._config.hash:
-            found = found.left_out(self._why_unchanged(stored, wanted) or self._why_unsent(wanted))
+        if self._differs(last, wanted):
+            found = found.left_out(self._find_obstacle(self._list_facts(stored, wanted)))
             yield found
+        elif not self._rules.command.is_whole:
+            yield replace(found, kind="same")
         elif last.state in ("dead", "parked"):
-            yield found.left_out(HELD)
-        elif last.state in ("dropped", "expired"):
-            yield found.left_out(self._why_unchanged(stored, wanted))
+            yield found.left_out(Cause.HELD)
+        elif last.is_given_up:
+            yield found.left_out(Cause.ENDED)
         if not found.is_sent:
             return
         for sent in stored.rounds:
-            if sent.state == "delivered" and _has_other_address(self._rules.inputs, sent, wanted):
-                yield replace(found, kind="wrong", sent=sent, note="its address or another placeholder was wrong")
+            if sent.state == "delivered" and _has_other_address(self._sides, sent, wanted):
+                yield replace(found, kind="wrong", sent=sent, cause=Cause.WRONG_ADDRESS)
 
-    def _why_unchanged(self, stored: Stored, wanted: Wanted) -> str:
-        """The reason why a stored delivery cannot get other content."""
+    def _differs(self, sent: Sent, wanted: Wanted) -> bool:
+        if self._rules.command.is_whole and sent.delivery.values.get(PROCESSED_KEY) == self._config.hash:
+            return False
+        is_same = _is_same(sent, wanted) and not sent.has_other_response(wanted.delivery)
+        return not is_same or self._sides.compare_requests(sent, wanted) is not None
+
+    def _list_facts(self, stored: Stored, wanted: Wanted) -> Iterator[Cause]:
+        """The facts that speak against other content for a stored delivery, the weightiest first."""
         last = stored.last
+        command = self._rules.command
         if last.is_edited:
-            return "a person has edited its delivery"
-        if last.state in ("dropped", "expired", "superseded"):
-            return "its delivery was discarded or has expired"
+            yield Cause.EDITED
+        is_declined = stored.rounds[-1].is_given_up and _is_same(stored.rounds[-1], wanted)
+        if last.is_given_up or last.state == "superseded" or (is_declined and "same" not in command.verdicts):
+            yield Cause.ENDED
+        if self._sides.lacks_origin and PROCESSED_KEY in last.delivery.values:
+            yield Cause.OLD_INPUT
         if last.read_body() is None:
-            return DELETED
+            yield Cause.UNREADABLE
         if last.state in ("dead", "parked") and (last.cause or not last.is_unsent):
-            return HELD
+            yield Cause.HELD
         if last.state in ("due", "forwarded") and (last.delivery.round or not last.is_unsent):
-            return "it is on its way with the old content: process it again when it has arrived"
-        if _summary_of(wanted) not in self._second_plan:
-            return "its content is different each time, so it cannot be compared"
-        return ""
+            yield Cause.MAYBE_SENT
+        if Cause.RANDOM not in command.ignores and _summary_of(wanted) not in self._second_plan:
+            yield Cause.RANDOM
+        yield from self._list_planned_facts(wanted)
 
     @cached_property
     def _second_plan(self) -> list[object]:
-        return list(map(_summary_of, Pairing(self._rules.inputs, self._family, self._head).wanted))
+        return list(map(_summary_of, Pairing(self._rules.inputs, self._family, self._head, self._rules.command).wanted))
 
-    def _why_unsent(self, wanted: Wanted) -> str:
-        """The reason why a planned delivery must not be sent."""
+    def _list_planned_facts(self, wanted: Wanted) -> Iterator[Cause]:
+        """The facts that speak against sending a planned delivery."""
         target = self._config.targets.get(wanted.target)
         takes_lists = target is not None and isinstance(target.overwrites, ListKey)
-        if takes_lists and wanted.member.message.made == "part":
-            return WHOLE_LIST
+        if takes_lists and wanted.member.message.made == "part" and self._rules.command.is_whole:
+            yield Cause.WHOLE_LIST
         if wanted.delivery.expires is not None and wanted.delivery.expires <= self._rules.now:
-            return "it has expired"
-        return ""
+            yield Cause.EXPIRED
 
     def _judge_missing(self, wanted: Wanted) -> Difference:
         found = Difference(kind="missing", member=wanted.member, routes=wanted.routes, target=wanted.target)
-        return replace(found, wanted=wanted).left_out(self._why_unsent(wanted) or self._why_twice(wanted))
+        found = replace(found, wanted=wanted).left_out(self._find_obstacle(self._list_planned_facts(wanted)))
+        return self._check_repeat(found, wanted) if found.is_sent else found
 
-    def _why_twice(self, wanted: Wanted) -> str:
-        """The reason why a missing delivery may repeat something."""
+    def _check_repeat(self, found: Difference, wanted: Wanted) -> Difference:
+        """Leaves out a missing delivery that may repeat something."""
         sides = self._sides
         reach = wanted.start.reach if wanted.start else frozenset()
         reached = {name for member, _ in sides.wrong_ways for name in self._reach_of_way(member)}
@@ -146,13 +155,12 @@ class Comparison:
             reached.update(item.target for item in self._unwanted)
             reached.update(name for member in self._head.with_children() for name in sides.list_writes(member))
         if reached & {wanted.target, *reach}:
-            return "its old way may have reached the same target"
+            return found.left_out(Cause.MAYBE_REACHED)
         if self._rules.selection.target != wanted.target:
             for item in self._unwanted:
                 if not item.rounds[0].is_unsent and _may_be_same_system(self._config, item.target, wanted.target):
-                    doubt = f"{wanted.target} may have got it as {item.target}"
-                    return f"{doubt}; if not, select it with --target {wanted.target}"
-        return ""
+                    return found.left_out(Cause.MAYBE_RENAMED, wanted.target, item.target)
+        return found
 
     def _reach_of_way(self, member: Member) -> frozenset[str]:
         if member.state == "done" and member.message.made != "event":
@@ -167,26 +175,26 @@ class Comparison:
         needed = self._missing if start.record is None else self._sides.wanted
         chosen = [other.wanted for other in selected if other.kind == "missing" and other.wanted]
         if sum(one.start is start for one in chosen) < sum(one.start is start for one in needed):
-            return item.left_out("it would also go to targets that have it, or that are not selected")
+            return item.left_out(Cause.OTHER_TARGETS)
         return item
 
     def _list_wrong(self) -> Iterator[Difference]:
         allowed = self._rules.selection.routes
         main = [wanted for wanted in self._sides.wanted if not wanted.is_copy]
         names = {one.target if allowed is None or one.routes[-1] in allowed else "another route" for one in main}
-        right = f"it belongs to {', '.join(sorted(names)) or 'no target'}"
+        right = ", ".join(sorted(names)) or "no target"
         for item in self._unwanted:
             found = Difference(kind="wrong", member=item.member, routes=item.routes, target=item.target, sent=item.last)
             if any(sent.state == "delivered" for sent in item.rounds):
-                yield replace(found, note=right)
+                yield found.because(Cause.MOVED, right)
             elif item.last.is_unsent:
-                yield replace(found, note=f"{right}; it still waits here, or is held")
+                yield found.because(Cause.MOVED_UNSENT, right)
             elif item.last.delivery.maybe_sent or item.last.state in ("due", "forwarded", "parked", "dead"):
-                yield replace(found, note=f"{right}; it may have arrived here")
+                yield found.because(Cause.MOVED_MAYBE_SENT, right)
         for member, routes in self._sides.wrong_ways:
             route = member.message.route
             way = route if route.startswith(TOPIC_PREFIX) else f"route:{route}"
-            yield Difference(kind="wrong", member=member, routes=routes, target=way, note=right)
+            yield Difference(kind="wrong", member=member, routes=routes, target=way).because(Cause.MOVED, right)
 
     def _keep_effects(self, found: Sequence[Difference], before: Pairing) -> list[Difference]:
         """The findings that one change explains. A message may also differ because of other changes."""
@@ -229,14 +237,19 @@ def _withdraw(item: Difference) -> Difference:
 
 
 def _match(
-    stored: Sequence[Stored], wanted: Sequence[Wanted]
+    stored: Sequence[Stored], wanted: Sequence[Wanted], replanner: Replanner
 ) -> tuple[list[tuple[Stored, Wanted]], list[Stored], list[Wanted]]:
     """Pairs the deliveries of each target, the most similar first. Also returns the rest of both sides."""
+
+    def is_renumbered(target: str) -> bool:
+        return sum(old.target == target for old in stored) != sum(new.target == target for new in wanted)
+
     pairs = []
     unwanted = list(stored)
     missing = list(wanted)
     tests: list[Callable[[Stored, Wanted], bool]] = [
-        _is_same,
+        lambda old, new: _is_same(old.last, new),
+        lambda old, new: is_renumbered(new.target) and _has_same_fields(old.last, new, replanner),
         lambda old, new: old.member is new.member and old.last.delivery.nr == new.delivery.nr,
         lambda old, new: (old.member.message.made == "tap") == new.is_copy,
     ]
@@ -252,34 +265,23 @@ def _match(
     return pairs, unwanted, missing
 
 
-def _is_same(stored: Stored, wanted: Wanted) -> bool:
-    return not list_other_marks(stored.last.delivery, wanted.delivery) and stored.last.read_body() == wanted.body
+def _is_same(sent: Sent, wanted: Wanted) -> bool:
+    return not list_other_marks(sent.delivery, wanted.delivery) and sent.read_body() == wanted.body
 
 
-def compare_requests(inputs: Inputs, sent: Sent, wanted: Wanted) -> RequestChange | None:
-    """The change in what the target builds around the same body. A waiting delivery is built when it is sent."""
-    if sent.state in ("due", "forwarded"):
-        return None
-    return inputs.requests.compare(sent.request, sent.delivery, wanted.delivery, wanted.body, sent.delivery.headers)
+def _has_same_fields(sent: Sent, wanted: Wanted, replanner: Replanner) -> bool:
+    old = replanner.tree(sent.read_body() or b"", sent.delivery.media)
+    new = replanner.tree(wanted.body, wanted.delivery.media)
+    return isinstance(old, Mapping) and isinstance(new, Mapping) and old.keys() == new.keys()
 
 
-def list_other_marks(old: StoredDelivery, new: NewDelivery) -> list[str]:
-    """The differences apart from the body. A replaced output keeps the values of older plans too."""
-    found = []
-    if not planned_values(new.values).items() <= old.values.items():
-        found.append("another address")
-    if {**old.headers, HOPS_HEADER: ""} != {**(new.headers or {}), HOPS_HEADER: ""}:
-        found.append("another set of headers")
-    return found
-
-
-def _has_other_address(inputs: Inputs, sent: Sent, wanted: Wanted) -> bool:
+def _has_other_address(sides: Pairing, sent: Sent, wanted: Wanted) -> bool:
     """Whether a receiver should not have got the delivery. Unless the target declares its receivers, any changed
     placeholder may choose one, as the header of a tenant does. A further placeholder does not count."""
-    target = inputs.replanner.config.targets.get(wanted.target)
+    target = sides.inputs.replanner.config.targets.get(wanted.target)
     receivers = None if target is None else target.component.receivers
     if receivers is not None:
-        change = compare_requests(inputs, sent, wanted)
+        change = sides.compare_requests(sent, wanted)
         if change is not None:
             return not receivers(change.old) <= receivers(change.new)
     old = sent.delivery.values

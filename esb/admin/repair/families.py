@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cache, partial
 from itertools import accumulate
 from typing import Any, Final
@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from esb.admin.held.sent_requests import SentRequest, SentRequestReader
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.outdated_deliveries import find_corrected
+from esb.admin.store.message_queries import last_action_times
 from esb.config.model import Config
 from esb.dry_run.successors import is_successor
 from esb.engine.store.journeys import DELIVERY_CAUSE, MESSAGE_CAUSE, list_routes
@@ -25,7 +25,7 @@ from esb.engine.store.outbox.accounting import IS_PROBE, PRUNED_PREFIX, hour_of
 from esb.engine.store.outbox.facts import is_request
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, unpack_keys, unpack_values
 from esb.engine.store.outbox.transaction import read_deliveries
-from esb.engine.store.records import BusinessKeys, StoredDelivery
+from esb.engine.store.records import BusinessKeys, NewDelivery, StoredDelivery
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.sqlite.selects import Columns, select_value
@@ -34,11 +34,14 @@ from esb.engine.store.staged import inherited
 from esb.engine.store.staged.open_messages import messages_with_answers
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.staged.step_requests import read_sender_answer
+from esb.errors import BodyDamaged
+from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY
 from esb.message.joined_rows import UNSTORED_KEY, DeliveryRows, read_part_rows
 
 BATCH_BYTES: Final = 1_000_000
 """No further family is read with others that have this size."""
 MEMBER_ORIGINS: Final = ("route", "tap", "event")
+RESPONSE_KEYS: Final = (RESPONSE_ROUTE_KEY, VARIABLES_KEY)
 
 _LISTED: Final = "IN (SELECT value FROM json_each({}))"
 _HEADS: Final = f"""SELECT m.id FROM message m WHERE m.id > :after AND {{}}
@@ -53,7 +56,7 @@ SELECT c.id FROM made JOIN message c ON c.parent = made.id) SELECT id FROM made)
 _END: Final = Columns(f"""m.state, {MESSAGE_CAUSE} AS cause, m.{ENDED_IN_PLANNING} AS is_held, m.edited, m.parent,
 m.reason, m.keys""")
 _SENT: Final = Columns(f"d.id, d.target, d.nr, d.state, {DELIVERY_CAUSE} AS cause, d.edited, d.ended_at")
-_MEMBERS: Final = f"SELECT id FROM message WHERE parent = ? AND made IN {MEMBER_ORIGINS} ORDER BY id"
+_MEMBERS: Final = f"SELECT id FROM message WHERE parent = ? AND part IS NULL AND made IN {MEMBER_ORIGINS} ORDER BY id"
 _SINGLE_ROWS: Final = f"""SELECT id FROM message WHERE parent = ? AND part {_LISTED.format("?")} AND +id > ?
 AND made = 'part' ORDER BY +id"""
 _PRUNED: Final = f"""SELECT DISTINCT name FROM account WHERE book = 'messages' AND hour IN (?, ?)
@@ -79,13 +82,34 @@ class Sent(Struct, frozen=True):
         return self.state == "superseded" and self.cause == "replayed"
 
     @property
+    def is_given_up(self) -> bool:
+        return self.state in ("dropped", "expired")
+
+    @property
     def is_unsent(self) -> bool:
         """Whether it waits or is held here, and cannot have arrived."""
         return self.state in ("due", "parked", "dead") and not (self.delivery.maybe_sent or self.delivery.crashes)
 
     def read_body(self) -> bytes | None:
-        """None if the body is deleted. Raises BodyDamaged and OSError."""
-        return self.delivery.content if self.file is None else self.file.read()
+        """None if the body is deleted or damaged. Raises OSError."""
+        try:
+            return self.delivery.content if self.file is None else self.file.read()
+        except BodyDamaged:
+            return None
+
+    def is_round_of(self, other: StoredDelivery) -> bool:
+        own = self.delivery
+        return (own.message, own.target, own.nr) == (other.message, other.target, other.nr)
+
+    def has_other_response(self, new: NewDelivery) -> bool:
+        """Whether a response that is still to come would be processed in another way."""
+        old = self.delivery.values
+        return self.state != "delivered" and any(old.get(key) != new.values.get(key) for key in RESPONSE_KEYS)
+
+
+def find_last(rounds: Sequence[Sent]) -> Sent:
+    """The round that counts. After a repeat was given up, the target still has the round before it."""
+    return next((sent for sent in reversed(rounds) if not (sent.delivery.round and sent.is_given_up)), rounds[-1])
 
 
 class Member(Struct, frozen=True, kw_only=True):
@@ -133,7 +157,7 @@ def select_heads(db: sqlite3.Connection, which: Selection, table: str | None, af
     """The rows of messages that may be heads, the oldest first. `table` is the beginning of a configuration's hash."""
     named = filter(None, (find_row(db, name[:36]) for name in which.ids))
     given = {
-        "named": json.dumps(list(map(_Reader(db).find_head, named))),
+        "named": json.dumps(list(map(FamilyReader(db).find_head, named))),
         "routes": list_routes(which.routes),
         "notice": which.fingerprint,
         "table": table,
@@ -147,7 +171,7 @@ def select_heads(db: sqlite3.Connection, which: Selection, table: str | None, af
 
 def read_families(db: sqlite3.Connection, rows: Sequence[int], config: Config) -> tuple[list[Family], int]:
     """The families of the first of these rows, and the number of rows that were read."""
-    reader = _Reader(db, config)
+    reader = FamilyReader(db, config)
     families = []
     size = 0
     for count, row in enumerate(rows, 1):
@@ -178,6 +202,12 @@ def _list_single_rows(db: sqlite3.Connection, row: int) -> list[int]:
     return [single for (single,) in db.execute(_SINGLE_ROWS, (parent, numbers, row)).fetchall()]
 
 
+def find_corrected(db: sqlite3.Connection, names: Iterable[str]) -> set[str]:
+    """The deliveries among these whose body a person has edited."""
+    edits = last_action_times(db, "edit", [f"delivery {name}" for name in names])
+    return {thing.removeprefix("delivery ") for thing in edits}
+
+
 def part_of(member: Member) -> int | None:
     """The row of the part that a single row has left."""
     rows = DeliveryRows.of(member.sent[0].delivery.values) if member.sent else None
@@ -191,7 +221,7 @@ def is_made_by_steps(message: OpenMessage) -> bool:
     return message.made in ("part", *MEMBER_ORIGINS) and not is_successor(message)
 
 
-class _Reader:
+class FamilyReader:
     """Reads the families of one batch, and their common origins only once."""
 
     def __init__(self, db: sqlite3.Connection, config: Config | None = None) -> None:
@@ -208,7 +238,7 @@ class _Reader:
     def read_family(self, row: int) -> Family | None:
         """None if the message is gone, or belongs to the family of another one."""
         version = read_version(self._db, row)  # first, so that a change during the reading outdates it
-        head = self._read_member(row)
+        head = self._read_origin(row)
         if head is None or self._find_owner(head) is not None:
             return None
         return Family(
@@ -219,6 +249,11 @@ class _Reader:
             lost_rows=sum(self._count_lost_rows(member.message) for member in head.with_children()),
             version=version,
         )
+
+    def read_round(self, row: int) -> Iterator[Sent]:
+        """Yields the delivery in this row, unless it is gone."""
+        cells = self._db.execute(f"SELECT {_SENT} FROM delivery d WHERE d.id = ?", (row,)).fetchall()
+        return self._read_sent(list(map(_SENT.read, cells)))
 
     def _find_owner(self, member: Member) -> int | None:
         is_member = member.message.made in MEMBER_ORIGINS and not is_successor(member.message)

@@ -2,59 +2,148 @@
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final
+from functools import lru_cache
+from typing import Any, Final
 
+from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
 from esb.admin.held.sent_requests import RequestComparison
 from esb.admin.repair.families import Member
+from esb.admin.repair.kinds import Cause
+from esb.config.pseudonyms import build_mask
 from esb.dry_run.replan import Replanner, ReplanResult
+from esb.dry_run.seen_messages import SeenMessages
+from esb.dry_run.stale_inputs import find_stale_routes
+from esb.engine.routing.compiled_route import CompiledStep
 from esb.engine.routing.step_runner import PlanListener
-from esb.engine.staged.resume import read_body
+from esb.engine.staged.resume import decisions_of, read_body
 from esb.engine.store.records import NewMessage
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import NotReady
 from esb.message.delivery_marks import VARIABLES_KEY
+from esb.message.masking import Mask
+from esb.message.message import Message
 
 MAX_BODY_BYTES: Final = 100_000_000
-WINDOW_ROWS: Final = 10_000
-"""The rows that are kept from one reading of a split message."""
-DELETED: Final = "its body is deleted"
+CHUNK_ROWS: Final = 500
+"""The rows of a split message that are compressed together."""
+MAX_ORIGINS: Final = 16
+"""The origins that a run remembers. The rows of several files may be interleaved."""
 
 
 class LeftOut(Exception):
-    """A message cannot be compared. The text is the reason, and has no values."""
+    """A message cannot be compared. The attributes are those of a `Difference`."""
+
+    def __init__(self, cause: Cause, *names: str, failure: str = "") -> None:
+        self.cause = cause
+        self.names = names
+        self.failure = failure
 
 
 def check_plan(plan: ReplanResult) -> None:
     """Raises LeftOut unless the plan says where its message belongs."""
-    if plan.state == "unknown":
-        raise LeftOut("it would make another request now, and requests are not repeated")
-    if plan.state in ("quarantined", "dead", "refused"):
-        raise LeftOut("its route fails with the running configuration")
-
-
-def has_same_input(stored: OpenMessage, new: NewMessage) -> bool:
-    return (
-        read_body(stored) == new.body.data
-        and dict(stored.headers) == dict(new.headers)
-        and stored.source.get(VARIABLES_KEY) == new.source.get(VARIABLES_KEY)
-    )
+    if plan.state in ("unknown", "quarantined", "dead", "refused"):
+        cause = Cause.NEW_REQUEST if plan.state == "unknown" else Cause.FAILS
+        raise LeftOut(cause, failure=f"{plan.state}: {plan.reason}")
 
 
 def has_body(message: OpenMessage) -> bool:
     return message.body is not None or message.body_file is not None
 
 
-class Inputs:
-    """Plans with one configuration, and remembers the last origin of each depth: many parts have the same."""
+class Input(Struct, frozen=True, array_like=True):
+    """All that the steps of an origin give to a message."""
 
-    def __init__(self, replanner: Replanner) -> None:
+    body: bytes
+    media: str
+    headers: Mapping[str, str]
+    source: Mapping[str, Any]
+    trace: bytes
+
+    @classmethod
+    def of(cls, new: NewMessage) -> Input:
+        return cls(new.body.data or b"", new.body.media, dict(new.headers), dict(new.source), trace=new.trace)
+
+    def put_into(self, stored: OpenMessage) -> OpenMessage:
+        """Returns the stored message itself if it has this input."""
+        new = replace(
+            _with_body(stored, self.body), headers=self.headers, source=self.source, media=self.media, trace=self.trace
+        )
+        return stored if has_body(stored) and _read_input(stored) == _read_input(new) else new
+
+
+def _read_input(message: OpenMessage) -> object:
+    carried = decisions_of(message).carry if message.made == "part" else None
+    return read_body(message), dict(message.headers), message.source.get(VARIABLES_KEY), carried
+
+
+class Origin(SeenMessages):
+    """The new plan of a message, with the inputs of all its rows and the hidden values that they may have got."""
+
+    def __init__(self, inputs: Inputs, message: OpenMessage) -> None:
+        super().__init__()
+        self._count = 0
+        self._chunks: list[bytes] = []
+        self._rest: list[Input] = []
+        self._hashes: set[int] = set()
+        self._unpack = lru_cache(MAX_ORIGINS)(_unpack_chunk)
+        self.plan = inputs.plan(message, self, self._add_row)
+        self.stale_routes = find_stale_routes(inputs.replanner, message)
+        self.mask: Mask | None = None
+
+    def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
+        if not self._count:  # later steps are those of rows, and each row is planned again by itself
+            super().on_step(step, before, after)
+
+    def _add_row(self, plan: ReplanResult) -> bool:
+        assert plan.record is not None
+        self._count += 1
+        self._rest.append(Input.of(plan.record))
+        self._hashes.add(hash(plan.record.body.data))
+        if len(self._rest) == CHUNK_ROWS:
+            self._chunks.append(zlib.compress(msgpack.encode(self._rest), 1))
+            self._rest = []
+        return True
+
+    def find_row(self, whole: Member, row: OpenMessage) -> Input | None:
+        """Raises LeftOut."""
+        if self.plan.state == "dropped":
+            return None
+        if self._count != whole.message.parts_done:
+            raise LeftOut(Cause.OTHER_ROWS)
+        chunk, at = divmod((row.part or 1) - 1, CHUNK_ROWS)
+        new = (self._unpack(self._chunks[chunk]) if chunk < len(self._chunks) else self._rest)[at]
+        old = read_body(row) if has_body(row) else new.body
+        if old != new.body and hash(old) in self._hashes:
+            raise LeftOut(Cause.MOVED_ROWS)
+        return new
+
+    def find_handed(self, parent: Member, message: OpenMessage) -> Input | None:
+        stored = [child.message.uid for child in parent.children if child.message.route == message.route]
+        planned = [item.record for item in self.plan.inner if item.route == message.route]
+        new = dict(zip(stored, planned, strict=False)).get(message.uid)
+        return None if new is None else Input.of(new)
+
+
+def _unpack_chunk(chunk: bytes) -> list[Input]:
+    return msgpack.decode(zlib.decompress(chunk), type=list[Input])
+
+
+Origins = dict[tuple[str, int], Origin]
+"""The plans of one configuration, by the id and the input of their messages. A run keeps them, to split a file once."""
+
+
+class Inputs:
+    """Plans with one configuration."""
+
+    def __init__(self, replanner: Replanner, origins: Origins | None = None) -> None:
         self.replanner = replanner
         self.requests = RequestComparison(replanner)
-        self._handed: dict[int, tuple[str, OpenMessage | None]] = {}
-        self._windows: dict[int, tuple[str, range, Mapping[int, NewMessage] | str]] = {}
+        self.mask = build_mask(replanner.config)
+        self._origins = {} if origins is None else origins
 
     def plan(
         self,
@@ -64,88 +153,49 @@ class Inputs:
     ) -> ReplanResult:
         """Raises LeftOut."""
         if not has_body(message):
-            raise LeftOut(DELETED)
-        if message.size > MAX_BODY_BYTES:
-            raise LeftOut("its body is too large to compare")
+            raise LeftOut(Cause.DELETED)
         try:
             return self.replanner.plan(replace(message, body=read_body(message), body_file=None), listener, each)
         except KeyError:
-            raise LeftOut("its route does not run here, or no longer splits or gathers") from None
+            raise LeftOut(Cause.NO_ROUTE) from None
         except NotReady:
-            raise LeftOut("a lookup of its route is not loaded") from None
+            raise LeftOut(Cause.NO_LOOKUP) from None
 
     def only_splits(self, route: str) -> bool:
         """Whether the route only reads a message before it splits it."""
         planner = self.replanner.planners.get(route)
         return planner is not None and planner.route.split_index in (0, 1)
 
-    def make(self, message: OpenMessage, origins: Sequence[Member]) -> OpenMessage | None:
-        """The message as its origins make it now; None if they do not make it. Raises LeftOut."""
+    def plan_origin(self, message: OpenMessage) -> Origin:
+        """Raises LeftOut."""
+        if message.size > MAX_BODY_BYTES:
+            raise LeftOut(Cause.TOO_LARGE)
+        key = (message.uid, hash((message.body, message.body_sha256)))
+        origin = self._origins.pop(key, None) or Origin(self, message)
+        self._origins[key] = origin
+        for oldest in list(self._origins)[:-MAX_ORIGINS]:
+            self._origins.pop(oldest, None)
+        return origin
+
+    def make(self, message: OpenMessage, origins: Sequence[Member]) -> tuple[OpenMessage | None, list[Origin]]:
+        """The message as its origins make it now, or None, and the plans that this has needed. Raises LeftOut."""
         if not origins:
-            return message
-        origin = origins[-1]
-        parent = self.make(origin.message, origins[:-1])
+            return message, []
+        stored = origins[-1]
+        parent, plans = self.make(stored.message, origins[:-1])
         if parent is None:
-            return None
-        is_unchanged = parent is origin.message
+            return None, plans
+        is_unchanged = parent is stored.message
         if message.made == "source":
-            return message if is_unchanged else _with_body(message, parent.body or b"")
-        if message.made == "part":
-            if is_unchanged and self.only_splits(parent.route):
-                return message
-            new = self._make_part(parent, message.part or 0, len(origins))
-            return None if new is None else _with_input(message, new)
-        uid, made = self._handed.get(len(origins), ("", None))
-        if uid != message.uid:
-            made = self._hand_over(parent, origin, message)
-            self._handed[len(origins)] = (message.uid, made)
-        return message if made == message else made
-
-    def _hand_over(self, parent: OpenMessage, origin: Member, message: OpenMessage) -> OpenMessage | None:
-        plan = self.plan(parent)
-        check_plan(plan)
-        stored = [child.message.uid for child in origin.children if child.message.route == message.route]
-        planned = [item.record for item in plan.inner if item.route == message.route]
-        new = dict(zip(stored, planned, strict=False)).get(message.uid)
-        return None if new is None else _with_input(message, new)
-
-    def _make_part(self, whole: OpenMessage, index: int, depth: int) -> NewMessage | None:
-        uid, window, parts = self._windows.get(depth, ("", range(0), ""))
-        if uid != whole.uid or index not in window:
-            window = range(index - WINDOW_ROWS // 5, index + WINDOW_ROWS)  # the rows of parts are interleaved
-            try:
-                parts = self._split(whole, window)
-            except LeftOut as reason:
-                parts = str(reason)
-            self._windows[depth] = (whole.uid, window, parts)
-        if isinstance(parts, str):
-            raise LeftOut(parts)
-        return parts.get(index)
-
-    def _split(self, whole: OpenMessage, window: range) -> dict[int, NewMessage]:
-        parts: dict[int, NewMessage] = {}
-        count = 0
-
-        def keep(plan: ReplanResult) -> bool:
-            nonlocal count
-            count += 1
-            if plan.record is not None and count in window:
-                parts[count] = replace(plan.record, deliveries=(), made_messages=())
-            return True
-
-        plan = self.plan(whole, each=keep)
-        check_plan(plan)
-        if plan.state != "dropped" and count != whole.parts_done:
-            raise LeftOut("its message has another number of rows now, so they cannot be matched")
-        return parts
+            return message if is_unchanged else _with_body(message, parent.body or b""), plans
+        if message.made == "part" and is_unchanged and self.only_splits(parent.route):
+            return message, plans
+        origin = self.plan_origin(parent)
+        check_plan(origin.plan)
+        find = origin.find_row if message.made == "part" else origin.find_handed
+        new = find(stored, message)
+        return None if new is None else new.put_into(message), [*plans, origin]
 
 
 def _with_body(message: OpenMessage, body: bytes) -> OpenMessage:
     return replace(message, body=body, body_file=None, body_sha256=None, size=len(body))
-
-
-def _with_input(message: OpenMessage, new: NewMessage) -> OpenMessage:
-    if has_body(message) and has_same_input(message, new):
-        return message
-    changed = _with_body(message, new.body.data or b"")
-    return replace(changed, headers=new.headers, source=new.source, media=new.body.media, trace=new.trace)

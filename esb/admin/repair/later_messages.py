@@ -12,17 +12,19 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from esb.admin.repair.comparison import Difference
+from esb.admin.repair.difference import Difference
 from esb.admin.repair.families import Family
+from esb.admin.repair.kinds import Cause
 from esb.config.model import Config
 from esb.engine.store.encryption.statements import any_form
 from esb.engine.store.outbox.ages import age_reader
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
-from esb.engine.store.outbox.newer_values import NewerValues
+from esb.engine.store.outbox.newer_values import HOME_MOVED, NewerValues, Outdated, Planned, read_departures
 from esb.engine.store.outbox.rows import keyed_rows
 from esb.engine.store.outbox.value_index import has_later_message
 from esb.groups import group_pairs
 from esb.message.joined_rows import ANY_KEY
+from esb.message.topic_names import TOPIC_PREFIX
 
 CACHE_S: Final = 10.0
 """Many findings share a key, and order keys have no index. So a result is used for this time."""
@@ -69,10 +71,10 @@ class LaterMessages:
         for target in sorted(reach - self._guarded):
             key = self._find_key(db, family, item, target)
             if key:
-                note = f"a later message with the same {key} is already at {target}, or on its way"
+                item = item.because(Cause.OVERTAKEN, key, target)
                 if not self._overwrites and any(map(self._config.is_strict, item.routes)):
-                    return replace(item, kind="outdated", note=note)
-                return replace(item, note=note, is_overtaken=True)
+                    return replace(item, kind="outdated")
+                return replace(item, is_overtaken=True)
         return item
 
     def _find_key(self, db: sqlite3.Connection, family: Family, item: Difference, target: str) -> str:
@@ -89,7 +91,7 @@ class LaterMessages:
                     self._newest[key] = sorted(rows, key=age_of)[-1:]
                 if value and has_later_message(db, self._newest[key], age):
                     return f"key {name}"
-        order_key = item.wanted.delivery.order_key if item.wanted else None
+        order_key = item.wanted.line_key if item.wanted else None
         if order_key is None or order_key == ANY_KEY:
             return ""
         line = self._read_lines(db, target, after=age[0]).get(order_key, [])
@@ -110,11 +112,50 @@ def _skip_dependents(found: Sequence[Difference], skipped: Sequence[Difference],
         is_head = item.member.message.row == family.head.message.row
         return (item.member if is_head else family.head).message.part
 
-    notes = {item.wanted.start: item.note for item in skipped if item.wanted}
+    names = {item.wanted.start: item.names for item in skipped if item.wanted}
     checked = []
     for item in found:
         start = item.wanted.start if item.wanted and item.is_sent else None
-        is_tied = start is not None and start.is_planned_later and start in notes
-        checked.append(replace(item, kind="outdated", note=notes[start], is_overtaken=False) if is_tied else item)
+        is_tied = start is not None and start.is_planned_later and start in names
+        if is_tied:
+            item = replace(item, is_overtaken=False).because(Cause.OVERTAKEN, *names[start], kind="outdated")
+        checked.append(item)
     unsent = set(map(row_of, skipped)) - {row_of(item) for item in checked if item.kind == "missing"}
     return [replace(it, kind="wrong") if it.kind == "withdrawn" and row_of(it) in unsent else it for it in checked]
+
+
+def mark_outdated(
+    db: sqlite3.Connection, guard: NewerValues | None, family: Family, found: Sequence[Difference]
+) -> list[Difference]:
+    """Marks the findings that would overwrite a newer value. Without a `guard` the operator insists."""
+    return [item if guard is None else _judge_value(db, guard, family, item) for item in found]
+
+
+def _judge_value(db: sqlite3.Connection, guard: NewerValues, family: Family, item: Difference) -> Difference:
+    wanted = item.wanted
+    keeps_position = item.sent is not None and item.sent.state == "due"
+    if wanted is None or not item.is_sent or keeps_position:
+        return item
+    is_event = wanted.target.startswith(TOPIC_PREFIX)
+    if is_event and wanted.start and wanted.start.reach.intersection(guard.targets):
+        return item.because(Cause.OUTDATED_EVENT, kind="outdated")
+    if wanted.target not in guard.targets:
+        return item
+    message = wanted.member.message
+    is_row = message.row == family.head.message.row and message.uid != family.head.message.uid
+    planned = Planned(wanted.target, wanted.line_key, wanted.body, wanted.delivery.values)
+    found = find_newer(db, guard, message.row, planned, part=message.part if is_row else None)
+    if found is None:
+        return item
+    return item.because(Cause.MAYBE_OUTDATED if found.doubt else Cause.OUTDATED, found.doubt, kind="outdated")
+
+
+def find_newer(
+    db: sqlite3.Connection, guard: NewerValues, row: int, planned: Planned, part: int | None = None
+) -> Outdated | None:
+    """The newer value that a planned delivery of the message in this row would overwrite."""
+    found = next(iter(guard.find_planned(db, {row: ("", [planned])}, part=part)), None)
+    last_at_home = read_departures(db).get(f"target {planned.target}")
+    if found is None and last_at_home and age_reader(db)(row)[0] <= last_at_home:
+        return Outdated(id="", newer="", doubt=HOME_MOVED)
+    return found

@@ -7,30 +7,32 @@ by another.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import zip_longest
-from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.repair.families import MEMBER_ORIGINS, Family, Member, Sent, is_made_by_steps, part_of
-from esb.admin.repair.inputs import DELETED, Inputs, LeftOut, check_plan, has_body, has_same_input
+from esb.admin.repair.commands import Command
+from esb.admin.repair.families import MEMBER_ORIGINS, Family, Member, Sent, find_last, is_made_by_steps, part_of
+from esb.admin.repair.inputs import MAX_BODY_BYTES, Input, Inputs, LeftOut, Origin, check_plan, has_body
+from esb.admin.repair.kinds import Cause
 from esb.config.route_graph import RouteGraph
 from esb.config.tools.affected_routes import targets_behind
 from esb.dry_run.differences import FAILED_STATES
 from esb.dry_run.replan import ReplanResult
+from esb.dry_run.request_changes import RequestChange
 from esb.dry_run.seen_messages import SeenMessages
-from esb.dry_run.stale_inputs import may_get_other_reply
+from esb.dry_run.stale_inputs import find_stale_routes
+from esb.engine.routing.purpose import previewing
 from esb.engine.staged.resume import decisions_of, read_body
-from esb.engine.store.records import NewDelivery, NewMessage, has_unplanned
+from esb.engine.store.records import NewDelivery, NewMessage, StoredDelivery, has_unplanned
+from esb.engine.store.staged.stages import OpenMessage
 from esb.groups import group_by
 from esb.message.caller_rules import CALLER_HEADER
 from esb.message.delivery_marks import LISTED_KEY, PAIR_KEY, PROCESSED_KEY
+from esb.message.masking import Mask
 from esb.message.topic_names import TOPIC_PREFIX
-
-WHOLE_LIST: Final = "its rows go as one list: send the file again"
-HELD: Final = "it is held, and needs a release: esb held"
-_PARTLY: Final = "the steps that have made it of other messages cannot run again; only the later ones did"
 
 Routes = tuple[str, ...]
 """The routes that a message has passed."""
@@ -45,7 +47,7 @@ class Stored(Struct, frozen=True):
 
     @property
     def last(self) -> Sent:
-        return self.rounds[-1]
+        return find_last(self.rounds)
 
     @property
     def target(self) -> str:
@@ -74,6 +76,14 @@ class Wanted(Struct, frozen=True, kw_only=True):
     body: bytes
     is_copy: bool = False
     start: Start | None = None
+    turn_key: str | None = None
+    """The key of `order_by` in its route."""
+    has_new_input: bool = False
+
+    @property
+    def line_key(self) -> str | None:
+        """A new delivery takes no turn in its route, so it keeps that order in a line of its target."""
+        return self.delivery.order_key or self.turn_key
 
     @property
     def target(self) -> str:
@@ -83,22 +93,26 @@ class Wanted(Struct, frozen=True, kw_only=True):
 class Pairing:
     """Both sides of one message, or of one row of a part. Raises BodyDamaged and OSError."""
 
-    def __init__(self, inputs: Inputs, family: Family, head: Member) -> None:
-        self._inputs = inputs
+    def __init__(self, inputs: Inputs, family: Family, head: Member, command: Command) -> None:
+        self._command = command
+        self.inputs = inputs
         self._config = inputs.replanner.config
         self._family = family
         self.stored: list[Stored] = []
         self.wanted: list[Wanted] = []
-        self.left_out: list[tuple[Member, Routes, str]] = []
+        self.left_out: list[tuple[Member, Routes, LeftOut]] = []
         self.wrong_ways: list[tuple[Member, Routes]] = []
         """The messages that would not be made now, and whose effects are in other families."""
-        self.seen = SeenMessages()
+        self._seen = SeenMessages()
+        self._unseen: list[OpenMessage] = []
+        self._origins: list[Origin] = []
         self.is_planned = False
+        self.lacks_origin = False
         routes = tuple(member.message.route for member in (*family.origins, head))
         try:
             self._pair_head(head, routes)
         except LeftOut as reason:
-            self.left_out.append((head, routes, str(reason)))
+            self.left_out.append((head, routes, reason))
 
     def reach_of(self, route: str) -> frozenset[str]:
         """The targets behind a route or a topic. A removed route may have had any."""
@@ -108,49 +122,90 @@ class Pairing:
         is_known = route in self._config.routes
         return frozenset(targets_behind(self._config, [route]) if is_known else self._config.targets)
 
+    def has_stored(self, sent: StoredDelivery) -> bool:
+        """Whether a delivery could be compared."""
+        return any(one.is_round_of(sent) for stored in self.stored for one in stored.rounds)
+
+    def compare_requests(self, sent: Sent, wanted: Wanted) -> RequestChange | None:
+        """The change in what the target builds around the same body. A waiting delivery is built when it is sent."""
+        if sent.state in ("due", "forwarded"):
+            return None
+        old = sent.delivery
+        return self.inputs.requests.compare(sent.request, old, wanted.delivery, wanted.body, old.headers)
+
+    def find_hidden(self) -> Mask:
+        """The mask with the hidden values of each route on the way. Only the steps can find them all."""
+        while self._unseen:
+            with suppress(LeftOut), previewing():
+                self.inputs.plan(self._unseen.pop(), self._seen)
+        mask = self.inputs.mask
+        for origin in self._origins:
+            if origin.mask is None:
+                origin.mask = origin.hidden_by(mask)
+            mask = origin.mask
+        return self._seen.hidden_by(mask)
+
+    def _check(self, cause: Cause, applies: object) -> None:
+        if applies and cause not in self._command.ignores:
+            raise LeftOut(cause)
+
     def _pair_head(self, head: Member, routes: Routes) -> None:
-        if _is_replaced(head):
+        if self._command.is_whole and _is_replaced(head):
             return
         self._check_stored(head)
-        if part_of(self._family.head):
-            raise LeftOut("its part is no longer stored")
-        if head.state == "split" and self._inputs.only_splits(head.message.route):
+        self._check(Cause.COPY, head.message.made == "tap")
+        self._check(Cause.PART_GONE, part_of(self._family.head))
+        is_only_split = head.state == "split" and not head.children
+        if is_only_split and self.inputs.only_splits(head.message.route):
             return
-        first = (*self._family.origins, head)[0]
-        is_plain_part = first.message.made == "part" and self._inputs.only_splits(first.message.route)
-        lacks_origin = is_made_by_steps(first.message) and not (first.is_edited or is_plain_part)
-        if lacks_origin and any(PROCESSED_KEY in sent.delivery.values for sent in head.sent):
-            raise LeftOut("the message of which it was made is no longer stored")
-        if lacks_origin or first.message.made == "gathered":
-            self.left_out.append((head, routes, _PARTLY))
-        message = self._inputs.make(head.message, self._family.origins)
+        self._check(Cause.TOO_LARGE, head.message.size > MAX_BODY_BYTES)
+        message = self._make_input(head, routes)
         if message is None:
             self.is_planned = True
             self._add_unplanned(head, routes)
             return
-        plan = self._inputs.plan(message, self.seen)
+        # Its rows will need the same plan.
+        plan = self.inputs.plan_origin(message).plan if is_only_split else self.inputs.plan(message, self._seen)
         self.is_planned = plan.state != "unknown"
         self._pair(head, plan, routes, is_same_input=message is head.message)
 
+    def _make_input(self, head: Member, routes: Routes) -> OpenMessage | None:
+        """Runs the steps of the origins, and notes those that cannot run again."""
+        first = (*self._family.origins, head)[0]
+        made = first.message.made
+        is_plain_part = made == "part" and self.inputs.only_splits(first.message.route)
+        self.lacks_origin = is_made_by_steps(first.message) and not (first.is_edited or is_plain_part)
+        is_repaired = any(PROCESSED_KEY in sent.delivery.values for sent in head.sent)
+        self._check(Cause.ORIGIN_GONE, self.lacks_origin and is_repaired)
+        if self.lacks_origin or made in ("gathered", "call"):
+            publishers = [str(first.message.source.get("route"))] if made == "source" else []
+            self.left_out.append((head, routes, LeftOut(Cause.PARTLY, *publishers)))
+        try:
+            message, self._origins = self.inputs.make(head.message, self._family.origins)
+        except LeftOut as reason:  # the failure of another route is not shown with this one
+            raise LeftOut(reason.cause) from None
+        stale_routes = [route for origin in self._origins for route in origin.stale_routes]
+        if stale_routes and not self._command.is_whole:  # else the origin has a finding of its own
+            self.left_out.append((head, routes, LeftOut(Cause.OLD_REPLY, *stale_routes)))
+        return message
+
     def _check_stored(self, member: Member) -> None:
         message = member.message
-        if member.cause in ("erased", "discarded"):
-            raise LeftOut(f"it was {member.cause}")
-        if not has_body(message):
-            raise LeftOut(DELETED)
-        if message.stage:
-            raise LeftOut("its processing is not finished")
-        if CALLER_HEADER in message.headers or member.is_refused:
-            raise LeftOut("its sender has had the response")
-        planner = self._inputs.replanner.planners.get(message.route)
+        self._check(Cause.ERASED, member.cause == "erased")
+        self._check(Cause.DISCARDED, member.cause == "discarded")
+        self._check(Cause.DELETED, not has_body(message))
+        self._check(Cause.UNFINISHED, message.stage)
+        self._check(Cause.RESPONDED, CALLER_HEADER in message.headers or member.is_refused)
+        planner = self.inputs.replanner.planners.get(message.route)
         has_list = member.state == "split" and planner is not None and planner.route.list_targets
         if has_list or any(LISTED_KEY in sent.delivery.values for sent in member.sent):
-            raise LeftOut(WHOLE_LIST)
+            raise LeftOut(Cause.WHOLE_LIST)
 
     def _pair(self, member: Member, plan: ReplanResult, routes: Routes, is_same_input: bool) -> None:
         has_effects = member.sent or any(child.message.made != "tap" for child in member.children)
         start = None
-        if member.is_held or (member.state == "dropped" and not has_effects):
+        is_stopped = member.is_held or (member.state == "dropped" and not has_effects)
+        if is_stopped and self._command.is_whole:
             if plan.state == "dropped" and not member.is_held:
                 return
             _check_release(member, plan)
@@ -163,14 +218,17 @@ class Pairing:
                 self._add_started(member, plan, routes, start)
                 return
         check_plan(plan)
-        _check_shape(member, plan)
-        spec = self._config.routes.get(plan.route)
-        if spec and spec.called_routes and may_get_other_reply(self._inputs.replanner, member.message):
-            self.left_out.append((member, routes, "a called route may give another reply now; its old one was used"))
+        if plan.state in FAILED_STATES and not self._command.is_whole:
+            raise LeftOut(Cause.FAILS, failure=f"{plan.state}: {plan.reason}")
+        self._check(Cause.OTHER_SHAPE, _has_other_shape(member, plan))
+        stale_routes = find_stale_routes(self.inputs.replanner, member.message)
+        if stale_routes:
+            self.left_out.append((member, routes, LeftOut(Cause.OLD_REPLY, *stale_routes)))
         if member.message.made == "event" and plan.body != read_body(member.message):
-            self.left_out.append((member, routes, "its event is not published twice: only local subscribers get it"))
+            self.left_out.append((member, routes, LeftOut(Cause.OLD_EVENT)))
         self._add_stored(member, routes)
-        self.wanted += _list_wanted(member, plan, routes, start)
+        wanted = _list_wanted(member, plan, routes, start)
+        self.wanted += [replace(one, has_new_input=not is_same_input) for one in wanted]
         self._pair_children(member, plan, routes, start)
 
     def _pair_children(self, member: Member, plan: ReplanResult, routes: Routes, release: Start | None) -> None:
@@ -188,27 +246,29 @@ class Pairing:
                     else:
                         self._pair_child(child, new, further)
                 except LeftOut as reason:
-                    self.left_out.append((child or member, further, str(reason)))
+                    self.left_out.append((child or member, further, reason))
 
     def _pair_child(self, child: Member, plan: ReplanResult, routes: Routes) -> None:
         if _is_replaced(child):
             return
         self._check_stored(child)
-        if child.is_edited:
-            plan = self._inputs.plan(child.message, self.seen)
-        is_same = child.is_edited or has_same_input(child.message, _record_of(plan))
-        self._pair(child, plan, routes, is_same_input=is_same)
+        message = child.message if child.is_edited else Input.of(_record_of(plan)).put_into(child.message)
+        if child.is_edited or (plan.state == "unknown" and child.asked):
+            plan = self.inputs.plan(message, self._seen)
+        elif message.made == "route":
+            self._unseen.append(message)
+        self._pair(child, plan, routes, is_same_input=message is child.message)
 
     def _add_new(self, parent: Member, plan: ReplanResult, routes: Routes, release: Start | None) -> None:
         record = _record_of(plan)
         if plan.state == "dropped" or (record.made == "tap" and not plan.deliveries):
             return
         if plan.state in FAILED_STATES:
-            raise LeftOut("its route fails with the running configuration")
+            raise LeftOut(Cause.FAILS)
         if record.route in self._family.pruned_routes:
-            raise LeftOut("it may have gone this way already: messages of that time are deleted there")
+            raise LeftOut(Cause.PRUNED_WAY)
         if record.once is not None and parent.has_reason and release is None:
-            raise LeftOut("the next route may have refused it as a duplicate")
+            raise LeftOut(Cause.MAYBE_DUPLICATE)
         is_open = has_unplanned([_without_turns(record)]) or any(_is_event(item) for item in plan.with_inner())
         start = Start(record, self.reach_of(record.route)) if is_open else Start(_without_turns(record))
         self._add_started(parent, plan, routes, release or start)
@@ -251,11 +311,11 @@ def _check_release(member: Member, plan: ReplanResult) -> None:
     decisions = decisions_of(member.message)
     is_by_steps = member.state in ("dropped", "unmatched") or decisions.step or decisions.errors or member.cause
     if member.cause not in ("", "no-case") or not is_by_steps or member.message.parts_done:
-        raise LeftOut(HELD if member.is_held else "it was ended because of another message")
+        raise LeftOut(Cause.HELD if member.is_held else Cause.ENDED_BY_OTHER)
     if member.is_held and plan.state in (*FAILED_STATES, "dropped", "split"):
-        raise LeftOut(HELD)
+        raise LeftOut(Cause.HELD)
     if plan.state == "unmatched":
-        raise LeftOut("no case takes it now")
+        raise LeftOut(Cause.NO_CASE)
     if plan.state != "unknown" or member.asked or member.is_held:
         check_plan(plan)
 
@@ -264,15 +324,14 @@ def _check_only_delivers(member: Member, plan: ReplanResult) -> None:
     """Raises LeftOut unless a dropped message lacks nothing but deliveries."""
     is_plain = plan.state == "open" and plan.deliveries and not plan.inner
     if member.is_held or not is_plain or _record_of(plan).once is not None:
-        raise LeftOut("it was stopped, and earlier steps give it other values now: send it again")
+        raise LeftOut(Cause.STOPPED)
 
 
-def _check_shape(member: Member, plan: ReplanResult) -> None:
-    """Raises LeftOut if only one side has its deliveries in other messages."""
+def _has_other_shape(member: Member, plan: ReplanResult) -> bool:
+    """Whether only one side has its deliveries in other messages."""
     staged = ("split", "gathered")
     is_undecided = plan.state == "open" and not plan.deliveries and not plan.tapped
-    if is_undecided or (member.state != plan.state and (member.state in staged or plan.state in staged)):
-        raise LeftOut("it is split, gathered or sorted in another way now")
+    return is_undecided or (member.state != plan.state and (member.state in staged or plan.state in staged))
 
 
 def _record_of(plan: ReplanResult) -> NewMessage:
@@ -316,12 +375,15 @@ def _kind_of_planned(plan: ReplanResult) -> tuple[str, str]:
 
 
 def _list_wanted(member: Member, plan: ReplanResult, routes: Routes, start: Start | None) -> Iterator[Wanted]:
-    """A new delivery takes no turn in its route, so it keeps that order in a line of its target."""
     record = _record_of(plan)
     for item in plan.deliveries:
-        order_key = item.order_key or (record.turn.key if record.turn else None)
-        delivery = replace(item, headers=record.headers if item.headers is None else item.headers, order_key=order_key)
-        body = plan.content(item)
         yield Wanted(
-            member=member, routes=routes, uid=plan.uid, delivery=delivery, body=body, is_copy=plan.tapped, start=start
+            member=member,
+            routes=routes,
+            uid=plan.uid,
+            delivery=replace(item, headers=record.headers if item.headers is None else item.headers),
+            body=plan.content(item),
+            is_copy=plan.tapped,
+            start=start,
+            turn_key=record.turn.key if record.turn else None,
         )

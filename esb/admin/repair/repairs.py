@@ -7,16 +7,16 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from esb.admin.repair import rows
-from esb.admin.repair.comparison import Difference, list_other_marks
-from esb.admin.repair.families import Family, Member, Sent
+from esb.admin.repair.difference import Difference, list_other_marks
+from esb.admin.repair.families import RESPONSE_KEYS, Family, Member, Sent, find_last
 from esb.admin.repair.pairing import Start, Wanted
 from esb.config.model import Config
 from esb.engine.store.outbox.reentry import Add, Output, PlanAgain, Replay, Update, Withdraw
 from esb.engine.store.outbox.rows import DeliveryParams
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.groups import group_by
-from esb.message.delivery_marks import PAIR_KEY, PROCESSED_KEY, RESPONSE_ROUTE_KEY, VARIABLES_KEY
-from esb.message.joined_rows import read_part_rows
+from esb.message.delivery_marks import PAIR_KEY, PROCESSED_KEY, ROWS_KEY
+from esb.message.joined_rows import ANY_KEY, has_joined_rows, read_part_rows
 
 Repair = Add | PlanAgain | Replay | Update | Withdraw
 
@@ -41,7 +41,7 @@ def list_repairs(family: Family, found: Sequence[Difference], config: Config) ->
 def _new_delivery(wanted: Wanted, config: Config) -> NewDelivery:
     values = {key: value for key, value in wanted.delivery.values.items() if key != PAIR_KEY}
     body = NewBody(data=wanted.body, size=len(wanted.body), media=wanted.delivery.media)
-    return replace(wanted.delivery, body=body, values={**values, PROCESSED_KEY: config.hash})
+    return replace(wanted.delivery, body=body, order_key=wanted.line_key, values={**values, PROCESSED_KEY: config.hash})
 
 
 def _output_of(new: NewDelivery) -> Output:
@@ -52,14 +52,40 @@ def _output_of(new: NewDelivery) -> Output:
     )
 
 
+def _in_place_of(sent: Sent, new: NewDelivery) -> NewDelivery:
+    """The running target may need values that only the older plan has."""
+    older = {key: value for key, value in sent.delivery.values.items() if key not in RESPONSE_KEYS}
+    return replace(new, target="", values={**older, **new.values})
+
+
+def make_output(sent: Sent, wanted: Mapping[int, Wanted]) -> NewDelivery:
+    """The delivery that replaces a selected one, from its wanted rows by position. It has no target if it stays there.
+
+    Any other delivery than that of a part has one row.
+    """
+    first = next(iter(wanted.values()))
+    new = replace(first.delivery, body=NewBody(data=first.body, size=len(first.body), media=first.delivery.media))
+    values = dict(new.values)
+    if has_joined_rows(sent.delivery.values):
+        joined = rows.change_rows(sent, {at: one.body for at, one in wanted.items()}, ())
+        assert joined is not None
+        has_one_key = all(one.delivery.order_key == new.order_key for one in wanted.values())
+        new = replace(new, body=joined.body, order_key=new.order_key if has_one_key else ANY_KEY)
+        values[ROWS_KEY] = joined.values[ROWS_KEY]
+    elif ROWS_KEY in sent.delivery.values:
+        values[ROWS_KEY] = sent.delivery.values[ROWS_KEY]
+    if PROCESSED_KEY in sent.delivery.values or any(one.has_new_input for one in wanted.values()):
+        values[PROCESSED_KEY] = ""
+    new = replace(new, values=values)
+    return _in_place_of(sent, new) if new.target == sent.delivery.target else new
+
+
 def _change(sent: Sent, new: NewDelivery | None, *, releases: bool = True) -> Repair:
     """Gives a stored delivery other content, or ends it."""
     old = sent.delivery
     if new is None:
         return Withdraw(old.row)
-    # The running target may need values that only the older plan has.
-    older = {key: value for key, value in old.values.items() if key not in (RESPONSE_ROUTE_KEY, VARIABLES_KEY)}
-    output = _output_of(replace(new, target="", values={**older, **new.values}))
+    output = _output_of(_in_place_of(sent, new))
     if sent.state == "due" or not releases:
         return Update(old.row, [output], may_be_dead=True)
     return Replay(old.row, [output], takes_key=True)
@@ -98,18 +124,17 @@ def _with_only(record: NewMessage, wanted: Mapping[str, Sequence[Wanted]], confi
 
 def _repair_part(head: Member, found: Sequence[Difference], config: Config) -> Iterator[Repair]:
     """Keeps the rows together where they go alike, and gives each other row a message."""
-    last_rounds = {(sent.delivery.target, sent.delivery.nr): sent for sent in head.sent}
+    rounds = group_by(head.sent, lambda sent: (sent.delivery.target, sent.delivery.nr))
     for name, group in group_by(found, _delivery_name).items():
-        last = last_rounds.get(name)
+        last = find_last(rounds[name]) if name in rounds else None
         bodies: dict[int, bytes] = {}
         withdrawn: list[int] = []
         alone: list[tuple[Difference, NewDelivery]] = []
         for item in group:
-            position = (item.sent.position or 0) if item.sent else 0
             if item.wanted is None:
-                withdrawn.append(position)
+                withdrawn.append(item.position)
             elif item.sent and last and _fits_round(item.sent, item.wanted, last):
-                bodies[position] = item.wanted.body
+                bodies[item.position] = item.wanted.body
             else:
                 alone.append((item, _new_delivery(item.wanted, config)))
         joined = rows.join_missing(head, [new for _, new in alone], config) if alone and last is None else None

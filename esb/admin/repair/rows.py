@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from esb.admin.repair.comparison import Difference, list_other_marks
+from esb.admin.repair.difference import Difference, list_other_marks
 from esb.admin.repair.families import Family, Member, Sent
 from esb.admin.repair.inputs import has_body
+from esb.admin.repair.kinds import Cause
 from esb.config.model import Config
 from esb.engine.staged.resume import decisions_of, read_body
 from esb.engine.staged.row_parts import divide_part
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.engine.store.staged.left_rows import keys_of_row
+from esb.errors import BodyDamaged
 from esb.groups import group_by
 from esb.message.ids import derived_uid
-from esb.message.joined_rows import ANY_KEY, DeliveryRows, join_bodies, read_part_rows
+from esb.message.joined_rows import ANY_KEY, DeliveryRows, Layout, join_bodies, read_part_rows
 
 SINGLE_ROUNDS = 1000
 
@@ -43,10 +45,9 @@ def divide_head(family: Family) -> list[Member]:
 def _divide_sent(sent: Sent, count: int) -> dict[int, Sent]:
     """The share of each row in a delivery. A row that has left counts as given up, until its own message says more."""
     rows = DeliveryRows.of(sent.delivery.values)
-    body = sent.read_body()
-    if rows is None or rows.layout is None or body is None:
+    if rows is None or rows.layout is None:
         return dict.fromkeys(range(count), replace(sent, delivery=replace(sent.delivery, content=None), file=None))
-    bodies = rows.layout.divide(body)
+    bodies = _read_rows(sent, rows.layout)
     shares = {}
     for at in rows.sent_positions():
         shares[at] = replace(sent, delivery=replace(sent.delivery, content=bodies[at]), file=None, position=at)
@@ -55,17 +56,24 @@ def _divide_sent(sent: Sent, count: int) -> dict[int, Sent]:
     return shares
 
 
-def check_row(item: Difference) -> Difference:
-    """Leaves out a finding that a row cannot have while it is in its part."""
+def _read_rows(sent: Sent, layout: Layout) -> Sequence[bytes | None]:
+    """The body of each row, or None for each if the joined one is deleted or damaged."""
+    try:
+        return layout.divide(sent.read_body() or b"")
+    except BodyDamaged:
+        return [None] * len(layout.sizes)
+
+
+def list_row_facts(item: Difference) -> Iterator[Cause]:
+    """The facts that speak against a finding of a row while it is in its part."""
     if not item.is_sent or item.wanted is None:
-        return item
+        return
     if item.wanted.start is not None:
-        return item.left_out("a row of a split with `size` cannot enter another route: send it again")
+        yield Cause.ROW_IN_PART
     sent = item.sent
     waits_in_part = sent is not None and sent.position is not None and sent.state != "delivered"
     if sent and waits_in_part and list_other_marks(sent.delivery, item.wanted.delivery):
-        return item.left_out("its part waits with the old address: process it again when it has arrived")
-    return item
+        yield Cause.PART_WAITS
 
 
 def change_rows(sent: Sent, bodies: dict[int, bytes], withdrawn: Sequence[int]) -> NewDelivery | None:
@@ -77,8 +85,8 @@ def change_rows(sent: Sent, bodies: dict[int, bytes], withdrawn: Sequence[int]) 
     rows = DeliveryRows.of(old.values)
     assert rows is not None
     assert rows.layout is not None
-    divided = rows.layout.divide(sent.read_body() or b"")
-    data, layout = join_bodies([bodies.get(at, body) for at, body in enumerate(divided)])
+    divided = _read_rows(sent, rows.layout)
+    data, layout = join_bodies([bodies.get(at, body or b"") for at, body in enumerate(divided)])
     if sent.state == "delivered":
         rows = replace(rows, layout=layout, unchanged=tuple(at for at in range(len(divided)) if at not in bodies))
     else:

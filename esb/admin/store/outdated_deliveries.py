@@ -9,15 +9,15 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from esb.admin.store.message_queries import find_delivery, last_action_times
+from esb.admin.repair.later_messages import find_newer
+from esb.admin.store.message_queries import find_delivery
 from esb.admin.store.replay import EncodedOutput
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import ordering, transitions
-from esb.engine.store.outbox.ages import age_reader
 from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, IS_TO_RECIPIENT, is_slip
-from esb.engine.store.outbox.newer_values import NewerValues
+from esb.engine.store.outbox.newer_values import NewerValues, Planned
 from esb.engine.store.outbox.reentry import UNSENT
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.staged import inherited, topic_events
@@ -27,9 +27,8 @@ from esb.message.topic_names import topic_matches
 SCANNED_ROWS: Final = 20_000
 """Waiting deliveries that one query reads."""
 
-Conflict = Literal["unwanted", "unclear", "overtaken", "blocked"]
-"""unwanted: no target takes the place of the old one. unclear: old and new deliveries do not match one to one, so that
-a target could get the content twice. overtaken: a later message of its new order key or record is ahead.
+Conflict = Literal["unclear", "overtaken", "blocked"]
+"""unclear: it is on a routing slip. overtaken: a later message of its new order key or record is ahead.
 blocked: the first delivery of its order key is dead, and its replay would reach the new target later."""
 
 _WAITING = """SELECT id FROM (
@@ -41,18 +40,15 @@ UNION ALL SELECT id FROM delivery INDEXED BY delivery_held
 WHERE target = :target AND state IN ('dead', 'parked') AND state = 'parked'
 ) WHERE id > :after ORDER BY +id LIMIT :limit"""
 _CANDIDATES = f"""SELECT d.id, m.uid, d.nr, d.round, d.state, {UNSENT}, d.edited, d.size + coalesce(b.size, 0), m.route,
-{inherited.CONFIG_HASH} AS table_hash, m.made,
-coalesce(p.made, 'source'), d.order_key FROM delivery d JOIN message m ON m.id = d.message
-LEFT JOIN message p ON p.id = m.parent LEFT JOIN body b ON b.id = m.body
+{inherited.CONFIG_HASH} AS table_hash, d.order_key FROM delivery d JOIN message m ON m.id = d.message
+LEFT JOIN body b ON b.id = m.body
 WHERE d.id IN (SELECT value FROM json_each(:rows)) AND d.{IS_TO_RECIPIENT} AND (d.edited IS NOT NULL
 OR m.accepted_at < :started OR {inherited.CONFIG_HASH} NOT IN (SELECT value FROM json_each(:current))
 OR EXISTS (SELECT 1 FROM delivery s WHERE s.message = d.message AND s.state = 'superseded'))
 ORDER BY d.id LIMIT :limit"""
-_SIBLINGS = f"""SELECT DISTINCT target, nr FROM delivery WHERE message = ? AND {IS_TO_RECIPIENT}
-AND state <> 'superseded'"""
 _LATEST = """SELECT target, order_key, max(message) FROM delivery WHERE message > ? AND state <> 'superseded'
 AND order_key IN (SELECT value FROM json_each(?)) GROUP BY 1, 2"""
-_WAITING_CELLS = "SELECT message, target, nr, order_key FROM delivery WHERE id = ?"
+_WAITING_CELLS = "SELECT message, target, order_key FROM delivery WHERE id = ?"
 _UNSENT_ROW = f"SELECT id FROM delivery WHERE id = ? AND {UNSENT}"
 _UNFINISHED = f"""SELECT route, finding, total, uid FROM (
 SELECT route, finding, uid, count(*) OVER alike AS total, row_number() OVER alike AS position FROM (
@@ -77,7 +73,7 @@ class UnplannedGroup(Struct, frozen=True):
 
 
 class Candidate(Struct, frozen=True):
-    """A waiting delivery. `size` includes the body of its message; `made` is the origin of that message."""
+    """A waiting delivery. `size` includes the body of its message."""
 
     id: str
     row: int
@@ -90,8 +86,6 @@ class Candidate(Struct, frozen=True):
     size: int
     route: str
     config_hash: str
-    made: str
-    parent_made: str
     order_key: str | None
 
 
@@ -140,70 +134,37 @@ def _to_groups(rows: Iterable[tuple[str, str, int, str]]) -> list[UnplannedGroup
     return [UnplannedGroup(*group, examples=uids) for group, uids in examples.items()]
 
 
-def find_corrected(db: sqlite3.Connection, names: Iterable[str]) -> set[str]:
-    """The deliveries among these whose body a person has edited."""
-    edits = last_action_times(db, "edit", [f"delivery {name}" for name in names])
-    return {thing.removeprefix("delivery ") for thing in edits}
-
-
-def find_conflicts(db: sqlite3.Connection, wanted: Mapping[str, Sequence[EncodedOutput]]) -> dict[str, Conflict]:
+def find_conflicts(
+    db: sqlite3.Connection, guard: NewerValues, wanted: Mapping[str, Sequence[EncodedOutput]]
+) -> dict[str, Conflict]:
     """The deliveries, by id, that these outputs must not replace."""
     rows = {name: row for name in wanted if (row := db.execute(_WAITING_CELLS, (find_delivery(db, name),)).fetchone())}
     keys = [item.order_key for name in rows for item in wanted[name] if item.target and item.order_key is not None]
     keys = [form for key in keys for form in cipher_of(db).index_forms(key)]
     later = db.execute(_LATEST, (min(row for row, *_ in rows.values()), json.dumps(keys))).fetchall() if keys else ()
     latest = {(target, key): message for target, key, message in sorted(later)}
-    return {name: found for name, row in rows.items() if (found := _find_conflict(db, row, wanted[name], latest))}
-
-
-def find_overwriting(
-    db: sqlite3.Connection, guard: NewerValues, wanted: Mapping[str, Sequence[EncodedOutput]]
-) -> dict[str, Conflict]:
-    """The deliveries, by id, whose outputs go to another record, which has a newer value."""
-    if not guard.targets:
-        return {}
-    age_of = age_reader(db)
-    conflicts: dict[str, Conflict] = {}
-    for name, outputs in wanted.items():
-        cells = db.execute(_WAITING_CELLS, (find_delivery(db, name),)).fetchone()
-        if cells is None:
-            continue
-        message, target, _, key = cells
-        before = set(db.execute(_SIBLINGS, (message,)).fetchall())
-        for item in outputs:
-            is_moved = (item.target, item.nr) not in before if item.target else item.order_key != key
-            if is_moved:
-                writes = guard.records.of_output(
-                    item.target or target, item.params.values, item.body, age_of(message), order_key=item.order_key
-                )
-                finding = guard.judge(db, name, writes)
-                # A newer value that still waits at the same target may be behind it, in the line of the old key.
-                if finding and not finding.doubt and (item.target or finding.has_arrived):
-                    conflicts[name] = "overtaken"
-    return conflicts
+    found = {name: _find_conflict(db, guard, row, wanted[name], latest) for name, row in rows.items()}
+    return {name: conflict for name, conflict in found.items() if conflict}
 
 
 def _find_conflict(
     db: sqlite3.Connection,
-    row: tuple[int, str, int, str | None],
+    guard: NewerValues,
+    row: tuple[int, str, str | None],
     outputs: Sequence[EncodedOutput],
     latest: Mapping[tuple[str, str | None], int],
 ) -> Conflict | None:
-    message, target, nr, key = row
-    before = set(db.execute(_SIBLINGS, (message,)).fetchall())
-    if outputs and not outputs[0].target:
-        return None if outputs[0].siblings in (None, sum(name == target for name, _ in before)) else "unclear"
-    added = [item for item in outputs if (item.target, item.nr) not in before]
-    if not added:
-        return "unwanted"
-    removed = before - {(item.target, item.nr) for item in outputs}
-    is_renumbered = not {name for name, _ in before}.isdisjoint(item.target for item in added)
-    is_on_slip = any(is_slip(name) for name in (key, *(item.order_key for item in added)) if name)
-    (children,) = db.execute("SELECT count(*) FROM message WHERE parent = ?", (message,)).fetchone()
-    if removed != {(target, nr)} or is_renumbered or is_on_slip or outputs[0].handed_over > children:
+    message, target, key = row
+    added = [item for item in outputs if item.target]
+    if added and any(is_slip(name) for name in (key, *(item.order_key for item in added)) if name):
         return "unclear"
-    if any(latest.get((item.target, item.order_key), 0) > message for item in added):
-        return "overtaken"
+    for item in added or [item for item in outputs if item.order_key != key]:
+        planned = Planned(item.target or target, item.order_key, item.body, item.params.values)
+        newer = find_newer(db, guard, message, planned)
+        # A newer value that still waits at the same target may be behind it, in the line of the old key.
+        overwrites = newer and not newer.doubt and (item.target or newer.has_arrived)
+        if overwrites or latest.get((item.target, item.order_key), 0) > message:
+            return "overtaken"
     head = None if key is None else ordering.read_head(db, target, key)
     return "blocked" if head and head.state == "dead" and any(item.order_key is not None for item in added) else None
 

@@ -18,7 +18,9 @@ from esb.admin.access.redactor import masking_redactor
 from esb.admin.api.merge_rules import Latest, OldestFirst
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.failed_deliveries import DeliveryTrial, StoredItem, read_stored, try_stored
-from esb.admin.repair.comparison import has_old_value
+from esb.admin.repair.commands import CHANGED, REPLAY
+from esb.admin.repair.comparison import Rules, has_old_value
+from esb.admin.repair.inputs import Inputs
 from esb.admin.request_parsing import parse_limit, parse_selection, parse_time
 from esb.admin.serializers import format_time
 from esb.admin.store.dead_letter_queries import Selection, read_keys
@@ -47,7 +49,7 @@ AND (:route IS NULL OR m.route = :route) AND (:routes IS NULL OR m.route IN (SEL
 AND (:since IS NULL OR m.accepted_at >= :since) AND (:until IS NULL OR m.accepted_at < :until)
 AND (:ended IS NULL OR coalesce(d.ended_at, 0) < :ended + {TIME_STEP_S})
 AND NOT EXISTS (SELECT 1 FROM delivery r WHERE r.message = d.message AND r.target = d.target AND r.nr = d.nr
-AND r.round > d.round) ORDER BY m.id DESC LIMIT :limit"""
+AND r.round > d.round AND r.state NOT IN ('dropped', 'expired')) ORDER BY m.id DESC LIMIT :limit"""
 
 
 class ChangedDelivery(TypedDict):
@@ -104,6 +106,8 @@ class _Search:
             bus.config, bus.planners.all(), bus.services.codec, bus.watchdog, services=bus.services
         )
         self._mask, self._field_names = build_mask(bus.config), FieldNames(self._running)
+        self._rules = Rules(inputs=Inputs(self._running), command=CHANGED)
+        self._before = Rules(inputs=Inputs(change.before), command=REPLAY) if change else None
         self.found: list[_Found] = []
         self.counts = Counter[str]()
 
@@ -136,11 +140,11 @@ class _Search:
             return list(self._compare(items))
 
     def _compare(self, items: Sequence[StoredItem]) -> Iterator[_Found]:
-        trials = list(zip(items, try_stored(items, self._running, self._mask), strict=True))
+        trials = list(zip(items, try_stored(items, self._rules, self._mask), strict=True))
         self.counts["not_compared"] += sum(self._is_unknown(item, new) for item, new in trials)
         trials = [(item, new) for item, new in trials if new.verdict in ("changes", "elsewhere", "fails")]
         others = [item for item, _ in trials]
-        earlier = try_stored(others, self._change.before, self._mask) if self._change else [None] * len(others)
+        earlier = try_stored(others, self._before, self._mask) if self._change else [None] * len(others)
         as_sent = try_stored(others, None, self._mask, as_sent=True)
         for (item, new), old, sent in zip(trials, earlier, as_sent, strict=True):
             if old is not None and old.verdict not in ("same", "changes"):

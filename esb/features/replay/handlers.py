@@ -24,6 +24,7 @@ from esb.admin.held.running_release import keeps_newer
 from esb.admin.held.unguarded_ways import warn_of_ways
 from esb.admin.messages.step_view import OutputJson, with_request
 from esb.admin.messages.waiting_reasons import HaltJson
+from esb.admin.repair.commands import command_of
 from esb.admin.request_parsing import (
     ONLY_ROUTES,
     SELECTION_OPTIONS,
@@ -162,7 +163,8 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
     trials: list[DeliveryTrial] = []
     shown: list[TrialDetails] = []
     guard, outdated = NewerValues(control.config), list[Outdated]()
-    async with open_planning(control, through) as planning:
+    async with open_planning(control, through) as opened:
+        planning = replace(opened, command=command_of(request))
         for start in range(0, min(len(items), MAX_TRIED), BATCH_ITEMS):
             batch = await try_items(control, planning, items[start : start + BATCH_ITEMS])
             shown += [
@@ -202,6 +204,8 @@ async def describe_trial(
     control: ControlBus, trial: DeliveryTrial, redactor: Redactor, request: Withholding, kind: str
 ) -> TrialDetails:
     """A trial with its outputs, as the caller may see it."""
+    if trial.origin:
+        redactor = await redactor_for(control, redactor, trial.origin)
     redactor = await redactor_for(control, redactor, trial.id)
     redactor = redactor.with_body(trial.edited_body)
     builders = RequestBuilders(control.require_bus().services)

@@ -24,6 +24,7 @@ from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.held.outdated_items import read_outdated
 from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
+from esb.admin.repair.commands import command_of
 from esb.admin.store import config_history, message_queries
 from esb.admin.store.dead_letters import read_maybe_sent
 from esb.admin.store.released_items import Watched, read_dropped
@@ -232,7 +233,9 @@ class Resending:
     @asynccontextmanager
     async def open(self) -> AsyncIterator[Groups]:
         groups = await self._control.query(_group_by_batch, self._items)
-        async with open_planning(self._control, self._run.through) as self._planning:
+        async with open_planning(self._control, self._run.through) as planning:
+            command = command_of({**self._run.selection, "kind": self._run.kind, "through": self._run.through})
+            self._planning = replace(planning, command=command)
             yield groups
 
     def describe_end(self) -> str:
@@ -245,9 +248,10 @@ class Resending:
 
     async def send_batch(self, items: Sequence[Selected]) -> list[str]:
         control = self._control
+        # New rows of a lookup make a new configuration with the same name.
+        if not self._run.through.startswith("plan:") and self._planning.config is not self._bus.config:
+            self._planning = replace(self._planning, config=self._bus.config, origins={})
         planning = self._planning
-        if self._run.through in ("now", "sent"):  # new rows of a lookup make a new configuration with the same name
-            planning = Planning(self._bus.config, self._bus.registry, planning.as_sent)
         sends = partial(is_sent, kind=self._run.kind, only_changed="changed" in self._run.selection)
         ready = list(filter(sends, await try_items(control, planning, items)))
         if self._guard is not None:  # this also reads the newer values before the transaction
@@ -258,7 +262,7 @@ class Resending:
         remainder = await control.query(self._replaced.leave_out, ready)
         await check_halts(control, targets_of(remainder.trials))
         stored = {
-            item.id: await write_outputs(control, () if planning.as_sent else item.outputs)
+            item.id: await write_outputs(control, () if item.is_as_stored else item.outputs)
             for item in remainder.trials
             if item.target
         }

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from esb.admin.changes.waiting_report import REPLACED, count_findings
 from esb.admin.held.failed_deliveries import Planning, read_stored
 from esb.admin.held.outdated_items import MAX_NAMED, list_warnings, read_warnings
+from esb.admin.repair.commands import command_of
 from esb.admin.request_parsing import BadRequest, parse_selection
 from esb.admin.store.message_queries import find_delivery
 from esb.admin.store.replay import Selected
@@ -225,7 +226,8 @@ def _try_deliveries(
     try:
         parse_selection(request)
         check_changed(request, through)
-        with _open_planning(file, through) as (planning, running), silence_logging():
+        with _open_planning(file, through) as (opened, running), silence_logging():
+            planning = replace(opened, command=command_of({**request, "through": through}))
             trials, unstored, warnings = asyncio.run(_try_stores(planning, running, request))
             others = read_other_nodes(planning.config.data_folder)
     except (BadRequest, ConfigError) as error:
@@ -248,7 +250,7 @@ async def _try_stores(
                 first = len(trials)
                 rows = [(item.row, item.is_message) for item in items]
                 for batch in batched(rows, BATCH_SIZE):
-                    stored = (item for row in batch for item in reader.query(read_stored, store, [row], config))
+                    stored = reader.query(read_stored, store, batch, config)
                     found = await planning.try_all(stored, replanner, build_mask(config), running)
                     trials += map(_without_unsent_body, found) if request.get("changed") else found
                 warnings += reader.query(_read_warnings, running, request, items, trials[first:])

@@ -33,7 +33,7 @@ MAX_RECORDS: Final = 100
 
 _OWNER = "replays"
 _STATE = """SELECT d.state, EXISTS (SELECT 1 FROM delivery r WHERE r.message = d.message AND r.target = d.target
-AND r.nr = d.nr AND r.round > d.round) FROM delivery d WHERE d.id = ?"""
+AND r.nr = d.nr AND r.round > d.round AND r.state NOT IN ('dropped', 'expired')) FROM delivery d WHERE d.id = ?"""
 
 
 class Setback(Struct, frozen=True):

@@ -48,23 +48,21 @@ class ReplacedValues:
         return self._only_changed or self._config.is_strict(trial.route)
 
     def leave_out(self, db: sqlite3.Connection, trials: Sequence[DeliveryTrial]) -> Remainder:
-        """Also leaves out the unchanged rows of a part, if only changes are wanted."""
         rows = {trial.id: find_delivery(db, trial.id) or 0 for trial in trials if self.covers(trial)}
         items = [Selected(row) for row in rows.values()]
         found = read_outdated(db, self._config, items, trials, self._guard) if items else []
         outdated = {item.id: item for item in found}
         remainder = Remainder()
         for trial in trials:
-            unchanged = set(trial.unchanged_rows if self._only_changed else ())
             if trial.id not in outdated:
-                remainder.trials.append(_without(trial, unchanged))
+                remainder.trials.append(trial)
             elif outdated[trial.id].doubt and self._only_warns(trial):
                 remainder.doubted.append(outdated[trial.id])
-                remainder.trials.append(_without(trial, unchanged))
+                remainder.trials.append(trial)
             elif outdated[trial.id].doubt:
                 remainder.unsure.append(trial.id)
             else:
-                self._divide(db, rows[trial.id], _without(trial, unchanged), remainder)
+                self._divide(db, rows[trial.id], trial, remainder)
         return remainder
 
     def _only_warns(self, trial: DeliveryTrial) -> bool:

@@ -6,6 +6,7 @@ import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypedDict
 
+from esb.admin.repair.commands import KEEPING_EDITS, command_of
 from esb.admin.request_parsing import BadRequest, parse_kind, parse_selection
 from esb.admin.serializers import format_time
 from esb.admin.store import dead_letter_queries
@@ -15,8 +16,6 @@ from esb.admin.store.route_figures import read_unsaved_count
 if TYPE_CHECKING:
     from esb.admin.held.failed_deliveries import DeliveryTrial
 
-SENT_VERDICTS: Final = {"delivered": ("changes", "same"), "waiting": ("changes", "elsewhere")}
-"""The verdicts whose deliveries are sent or replaced, for the kinds that are not held."""
 VERDICT_WORDS: Final = {
     "changes": "have new content",
     "same": "have the same content as before",
@@ -66,7 +65,7 @@ def count_unstored(db: sqlite3.Connection, request: Mapping[str, Any]) -> int:
 
 def check_through(through: str) -> str:
     """Returns the word. Raises BadRequest."""
-    if through not in ("now", "sent") and not through.startswith("plan:"):
+    if through not in ("now", "sent", KEEPING_EDITS) and not through.startswith("plan:"):
         raise BadRequest(f"--through {through:.60}: write plan:HASH, now or sent")
     return through
 
@@ -79,9 +78,9 @@ def check_changed(request: Mapping[str, Any], through: str) -> None:
 
 def is_sent(trial: DeliveryTrial, kind: str, *, only_changed: bool = False) -> bool:
     """Whether a replay of this kind sends the item."""
-    if only_changed:
-        return trial.verdict == "changes"
-    verdicts = SENT_VERDICTS.get(kind, ("changes", "same", "elsewhere"))
+    if kind == "waiting" and trial.is_unclear:
+        return False
+    verdicts = command_of({"kind": kind, "changed": only_changed}).verdicts
     return trial.verdict == "passes" or (trial.verdict in verdicts and bool(trial.outputs))
 
 
@@ -96,7 +95,7 @@ def count_verdicts(trials: Sequence[DeliveryTrial]) -> dict[str, int]:
 
 def count_replaced_edits(ready: Sequence[DeliveryTrial], through: str) -> int:
     """The number of deliveries whose edited body a replay would replace."""
-    if through == "sent":
+    if through in ("sent", KEEPING_EDITS):
         return 0
     return sum(item.is_edited and item.verdict != "same" and bool(item.target) for item in ready)
 

@@ -18,6 +18,7 @@ from esb.admin.held.resent_files import find_resent
 from esb.admin.messages.message_names import name_messages
 from esb.admin.messages.message_words import summarize_dropped
 from esb.admin.messages.waiting_reasons import halt_json
+from esb.admin.repair.inputs import Inputs
 from esb.admin.request_parsing import parse_action
 from esb.admin.store.dead_letter_queries import DeadLetter
 from esb.admin.store.message_queries import HeldQueue
@@ -147,7 +148,7 @@ async def _find_altered(control: ControlBus, table: Table, change: str) -> HeldI
         return []
     try:
         async with open_version(bus, table, content) as (before, _):
-            examine = partial(is_altered, before, running_replanner(bus))
+            examine = partial(is_altered, Inputs(before), Inputs(running_replanner(bus)))
             return [(kind, letter) async for kind, letter, _ in examine_held(control, selections, examine)]
     except ConfigError:
         raise TableConflict(OLD_ROWS_UNFIT) from None

@@ -14,6 +14,9 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import MAX_ROWS
 from esb.admin.held.failed_deliveries import StoredItem, read_stored, try_stored
 from esb.admin.messages.message_names import name_messages
+from esb.admin.repair.commands import DEAD_REPLAY
+from esb.admin.repair.comparison import Rules
+from esb.admin.repair.inputs import Inputs
 from esb.admin.request_parsing import KINDS, BadRequest
 from esb.admin.store.dead_letter_queries import DeadLetter, Selection, read_dead_letters
 from esb.admin.store.message_queries import HeldQueue
@@ -85,13 +88,15 @@ def has_its_row_now(
     return result is not None and result.state not in FAILED_STATES
 
 
-def is_altered(before: Replanner, after: Replanner, item: StoredItem) -> bool:
+def is_altered(before: Inputs, after: Inputs, item: StoredItem) -> bool:
     """Whether the change gives an item another outcome. A delivery that was corrected, that is parked or that may have
     arrived needs an operator."""
     if item.sent is not None and (item.letter.edited or item.sent.maybe_sent or item.letter.state != "dead"):
         return False
     with previewing():
-        old, new = (next(try_stored([item], side, Mask(()))) for side in (before, after))
+        old, new = (
+            next(try_stored([item], Rules(inputs=side, command=DEAD_REPLAY), Mask(()))) for side in (before, after)
+        )
     if new.verdict == "passes":
         return old.verdict == "fails"
     return new.verdict in ("changes", "elsewhere") and bool(new.outputs) and old.outputs != new.outputs

@@ -47,9 +47,9 @@ PUBLISHER = route("orders", f"{PLANT}, {WRITE}", "topic:sold")
 CALLED = route("next", PLANT + ', { reply = "{body}" }', "", "route = true")
 WAYS = {
     "changes": route("orders", f"{PLANT}, {WRITE}", "erp"),
-    "untried copy": route("orders", f'{PLANT}, {WRITE}, {{ tap = "erp" }}', "out"),
+    "changes copy": route("orders", f'{PLANT}, {WRITE}, {{ tap = "erp" }}', "out"),
     "unfinished request": route("orders", f"{PLANT}, {ask('erp')}, {WRITE}", "out"),
-    "stale event": PUBLISHER + route("next", WRITE, "erp", 'topic = "sold"'),
+    "changes event": PUBLISHER + route("next", WRITE, "erp", 'topic = "sold"'),
     "stale reply": route("orders", f"{ask('route:next')}, {WRITE}", "erp") + CALLED,
     "unread event": PUBLISHER + route("next", WRITE, "erp", 'topic = "sold"') + 'paused = "later"\n',
 }
@@ -89,10 +89,10 @@ async def test_an_apply_names_the_delivery(tmp_path: Path, way: str) -> None:
 async def test_a_corrected_table_names_the_delivery(tmp_path: Path, way: str) -> None:
     async with open_with_order(tmp_path, WAYS[way]) as tables:
         applied = await correct_table(tables)
-    assert "for erp" in str(applied["notes" if way == "changes" else "warnings"])
+    assert "for erp" in str(applied["notes" if way.startswith("changes") else "warnings"])
 
 
-@pytest.mark.parametrize("way", ["untried copy", "stale event", "stale reply"])
+@pytest.mark.parametrize("way", ["stale reply"])
 async def test_a_sent_delivery_with_an_old_value_counts_as_not_compared(tmp_path: Path, way: str) -> None:
     async with open_with_order(tmp_path, WAYS[way], is_paused=False) as tables:
         applied = await correct_table(tables)
@@ -123,7 +123,7 @@ async def test_an_apply_names_the_delivery_behind_a_second_topic(tmp_path: Path)
     routes = PUBLISHER + route("relay", WRITE, "topic:relayed", 'topic = "sold"')
     routes += route("next", WRITE, "erp", 'topic = "relayed"')
     async with open_with_order(tmp_path, routes) as tables:
-        assert await apply_and_compare(tables, routes) == {"erp": {"stale": 1}}
+        assert await apply_and_compare(tables, routes) == {"erp": {"changes": 1}}
 
 
 async def test_a_message_that_waits_for_its_turn_is_named(tmp_path: Path) -> None:

@@ -177,11 +177,11 @@ async def test_after_an_undo_deliveries_return_once_and_in_order(tmp_path: Path)
         assert (await plant.taken("erp", "id"), await plant.taken("wms")) == ([1, 2, 3], [])
 
 
-async def test_a_change_in_an_earlier_route_is_named_as_not_compared(tmp_path: Path) -> None:
+async def test_a_change_in_an_earlier_route_is_updated_too(tmp_path: Path) -> None:
     config = CONFIG.replace('to = ["erp"]', 'to = ["route:out"]\n[route.out]\nfrom = { route = true }\nto = ["erp"]')
     async with open_plant(tmp_path, config, 4711) as plant:
         await plant.apply(config.replace("WRONG", "A1"))
-        assert "1 cannot be compared (made of another message" in await plant.post(RESUME)
+        assert await plant.update() == {"changes": 1}
 
 
 @pytest.mark.slow

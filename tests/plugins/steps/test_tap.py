@@ -9,7 +9,7 @@ from collections.abc import Mapping
 import pytest
 from support import held_items
 
-from esb.admin.held.failed_deliveries import read_stored, try_stored
+from esb.admin.held.failed_deliveries import Planning, read_stored, try_stored
 from esb.admin.store.dead_letter_queries import Selection
 from esb.dry_run.replan import open_replanner
 from esb.engine.store.journal_chain import OperatorAction
@@ -136,7 +136,7 @@ async def test_a_sample_lets_a_share_go_on_r20() -> None:
         assert (await books(bus, "r"))["dropped"] == 20 - went
 
 
-async def test_a_copy_is_not_routed_again() -> None:
+async def test_a_copy_is_made_again_only_for_its_own_target() -> None:
     async with open_harness(config_text('{ tap = "lab" }')) as bus:
         bus.targets["lab"].answer("422")
         await bus.send("r", '{"id": 7}')
@@ -146,8 +146,10 @@ async def test_a_copy_is_not_routed_again() -> None:
         with watchdog.watching():
             async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, watchdog) as rerun:
                 stored = await bus.bus.store.query(read_stored, bus.bus.store.folder, [(dead.row, False)])
-                (trial,) = await asyncio.to_thread(list, try_stored(stored, rerun, Mask()))
-        assert (trial.target, trial.verdict, trial.outputs) == ("lab", "untried", ())
+                (trial,) = await asyncio.to_thread(
+                    list, try_stored(stored, Planning(rerun.config, bus.bus.registry).rules(rerun), Mask())
+                )
+        assert (trial.target, trial.verdict, len(trial.outputs)) == ("lab", "same", 1)
 
 
 async def test_a_message_that_waited_for_an_answer_leaves_a_copy_before_and_one_behind_it() -> None:

@@ -63,7 +63,8 @@ FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
 _MESSAGE: Final = Columns(
     f"uid, state, trace, coalesce(edited, body) AS content, ({IS_HELD}) AS is_held, {inherited.SOURCE} AS packed_source"
 )
-_IS_DELIVERED: Final = "SELECT 1 FROM delivery WHERE message = ? AND target = ? AND nr = ? AND state = 'delivered'"
+_IS_DELIVERED: Final = """SELECT 1 FROM delivery WHERE message = ? AND target = ? AND nr = ? AND round > ?
+AND state = 'delivered'"""
 _KNOWN: Final = """SELECT target, nr, CASE WHEN state = 'superseded' AND cause = 'replayed' THEN id END
 FROM delivery WHERE message = ? AND round = 0"""
 _AGREE: Final = "UPDATE delivery SET params = ? WHERE id = ? AND cause = ?"
@@ -313,7 +314,7 @@ def _replay(transaction: Transaction, delivery: FoundDelivery, replay: Replay, d
         key = outputs[0].order_key if replay.takes_key else None
         delivery = _add_round(transaction, delivery, due, act, key=key)
     elif delivery.is_held and not select_value(
-        transaction.db, _IS_DELIVERED, (delivery.message, delivery.target, delivery.nr)
+        transaction.db, _IS_DELIVERED, (delivery.message, delivery.target, delivery.nr, delivery.round)
     ):
         _release(transaction, delivery, due, act)
     else:

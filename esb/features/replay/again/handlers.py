@@ -11,16 +11,13 @@ from typing import Any, Final
 
 from esb.admin.access.redactor import masking_redactor
 from esb.admin.control_bus import ControlBus
-from esb.admin.repair.comparison import Difference, compare_requests, list_other_marks
-from esb.admin.repair.families import Family, Member
+from esb.admin.repair.difference import Compared, Difference
+from esb.admin.repair.families import Family
 from esb.admin.repair.kinds import Kind
-from esb.admin.repair.pairing import Pairing
 from esb.admin.request_parsing import SELECTION_OPTIONS, BadRequest, format_cursor, parse_cursor, parse_limit
 from esb.admin.serializers import format_time
-from esb.config.pseudonyms import build_mask
-from esb.engine.routing.purpose import previewing
 from esb.features.replay.again.report import AgainPreview, Finding
-from esb.features.replay.again.search import Compared, Search
+from esb.features.replay.again.search import Search
 from esb.features.replay.again.sending import ProcessingAgain, list_targets
 from esb.features.replay.changed import Change
 from esb.features.replay.handlers import ReplayStarted, begin_job, new_run, parse_pace, redactor_for
@@ -28,7 +25,6 @@ from esb.features.replay.job import find_halts
 from esb.features.replay.recorded_command import locate_key
 from esb.features.replay.requests import AgainPreviewRequest, ListingAgain, ProcessAgainRequest, ResendChanged
 from esb.features.replay.trials import count_unstored
-from esb.message.diff import describe_changes
 from esb.message.joined_rows import name_part
 
 MAX_EXAMPLES: Final = 3
@@ -142,7 +138,7 @@ class _Tally:
         named = item.member if item.member.keys else family.head
         details = []
         if item.kind == "different" and not self._request.get("withhold"):
-            details = await asyncio.to_thread(self._list_changes, family, item.member if is_head else family.head, item)
+            details = await asyncio.to_thread(item.describe)
             redactor = await redactor_for(self._control, self._redactor, uid)
             details = list(map(redactor.redact_text, details))
         return {
@@ -157,23 +153,6 @@ class _Tally:
             "note": item.note,
             "details": details,
         }
-
-    def _list_changes(self, family: Family, head: Member, item: Difference) -> list[str]:
-        assert item.sent is not None
-        assert item.wanted is not None
-        inputs = self._search.rules.inputs
-        with previewing():  # only the steps can find all hidden values
-            mask = Pairing(inputs, family, head).seen.hidden_by(build_mask(self._search.config))
-        old = item.sent.read_body() or b""
-        new = item.wanted.body
-        media = (item.sent.delivery.media, item.wanted.delivery.media)
-        tree = inputs.replanner.tree
-        if old != new:
-            changes = list(describe_changes(old, new, media, tree, mask))
-        else:
-            request = compare_requests(inputs, item.sent, item.wanted)
-            changes = [] if request is None else list(request.describe(tree, mask))
-        return [*changes, *list_other_marks(item.sent.delivery, item.wanted.delivery)]
 
     async def build_preview(self, after: str | None) -> AgainPreview:
         halts = await find_halts(self._control, self._targets)

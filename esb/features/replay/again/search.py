@@ -8,42 +8,28 @@ import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, Final
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.resent_files import find_resent, read_letters
-from esb.admin.repair.comparison import Comparison, Difference, Rules, is_selected
+from esb.admin.repair.comparison import Rules, compare, is_selected
+from esb.admin.repair.difference import Compared, Difference
 from esb.admin.repair.families import Family, Member, read_families, select_heads
 from esb.admin.repair.inputs import Inputs
-from esb.admin.repair.later_messages import LaterMessages
-from esb.admin.repair.pairing import Wanted
-from esb.admin.repair.rows import check_row, divide_head
+from esb.admin.repair.kinds import Cause
+from esb.admin.repair.later_messages import LaterMessages, mark_outdated
+from esb.admin.repair.rows import divide_head
 from esb.admin.request_parsing import parse_selection, parse_time
 from esb.admin.store.message_queries import key_spellings
 from esb.config.route_graph import RouteGraph
 from esb.dry_run.replan import Replanner
-from esb.engine.routing.purpose import planning_with
-from esb.engine.store.outbox.ages import age_reader
-from esb.engine.store.outbox.newer_values import HOME_MOVED, NewerValues, Outdated, Planned, read_departures
+from esb.engine.store.outbox.newer_values import NewerValues
 from esb.errors import BodyDamaged
 from esb.features.replay.changed import TIME_STEP_S, Change
 from esb.features.replay.job import BATCH_ITEMS
-from esb.message.topic_names import TOPIC_PREFIX
 
 SELECTED_ROWS: Final = 2000
-_EARLIER: Final = "it arrived before the replaced rows came into force; select it by its time"
-
-
-class Compared(Struct, frozen=True):
-    family: Family
-    differences: Sequence[Difference]
-
-    @property
-    def is_ready(self) -> bool:
-        """Whether a run changes something."""
-        return any(item.is_sent or item.kind == "withdrawn" for item in self.differences)
 
 
 class Search:
@@ -115,7 +101,7 @@ class Search:
         def check(item: Difference) -> Difference:
             found = resent.get(item.member.message.uid)
             is_resent = found is not None and found.holds
-            return item.left_out("it is held, and a later file may have corrected it") if is_resent else item
+            return item.left_out(Cause.RESENT) if is_resent else item
 
         return [Compared(one.family, list(map(check, one.differences))) for one in compared]
 
@@ -124,16 +110,14 @@ class Search:
         gap = Difference(kind="left_out", member=family.head, routes=routes)
         found: list[Difference] = []
         try:
-            with planning_with(counts=False, logs=False):
-                for head in self._select_rows(family):
-                    own = Comparison(self.rules, family, head).list_differences()
-                    if own and head.message.accepted_at < self._wrong_since:
-                        own = [replace(gap, member=head, note=_EARLIER)]
-                    found += own if head is family.head else map(check_row, own)
+            for head in self._select_rows(family):
+                own = compare(family, self.rules, [head])
+                is_earlier = own and head.message.accepted_at < self._wrong_since
+                found += [replace(gap, member=head, cause=Cause.EARLIER)] if is_earlier else own
         except (OSError, BodyDamaged):
-            found = [gap.left_out("its body cannot be read")]
+            found = [gap.left_out(Cause.UNREADABLE)]
         if family.lost_rows:
-            found.append(replace(gap, note="its row is no longer stored", count=family.lost_rows))
+            found.append(replace(gap, cause=Cause.ROW_GONE, count=family.lost_rows))
         return Compared(family, [item for item in found if is_selected(item, self.rules.selection)])
 
     def _select_rows(self, family: Family) -> list[Member]:
@@ -146,33 +130,7 @@ class Search:
 
     def mark_outdated(self, db: sqlite3.Connection, batch: Sequence[Compared]) -> list[Compared]:
         """Marks the deliveries that would overwrite a newer value."""
-        return [Compared(one.family, [self._judge(db, one.family, it) for it in one.differences]) for one in batch]
+        return [Compared(one.family, mark_outdated(db, self.guard, one.family, one.differences)) for one in batch]
 
     def _mark_overtaken(self, db: sqlite3.Connection, batch: Sequence[Compared]) -> list[Compared]:
         return [Compared(one.family, self._later.mark(db, one.family, one.differences)) for one in batch]
-
-    def _judge(self, db: sqlite3.Connection, family: Family, item: Difference) -> Difference:
-        wanted = item.wanted
-        if self.guard is None or wanted is None or not item.is_sent:
-            return item
-        if item.sent is not None and item.sent.state == "due":  # it keeps its position before newer values
-            return item
-        is_event = wanted.target.startswith(TOPIC_PREFIX)
-        if is_event and wanted.start and wanted.start.reach.intersection(self.guard.targets):
-            return replace(item, kind="outdated", note="its subscribers may overwrite a newer value")
-        found = _find_newer(db, self.guard, family, wanted) if wanted.target in self.guard.targets else None
-        if found is None:
-            return item
-        note = f"it may overwrite a newer value: {found.doubt}" if found.doubt else "the target has a newer value"
-        return replace(item, kind="outdated", note=note)
-
-
-def _find_newer(db: sqlite3.Connection, guard: NewerValues, family: Family, wanted: Wanted) -> Outdated | None:
-    message = wanted.member.message
-    last_at_home = read_departures(db).get(f"target {wanted.target}")
-    if last_at_home and age_reader(db)(message.row)[0] <= last_at_home:
-        return Outdated(id=message.uid, newer="", doubt=HOME_MOVED)
-    is_row = message.row == family.head.message.row and message.uid != family.head.message.uid
-    planned = Planned(wanted.target, wanted.delivery.order_key, wanted.body, wanted.delivery.values)
-    plans = {message.row: (message.uid, [planned])}
-    return next(iter(guard.find_planned(db, plans, part=message.part if is_row else None)), None)

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from esb.admin.changes.config_versions import withdraw_rows
 from esb.admin.control_bus import ControlBus
+from esb.admin.repair.difference import Compared
 from esb.admin.repair.families import read_version
 from esb.admin.repair.repairs import Repair, list_repairs
 from esb.admin.store.replay import Selected, read_deliveries
@@ -28,7 +29,7 @@ from esb.engine.store.outbox.reentry import PlanAgain, Update, Withdraw, reenter
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.selects import select_value
 from esb.features.replay import records
-from esb.features.replay.again.search import Compared, Search
+from esb.features.replay.again.search import Search
 from esb.features.replay.job import POLL_S, Ended, Groups, check_halts
 
 _IS_PLANNING: Final = f"""SELECT 1 FROM message WHERE id IN (SELECT value FROM json_each(?))

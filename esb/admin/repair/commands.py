@@ -1,0 +1,50 @@
+"""The table of the commands that repair. Beside its row, a command has only a selection and its wording.
+
+This module loads no engine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Set
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.admin.repair.kinds import Cause
+
+KEEPING_EDITS: Final = "now-or-edited"
+"""The `through` of TRY_AGAIN."""
+
+
+class Command(Struct, frozen=True, kw_only=True):
+    verdicts: tuple[str, ...] = ()
+    """It acts on the selected deliveries whose trials have these verdicts."""
+    ignores: Set[Cause] = frozenset()
+    """Any other obstacle leaves a delivery out."""
+    sends_edit: bool = False
+    """A delivery that a person has edited is sent as it is."""
+    is_whole: bool = False
+    """It selects messages: it also sends what is missing, and releases what has gone nowhere."""
+
+
+# The state of a selected delivery is checked by its selection, and again by `reenter`.
+_OF_DELIVERY: Final = {Cause.HELD, Cause.MAYBE_SENT, Cause.PART_WAITS, Cause.UNREADABLE, Cause.EXPIRED, Cause.RANDOM}
+_OF_MESSAGE: Final = {Cause.DISCARDED, Cause.UNFINISHED, Cause.RESPONDED, Cause.TOO_LARGE, Cause.OTHER_SHAPE}
+_SELECTED: Final = _OF_DELIVERY | _OF_MESSAGE | {Cause.ORIGIN_GONE, Cause.PART_GONE}
+_UNMATCHED: Final = {Cause.OTHER_ROWS, Cause.MOVED_ROWS}
+"""Where these are ignored, a row is planned from its stored input."""
+
+UPDATE: Final = Command(verdicts=("changes", "elsewhere"), ignores=_SELECTED | _UNMATCHED)
+DEAD_REPLAY: Final = Command(verdicts=("same", "changes", "elsewhere"), ignores=_SELECTED | _UNMATCHED | {Cause.EDITED})
+TRY_AGAIN: Final = Command(verdicts=("same", "changes", "elsewhere"), ignores=_SELECTED | _UNMATCHED, sends_edit=True)
+REPLAY: Final = Command(verdicts=("same", "changes"), ignores=_SELECTED | _UNMATCHED | {Cause.EDITED})
+CHANGED: Final = Command(verdicts=("changes",), ignores=_SELECTED)
+PROCESS_AGAIN: Final = Command(is_whole=True)
+
+
+def command_of(request: Mapping[str, Any]) -> Command:
+    """The row for a request that selects deliveries."""
+    if request.get("changed"):
+        return CHANGED
+    held = TRY_AGAIN if request.get("through") == KEEPING_EDITS else DEAD_REPLAY
+    return {"waiting": UPDATE, "delivered": REPLAY}.get(request["kind"], held)
