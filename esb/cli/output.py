@@ -123,16 +123,16 @@ def _count_fitting(widths: list[int], width: int) -> int:
     return max(1, sum(end <= width for end in ends)) if width else len(widths)
 
 
-def format_next(advice: str) -> str:
+def format_next(advice: str, label: str = "next") -> str:
     """The line with the next command. It repeats `-f` and `--env`: without them the command could address
     another bus."""
     context = click.get_current_context(silent=True)
     typed = {} if context is None else context.meta
     options = shlex.join([*typed.get("esb.file", ()), *typed.get("esb.env", ())])
     if not options or "esb " not in advice:
-        return f"next: {advice}"
+        return f"{label}: {advice}"
     is_one_command = advice.startswith("esb ") and not re.search(r"[,;:] | \(| esb ", re.sub(r"'[^']*'", "", advice))
-    return f"next: {advice} {options}" if is_one_command else f"next: {advice} (each with {options})"
+    return f"{label}: {advice} {options}" if is_one_command else f"{label}: {advice} (each with {options})"
 
 
 def print_next(response: Mapping[str, object]) -> None:

@@ -25,7 +25,15 @@ from esb.features.page.page_part import Page
 from esb.features.page.rendering import command, url
 from esb.features.page.time_fields import as_local, with_offset
 from esb.features.page.visit import Notice, Refused, Section, Visit
-from esb.features.replay.again.report import KIND_WORDS, AgainPreview, Finding, add_preview
+from esb.features.replay.again.report import (
+    KIND_WORDS,
+    AgainPreview,
+    Finding,
+    add_preview,
+    describe_effects,
+    list_choices,
+    list_examples,
+)
 from esb.features.replay.changed import ChangedList
 from esb.features.replay.handlers import ReplayJson, ReplayStarted
 from esb.groups import group_by
@@ -85,8 +93,11 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
             if error.status in (401, 403, 404):
                 raise
             return section(failure=str(error))
-        visit.routes = {item["route"] for item in found["findings"]} if self.address == ADDRESS else ()
+        shown_findings = (*found["findings"], *found.get("examples", ()))
+        visit.routes = {item["route"] for item in shown_findings} if self.address == ADDRESS else ()
+        choices = [] if "ids" in self.fields else list_choices(found)
         return section(
+            choices=[(cause, describe_effects(cause), list_examples(found, cause)) for cause in choices],
             earlier=earlier,
             failure="",
             found=found,
@@ -140,7 +151,14 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
         """Confirms a preview, and leads back to its page. The replay gets the name in the form after `prefix`."""
         form = await visit.form()
         query = {**self.query, "since": form.get("since"), "until": form.get("until")}
-        seen = {name: form.get(name) for name in ("last", "configuration", "total", "reason")}
+        seen: dict[str, object] = {name: form.get(name) for name in ("last", "configuration", "total", "reason")}
+        lists = await visit.form_lists()
+        if "offered" in lists:
+            if "cause" not in lists:
+                return visit.redirect(
+                    url(self.address, **query), Notice("attention", "Nothing was sent: tick a change.")
+                )
+            seen.update(causes=lists["cause"], declined=sorted(set(lists["offered"]) - set(lists["cause"])))
         try:
             started = await visit.post(
                 ReplayStarted,

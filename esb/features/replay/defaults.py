@@ -24,6 +24,7 @@ class ReplayOptions(Struct, frozen=True):
     wait: str
     why: str
     overwrite: bool = False
+    causes: tuple[str, ...] = ()
 
 
 def list_repeatable(message: Mapping[str, Any]) -> dict[str, str]:

@@ -321,7 +321,7 @@ def parse_option(kind: type[U], option: str, text: str) -> U:
 def _recorded_selection(request: Mapping[str, Any]) -> dict[str, Any]:
     selection = {
         name: request[name]
-        for name in (*SELECTION_OPTIONS, ONLY_ROUTES, "changed", "process_again", "row_key_at")
+        for name in (*SELECTION_OPTIONS, ONLY_ROUTES, "changed", "process_again", "row_key_at", "causes", "declined")
         if request.get(name)
     }
     ids = request.get("ids") or ()

@@ -39,6 +39,7 @@ def read_command(db: sqlite3.Connection, run: ReplayRun, redactor: Redactor) -> 
     if "process_again" in selection and "ids" in selection:
         words += [f"--{name} {shlex.quote(selection[name])}" for name in SELECTION_OPTIONS if name in selection]
     flags = [f"--{name.replace('_', '-')}" for name in ("changed", "process_again") if name in selection]
+    flags += [f"--cause {shlex.quote(name)}" for name in selection.get("causes", ())]
     return " ".join([*words, f"--through {run.through}", *flags])
 
 

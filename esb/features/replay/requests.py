@@ -67,7 +67,8 @@ class ListingAgain(Limited, Continued, Withholding, total=False):
 
 class SelectingMessages(TypedDict, total=False):
     """`table` is the hash of the configuration that has processed them. Of a part with many rows, `row_key` selects
-    those with this business key."""
+    those with this business key. `causes` limits the findings to those of these changes. `declined` names the other
+    causes; without `causes` it leaves out the repeats of `strict` routes at targets that do not overwrite."""
 
     ids: list[str]
     row_key: str
@@ -75,6 +76,8 @@ class SelectingMessages(TypedDict, total=False):
     target: str
     group: str
     table: str
+    causes: list[str]
+    declined: list[str]
 
 
 class AgainPreviewRequest(ListingAgain, SelectingMessages, total=False):

@@ -121,6 +121,13 @@ replay_options = combine_options(
     help="Send what would now be different or is missing, also to other targets, and name what went to a wrong one.",
 )
 @click.option(
+    "--cause",
+    "causes",
+    metavar="NAME",
+    multiple=True,
+    help="With --process-again: only the findings of this change, as the preview names it. Can be repeated.",
+)
+@click.option(
     "--wrong-list",
     type=click.Path(dir_okay=False, path_type=Path),
     help="With --process-again: write the deliveries at wrong targets to this CSV file.",
@@ -142,13 +149,16 @@ def replay_messages(
     name: str | None,
     overwrite: bool,
     process_again: bool,
+    causes: tuple[str, ...],
     wrong_list: Path | None,
     **which: Any,
 ) -> None:
     """Send delivered messages to a target again, the oldest first, marked as a replay. They are reprocessed by the
     running configuration, or sent as before. The replay stops at the first failure. Select them with --route and
     --target, or name one message by its ID or key; that may also be a message that its route has dropped."""
-    options = ReplayOptions(through or "now", diff=diff, rate=rate, wait=wait, why=why, overwrite=overwrite)
+    options = ReplayOptions(
+        through or "now", diff=diff, rate=rate, wait=wait, why=why, overwrite=overwrite, causes=causes
+    )
     if process_again:
         from esb.features.replay.again.command import run_again
 
@@ -159,8 +169,8 @@ def replay_messages(
         command = _format_command(name, {**which, "process_again": True, "overwrite": overwrite})
         run_again(file, {**which, "name": name}, options, as_json=as_json, command=command, wrong=wrong_list)
         return
-    if wrong_list is not None:
-        raise click.UsageError("--wrong-list needs --process-again")
+    if wrong_list is not None or causes:
+        raise click.UsageError(f"{'--cause' if causes else '--wrong-list'} needs --process-again")
     if name is not None:
         fields = {"through": through or "now", "dry": diff, "reason": why, "keep_newer": False if overwrite else None}
         send_again(file, name, which, fields, as_json)

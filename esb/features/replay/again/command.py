@@ -1,10 +1,12 @@
-"""`esb messages replay --process-again`: prints the preview, asks once, and follows the run."""
+"""`esb messages replay --process-again`: prints the preview, asks, and follows the run."""
 
 from __future__ import annotations
 
 import os
 import secrets
-from collections.abc import Mapping
+import shlex
+from collections.abc import Mapping, Sequence
+from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -14,11 +16,21 @@ from esb.admin.api.merge_rules import gaps_of
 from esb.cli.bus_config import find_bus
 from esb.cli.client import call_api
 from esb.cli.connection import BusConfig
-from esb.cli.local_time import format_age, read_typed_times
-from esb.cli.output import CommandError, print_with_next
+from esb.cli.local_time import current_zone, format_age, read_typed_times
+from esb.cli.output import CommandError, format_next, print_with_next
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted, describe
-from esb.features.replay.again.report import KIND_WORDS, AgainPreview, Finding, add_preview, wrong_csv
+from esb.features.replay.again.report import (
+    KIND_WORDS,
+    AgainPreview,
+    CauseJson,
+    Finding,
+    add_preview,
+    describe_effects,
+    list_choices,
+    list_examples,
+    wrong_csv,
+)
 from esb.features.replay.commands import follow_replay, print_progress
 from esb.features.replay.defaults import ReplayOptions
 from esb.redaction import printable
@@ -39,12 +51,28 @@ def run_again(
     """`which` may have an ID or a key as `name`. Ends with 1 unless the run has sent all that it should."""
     config, _ = find_bus(file)
     selection = _read_selection(config, which)
-    fields = {**selection, "overwrite": "1" if options.overwrite else None}
-    preview = _read_preview(config, fields, MAX_IN_JSON if as_json else MAX_SHOWN)
+    fields = {**selection, "overwrite": "1" if options.overwrite else None, "causes": list(options.causes)}
+    limit = MAX_IN_JSON if as_json else MAX_SHOWN
+    preview = _read_preview(config, fields, limit)
     if which["name"] and not preview["compared"]:
         raise CommandError(f"no selected message has the ID or the key {printable(which['name'])}", 1)
+    choices = [] if which["name"] or options.causes else list_choices(preview)
+    asks = bool(choices) and os.isatty(0) and not options.diff
+    if asks or not as_json:
+        _print_causes(preview, choices, command, err=as_json)
+    chosen = _ask_for_causes(choices) if asks else list(options.causes)
+    declines = not (chosen or options.diff) and any(cause["strict_repeats"] for cause in choices)
+    if chosen or declines:
+        declined = [cause["name"] for cause in preview["causes"] if cause["name"] not in chosen]
+        selection.update(causes=chosen, declined=declined)
+        fields.update(selection)
+    if asks or declines:
+        preview = _read_preview(config, {**fields, "last": preview["last"]}, limit)
+    for name in sorted(set(chosen) - {cause["name"] for cause in preview.get("causes", ())}):
+        print_line(f"! no finding has the cause {name}", err=True)
+    command = " ".join([command, *(f"--cause {shlex.quote(name)}" for name in chosen)])
     if not as_json:
-        _print_preview(preview, is_listed=wrong is not None)
+        _print_preview(preview, is_listed=wrong is not None, has_examples=bool(choices) and not (asks or declines))
     response: dict[str, Any] = {**preview, "next": command if options.diff and preview["ready"] else "esb status"}
     run = _send(config, selection, preview, options) if preview["ready"] and not options.diff else None
     if wrong is not None:
@@ -54,6 +82,26 @@ def run_again(
         raise CommandError(f"not everything was sent; to continue: {command}", 1)
     if gaps_of(preview).get("absent") and not options.diff:
         raise CommandError("a worker or node has not answered: repeat the command when it is back", 1)
+    if declines:
+        flags = " or ".join(f"--cause {cause['name']}" for cause in choices if cause["strict_repeats"])
+        raise CommandError(f"strict has left out what would arrive a second time; to send it, add {flags}", 1)
+
+
+def _print_causes(preview: AgainPreview, choices: Sequence[CauseJson], command: str, err: bool) -> None:
+    for number, cause in enumerate(choices, 1):
+        moment = datetime.fromisoformat(cause["at"]).astimezone(current_zone())
+        print_line(f"cause {number}: {moment:%Y-%m-%d %H:%M}, {cause['about']}", err=err)
+        examples = [line for item in list_examples(preview, cause) for line in _format_finding(item)]
+        advice = format_next(f"{command} --cause {cause['name']}", "to send these")
+        print_lines([describe_effects(cause), *examples, advice], prefix="    ", err=err)
+
+
+def _ask_for_causes(choices: Sequence[CauseJson]) -> list[str]:
+    question = "Send the findings of cause {}, because the old result was wrong?"
+    chosen = [cause["name"] for at, cause in enumerate(choices, 1) if click.confirm(question.format(at), err=True)]
+    if not chosen:
+        raise CommandError("nothing was sent", 1)
+    return chosen
 
 
 def _read_selection(config: BusConfig, which: Mapping[str, Any]) -> dict[str, Any]:
@@ -113,10 +161,11 @@ def _write_list(path: Path, preview: AgainPreview) -> None:
         raise CommandError(f"--wrong-list: {describe(error)}", 1) from error
 
 
-def _print_preview(preview: AgainPreview, is_listed: bool) -> None:
-    for item in preview["findings"]:
-        _print_finding(item)
-    if len(preview["findings"]) == MAX_SHOWN:
+def _print_preview(preview: AgainPreview, is_listed: bool, has_examples: bool) -> None:
+    findings = [item for item in preview["findings"] if not (has_examples and item.get("causes"))]
+    for item in findings:
+        print_lines(_format_finding(item))
+    if len(findings) == MAX_SHOWN:
         print_line(f"... these are the first {MAX_SHOWN}; --json shows more")
     print_line(f"{counted(preview['compared'], 'message')} compared")
     hint = "" if is_listed else "; for a list, add --wrong-list FILE.csv"
@@ -137,12 +186,12 @@ def _print_preview(preview: AgainPreview, is_listed: bool) -> None:
         print_line(f"the first of these arrived {age}; --since leaves out earlier messages that were right then")
 
 
-def _print_finding(item: Finding) -> None:
+def _format_finding(item: Finding) -> list[str]:
     keys = " ".join(f"{name}={value}" for name, value in item["keys"].items())
     verdict = ": ".join(filter(None, (KIND_WORDS[item["kind"]], item["target"])))
     note = f"({item['note']})" if item["note"] else ""
-    print_line(printable("  ".join(filter(None, (item["message"], keys, item["row"], verdict, note)))))
-    print_lines(item["details"], prefix="    ")
+    title = "  ".join(filter(None, (item["message"], keys, item["row"], verdict, note)))
+    return [title, *(f"    {line}" for line in item["details"])]
 
 
 def _print_run(response: Mapping[str, Any]) -> None:

@@ -16,19 +16,20 @@ from esb.admin.repair.families import Family
 from esb.admin.repair.kinds import Kind
 from esb.admin.request_parsing import SELECTION_OPTIONS, BadRequest, format_cursor, parse_cursor, parse_limit
 from esb.admin.serializers import format_time
-from esb.features.replay.again.report import AgainPreview, Finding
+from esb.features.replay.again.causes import CausingChange, open_history
+from esb.features.replay.again.choice import Choice
+from esb.features.replay.again.report import MAX_EXAMPLES, AgainPreview, CauseJson, Finding
 from esb.features.replay.again.search import Search
 from esb.features.replay.again.sending import ProcessingAgain, list_targets
 from esb.features.replay.changed import Change
 from esb.features.replay.handlers import ReplayStarted, begin_job, new_run, parse_pace, redactor_for
 from esb.features.replay.job import find_halts
 from esb.features.replay.recorded_command import locate_key
+from esb.features.replay.records import read_runs
 from esb.features.replay.requests import AgainPreviewRequest, ListingAgain, ProcessAgainRequest, ResendChanged
 from esb.features.replay.trials import count_unstored
 from esb.message.joined_rows import name_part
 
-MAX_EXAMPLES: Final = 3
-"""Messages that are named for each reason to leave them out."""
 REQUEST_S: Final = 5.0
 """A preview takes no further messages after this time."""
 
@@ -68,9 +69,9 @@ async def start_again(control: ControlBus, request: ResendChanged, open_change: 
         del fields["table"]  # in the record of a replay this would be a configuration
 
     @asynccontextmanager
-    async def open_search() -> AsyncIterator[Search]:
-        async with open_change() as change:
-            yield Search(control, fields, change, overwrites)
+    async def open_search() -> AsyncIterator[tuple[Search, Choice]]:
+        async with open_change() as change, open_history(control) as history:
+            yield Search(control, fields, change, overwrites), Choice(history, control.config, fields)
 
     run = new_run(control, fields, selected=0, configuration=control.config.hash)
     pace = parse_pace(control, fields | {"total": None}, selected=0)
@@ -88,12 +89,23 @@ async def find_differences(control: ControlBus, request: ListingAgain, change: C
     if not request.get("after") and change is None:
         unstored = await control.query(count_unstored, {**request, "kind": "delivered", "target": None})
         tally.counts["left_out"]['it was not kept (keep = "undelivered")'] = unstored
-    deadline = time.monotonic() + REQUEST_S
-    async for batch, row in search.scan(cursor[0]):
-        await tally.add(batch)
-        if time.monotonic() > deadline:
-            return await tally.build_preview(format_cursor(control.access.node, (row, 0)))
+    deadline = None
+    async with open_history(control) as history:
+        choice = Choice(history, search.config, request)
+        async for batch, row in search.scan(cursor[0]):
+            for compared in batch:
+                await tally.add(compared, choice, seeks_causes=change is None)
+            deadline = deadline or time.monotonic() + REQUEST_S  # the first batch loads the earlier configurations
+            if time.monotonic() >= deadline:
+                return await tally.build_preview(format_cursor(control.access.node, (row, 0)))
     return await tally.build_preview(None)
+
+
+async def _read_declined(control: ControlBus, request: Mapping[str, Any]) -> set[str]:
+    """The causes that earlier runs have left out. A narrower selection is a new choice."""
+    options = {name for name in SELECTION_OPTIONS if request.get(name)}
+    selections = [run.selection for run in await control.query(read_runs)]
+    return {name for earlier in selections if options <= earlier.keys() for name in earlier.get("declined", ())}
 
 
 class _Tally:
@@ -108,22 +120,60 @@ class _Tally:
         self.counts = defaultdict[Kind, Counter[str]](Counter)
         self._overtaken = Counter[str]()
         self._findings: list[Finding] = []
+        self._causes: dict[str, CauseJson] = {}
+        self._examples: list[Finding] = []
         self._targets: set[str] = set()
         self._compared = 0
         self._ready = 0
         self._last = 0.0
 
-    async def add(self, batch: Sequence[Compared]) -> None:
-        self._compared += len(batch)
-        self._ready += sum(one.is_ready for one in batch)
-        self._targets |= list_targets(batch)
-        for one in batch:
-            self._last = max(self._last, one.family.head.message.accepted_at)
-            for item in one.differences:
+    async def add(self, compared: Compared, choice: Choice, seeks_causes: bool) -> None:
+        family = compared.family
+        found = await choice.explain(compared) if seeks_causes else [(item, ()) for item in compared.differences]
+        included = []
+        for item, causes in found:
+            await self._count_causes(family, item, causes, choice)
+            if choice.includes(item, causes):
+                included.append(item)
                 self.counts[item.kind][item.note if item.kind == "left_out" else item.target] += item.count
                 self._overtaken[item.target] += item.is_overtaken
                 if self._is_listed(item):
-                    self._findings.append(await self._describe(one.family, item))
+                    self._findings.append(await self._describe(family, item, causes))
+        chosen = Compared(family, included)
+        self._compared += 1
+        self._ready += chosen.is_ready
+        self._targets |= list_targets([chosen])
+        self._last = max(self._last, family.head.message.accepted_at)
+
+    async def _count_causes(
+        self, family: Family, item: Difference, causes: Sequence[CausingChange], choice: Choice
+    ) -> None:
+        named = {cause.name: cause for cause in causes}
+        is_example = False
+        for name, cause in named.items():
+            entry = self._causes.get(name) or await self._add_cause(cause)
+            is_example |= sum(sum(counts.values()) for counts in entry["counts"].values()) < MAX_EXAMPLES
+            counts = entry["counts"].setdefault(item.kind, {})
+            counts[item.target] = counts.get(item.target, 0) + 1
+            entry["repeats"] += choice.is_repeat(item)
+            entry["strict_repeats"] += choice.is_strict_repeat(item)
+            entry["shared"] += len(named) > 1
+        if is_example:
+            self._examples.append(await self._describe(family, item, causes))
+
+    async def _add_cause(self, cause: CausingChange) -> CauseJson:
+        sees_all_routes = self._search.rules.selection.routes is None
+        self._causes[cause.name] = {
+            "name": cause.name,
+            "at": format_time(cause.at),
+            "about": f"{cause.title} ({cause.details})" if cause.details and sees_all_routes else cause.title,
+            "counts": {},
+            "repeats": 0,
+            "strict_repeats": 0,
+            "shared": 0,
+            "declined": cause.name in await _read_declined(self._control, self._request),
+        }
+        return self._causes[cause.name]
 
     def _is_listed(self, item: Difference) -> bool:
         if self._request.get("only"):
@@ -131,7 +181,7 @@ class _Tally:
         is_frequent = item.kind == "left_out" and self.counts["left_out"][item.note] - item.count >= MAX_EXAMPLES
         return len(self._findings) < self._limit and not is_frequent
 
-    async def _describe(self, family: Family, item: Difference) -> Finding:
+    async def _describe(self, family: Family, item: Difference, causes: Sequence[CausingChange]) -> Finding:
         message = item.member.message
         is_head = message.row == family.head.message.row
         uid = family.head.message.uid if is_head else message.uid
@@ -152,6 +202,7 @@ class _Tally:
             "kind": item.kind,
             "note": item.note,
             "details": details,
+            "causes": sorted({cause.name for cause in causes}),
         }
 
     async def build_preview(self, after: str | None) -> AgainPreview:
@@ -167,6 +218,8 @@ class _Tally:
             "overtaken": dict(+self._overtaken),
             "left_out": dict(+self.counts["left_out"]),
             "findings": self._findings,
+            "causes": list(self._causes.values()),
+            "examples": self._examples,
             "halts": [{"name": name, "why": halt["why"]} for name, halt in halts.items()],
             "last": format_time(self._last) if self._compared else None,
             "configuration": self._search.config.hash,

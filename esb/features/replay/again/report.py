@@ -5,12 +5,15 @@ from __future__ import annotations
 import csv
 import io
 from collections.abc import Mapping, Sequence
-from typing import Final, TypedDict
+from itertools import dropwhile
+from typing import Annotated, Final, TypedDict
 
 from esb.admin.api.merge_rules import Cursors, Identity, Latest, OldestFirst, merge_values
 from esb.admin.repair.kinds import Kind
 from esb.message.csv_formulas import guard_cell
 
+MAX_EXAMPLES: Final = 3
+"""Findings that are named for each cause, and for each reason to leave them out."""
 KIND_WORDS: Final[Mapping[Kind, str]] = {
     "different": "different",
     "missing": "missing",
@@ -34,6 +37,21 @@ class Finding(TypedDict):
     kind: Kind
     note: str
     details: list[str]
+    causes: list[str]
+
+
+class CauseJson(TypedDict):
+    """A change with its findings by kind and target. `repeats` counts those that a target which does not overwrite
+    would get a second time, and `shared` those that have another cause too. An earlier run may have `declined` it."""
+
+    name: Identity[str]
+    at: Latest[str]
+    about: str
+    counts: dict[Kind, dict[str, int]]
+    repeats: int
+    strict_repeats: int
+    shared: int
+    declined: Annotated[bool, any]
 
 
 class Halt(TypedDict):
@@ -44,7 +62,8 @@ class Halt(TypedDict):
 class AgainPreview(TypedDict):
     """`compared` counts messages, and `ready` those that a confirmation changes. The findings are counted by target,
     and `left_out` by reason. `overtaken` counts the different and missing ones that follow a later message of their
-    key. While `after` is set, more messages follow."""
+    key. While `after` is set, more messages follow. `causes` and their `examples` include those that are not
+    chosen."""
 
     compared: int
     ready: int
@@ -56,10 +75,37 @@ class AgainPreview(TypedDict):
     overtaken: dict[str, int]
     left_out: dict[str, int]
     findings: OldestFirst[Finding]
+    causes: list[CauseJson]
+    examples: list[Finding]
     halts: list[Halt]
     last: Latest[str | None]
     configuration: str
     after: Cursors[str | None]
+
+
+def list_choices(preview: AgainPreview) -> list[CauseJson]:
+    """The causes among which an operator must choose, the oldest first. Empty after a single correction."""
+    causes = sorted(preview.get("causes", ()), key=lambda cause: cause["at"])
+    # A delivery at a wrong target is still found long after its repair.
+    causes = list(dropwhile(lambda cause: cause["counts"].keys() <= {"wrong", "outdated"}, causes))
+    return causes if len(causes) > 1 or any(cause["declined"] for cause in causes) else []
+
+
+def describe_effects(cause: CauseJson) -> str:
+    effects = [
+        f"{count} {'wrongly' if kind == 'wrong' else kind} at {target}"
+        for kind, counts in cause["counts"].items()
+        for target, count in counts.items()
+    ]
+    if cause["repeats"]:
+        effects.append(f"{cause['repeats']} would arrive a second time")
+    if cause["shared"]:
+        effects.append(f"{cause['shared']} also affected by another change")
+    return ", ".join(effects) + ("; an earlier run has left this out" if cause["declined"] else "")
+
+
+def list_examples(preview: AgainPreview, cause: CauseJson) -> list[Finding]:
+    return [item for item in preview["examples"] if cause["name"] in item["causes"]][:MAX_EXAMPLES]
 
 
 def add_preview(earlier: AgainPreview, later: AgainPreview, limit: int | None = None) -> AgainPreview:

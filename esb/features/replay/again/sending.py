@@ -29,13 +29,14 @@ from esb.engine.store.outbox.reentry import PlanAgain, Update, Withdraw, reenter
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.selects import select_value
 from esb.features.replay import records
+from esb.features.replay.again.choice import Choice
 from esb.features.replay.again.search import Search
 from esb.features.replay.job import POLL_S, Ended, Groups, check_halts
 
 _IS_PLANNING: Final = f"""SELECT 1 FROM message WHERE id IN (SELECT value FROM json_each(?))
 AND (stage = '{PLAN_AGAIN}' OR {IS_ASKING} OR NOT {IS_NOT_IN_TURN})"""
 
-OpenSearch = Callable[[], AbstractAsyncContextManager[Search]]
+OpenSearch = Callable[[], AbstractAsyncContextManager[tuple[Search, Choice]]]
 
 
 class _Prepared(Struct, frozen=True):
@@ -63,15 +64,17 @@ class ProcessingAgain:
         self._open_search = open_search
         self._wait_s = wait_s
         self._search: Search
+        self._choice: Choice
         self._missed = 0
         self.outdated: set[tuple[str, str]] = set()
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[Groups]:
         """Finds the messages first, so that the progress has a total. Only their rows stay in memory."""
-        async with self._open_search() as self._search:
+        async with self._open_search() as (self._search, self._choice):
             groups: Groups = deque()
-            async for batch, _ in self._search.scan():
+            async for found, _ in self._search.scan():
+                batch = await self._choice.narrow(found)
                 groups += [[Selected(one.family.head.message.row, is_message=True)] for one in batch if one.is_ready]
                 run = await self._control.query(records.read_run, self._name)
                 if run is None or run.phase != "running" or not self._bus.accepting:
@@ -86,7 +89,8 @@ class ProcessingAgain:
         if self._bus.config.hash != self._search.config.hash:
             raise Ended("halted", "a table has changed since the replay began")
         sent: list[str] = []
-        async for batch, _ in self._search.compare([item.row for item in items]):
+        async for found, _ in self._search.compare([item.row for item in items]):
+            batch = await self._choice.narrow(found)
             await check_halts(self._control, list_targets(batch))
             prepared = [await self._prepare(one) for one in batch if one.is_ready]
             # The bus plans a released message after the commit. A later message of its key must wait for that.

@@ -1,0 +1,136 @@
+"""Processing again groups its findings by the changes that cause them, and sends those that are chosen."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import shlex
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from lxml import html
+from support.command_bus import CommandBus
+from support.waiting import until
+from support.wrong_plant import CONFIG, MENDED, Plant, open_plant
+
+from esb.admin.changes import applying
+from esb.features.replay.again import command
+from esb.features.replay.again.report import list_choices
+
+pytestmark = pytest.mark.slow
+
+
+def with_field(config: str) -> str:
+    return config.replace("[map.order]", '[map.order]\nchannel = { text = "web" }')
+
+
+def to_wms(config: str) -> str:
+    return config.replace('["erp"]', '["wms"]')
+
+
+async def deploy(plant: Plant, *configs: str) -> Any:
+    bus = plant.harness.bus
+    await applying.begin(bus)
+    for config in configs:
+        await plant.harness.advance(1)
+        await plant.apply(config)
+        await applying.begin(bus)  # a harness writes no history
+    return await plant.get("/process-again?route=orders", "paula")
+
+
+@pytest.mark.parametrize(
+    ("configs", "counts"),
+    [
+        ([with_field(CONFIG), with_field(MENDED)], [2, 1]),
+        ([CONFIG + "# a comment\n", MENDED, MENDED + "# a comment\n"], []),
+        ([with_field(CONFIG), with_field(MENDED), MENDED], []),
+        ([to_wms(CONFIG), CONFIG, MENDED], []),
+    ],
+    ids=["two causes", "changes without effect", "an undone field", "an undone detour"],
+)
+async def test_only_changes_with_an_effect_are_causes(tmp_path: Path, configs: list[str], counts: list[int]) -> None:
+    async with open_plant(tmp_path) as plant:
+        await plant.order(1, 5001)
+        preview = await deploy(plant, *configs)
+        assert [cause["repeats"] for cause in list_choices(preview)] == counts
+        assert all("(map order" in cause["about"] for cause in preview["causes"])
+
+
+async def test_a_withdrawal_is_only_chosen_with_its_replacement(tmp_path: Path) -> None:
+    async with open_plant(tmp_path, CONFIG, 1) as plant:
+        preview = await deploy(plant, CONFIG.replace('["erp"]', '["erp", "wms"]'), to_wms(CONFIG))
+        assert [set(cause["counts"]) for cause in preview["causes"]] == [{"missing", "withdrawn"}] * 2
+
+
+async def test_the_page_sends_only_the_ticked_change(tmp_path: Path) -> None:
+    address = "/ui/process-again?route=orders"
+    async with open_plant(tmp_path) as plant:
+        await plant.order(1, 5001)
+        await deploy(plant, with_field(CONFIG), with_field(MENDED))
+        names = html.fromstring(await plant.get(address)).xpath("//input[@name='cause']/@value")
+        await plant.post(address, name="none", offered=names)
+        await plant.post(address, name="one", offered=names, cause=names[1])
+        while (await plant.get("/replays/one"))["phase"] == "running":
+            await plant.harness.advance(0.5)
+        assert await plant.taken(field="id") == [1, 5001, 1]
+        assert "an earlier run has left this out" in await plant.get(address)
+
+
+RATES = """esb = 2
+defaults = { owner = "ops@example.org", strict = true }
+[lookup.rates]
+sql = "SELECT currency, rate FROM rate"
+url = "sqlite:rates.db"
+every = "1s"
+key = "currency"
+[map.order]
+id = "body.id"
+plant = "body.id == 1 ? 'WRONG' : 'B2'"
+rate = "lookup('rates', body.currency).rate"
+[route.orders]
+from = { memory = "orders" }
+do = [{ read = "json" }, { map = "order" }, { write = "json" }]
+to = ["erp"]
+[target.erp]
+file = "erp"
+name = "{body.id}-{body.rate}.json"
+"""
+
+
+def test_strict_repeats_nothing_for_a_moved_rate_until_it_is_chosen(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def execute(script: str) -> None:
+        with closing(sqlite3.connect(tmp_path / "rates.db")) as db:
+            db.executescript(script)
+
+    def arrived() -> list[int]:
+        return sorted(json.loads(file.read_text())["id"] for file in (tmp_path / "erp").glob("[!.]*"))
+
+    execute("CREATE TABLE rate (currency, rate); INSERT INTO rate VALUES ('USD', '1.1')")
+    bus = CommandBus(tmp_path, RATES)
+    bus.json("lookups")
+    again = ("messages", "replay", "--route", "orders", "--process-again")
+    with bus.running("--workers", "2"):
+        for number in (1, 2, 3):
+            bus.accepted("orders", json.dumps({"id": number, "currency": "USD"}))
+        asyncio.run(until(lambda: bus.json("status")["targets"][0]["delivered"] == 3))
+        execute("UPDATE rate SET rate = '1.2'")
+        asyncio.run(until(lambda: bus.json(*again, "--diff")["ready"] == 3))
+        (tmp_path / "routes.toml").write_text(RATES.replace("WRONG", "A1"))
+        assert bus.call("apply", "--yes").exit_code == 0
+        refused = bus.call(*again)
+        assert (refused.exit_code, arrived()) == (1, [1, 2, 3])
+        assert "lookup rates" in refused.output
+        _, correction = re.findall(r"to send these: esb (.*)", refused.output)
+        assert bus.option in correction
+        assert bus.json(*shlex.split(correction))["ready"] == 1
+        assert (bus.call(*again).exit_code, arrived()) == (1, [1, 1, 2, 3])
+        monkeypatch.setattr(command, "os", SimpleNamespace(isatty=lambda _: True))
+        monkeypatch.setattr("click.confirm", lambda *_, **__: True)
+        assert (bus.call(*again).exit_code, arrived()) == (0, [1, 1, 2, 2, 3, 3])
