@@ -1,4 +1,4 @@
-"""Keeps a spreadsheet from running or shortening the cells of rejected rows, in a way that can be undone.
+"""Keeps a spreadsheet from running or shortening the cells of lists and rejected rows, in a way that can be undone.
 
 An apostrophe is put before a formula, and before apostrophes that stand before a formula. Digits that a spreadsheet
 would change (`00123`, 12 digits or more) are written as `="00123"`, which the reader also knows in any other file. The
@@ -8,9 +8,12 @@ text of a record is not parsed strictly, because its quotes can be wrong.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
+_DELIMITERS: Final = (",", ";", "\t", "|")
+_NEEDS_QUOTES: Final = re.compile(r'[,;\t|"\r\n]|^ ')
+"""A spreadsheet may split at any usual delimiter, and would run a formula behind it."""
 _FORMULA: Final = re.compile(r"'*[ \n]*[=+\-@\t\r＝＋－＠]")
 _FRAGILE_DIGITS: Final = re.compile(r"0[0-9]+|[0-9]{12,}")
 _GUARDED_DIGITS: Final = re.compile(rf'=(""?)({_FRAGILE_DIGITS.pattern})\1')
@@ -30,13 +33,25 @@ def unguard_formulas(text: str, delimiter: str) -> str:
     return _change_cells(text, delimiter, _unguard)
 
 
-def guard_cell(cell: str) -> str:
-    """The value of one cell as a spreadsheet must get it. Reading it and `unguard_cell` give the value again."""
-    return f"'{cell}" if cell.startswith("=") else _guard(cell, '"')
+def write_list(columns: Sequence[str], rows: Iterable[Sequence[str]], delimiter: str = ",") -> bytes:
+    """A list for download, in which text stays text. Reading it and `unguard_cell` give the values again.
+
+    A comma replaces a delimiter that spreadsheets do not know."""
+    if delimiter not in _DELIMITERS:
+        delimiter = ","
+    lines = [delimiter.join(map(_write_cell, row)) + "\r\n" for row in (columns, *rows)]
+    return "".join(lines).encode("utf-8-sig")  # Excel recognises UTF-8 only by the mark
+
+
+def _write_cell(cell: str) -> str:
+    guarded = f"'{cell}" if cell.startswith("=") else _guard(cell, '"')
+    if _NEEDS_QUOTES.search(guarded):
+        return '"' + guarded.replace('"', '""') + '"'
+    return guarded
 
 
 def unguard_cell(cell: str) -> str:
-    """A cell that was read, without the apostrophe of `guard_cell`."""
+    """A cell that was read, without the apostrophe of `write_list`."""
     return cell.removeprefix("'") if _FORMULA.match(cell) else cell
 
 

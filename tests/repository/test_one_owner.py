@@ -127,3 +127,18 @@ def test_few_functions_walk_the_ways_of_a_route_by_hand(kind: str) -> None:
 def test_no_other_file_has_a_helper_for_the_ways_of_a_route() -> None:
     helpers = "steps_before_delivery|list_recipients|paths_to_recipients|ways_to_target|callees_of|_with_members"
     assert files_with(rf"def (?:{helpers}|_list_delivering|_reachable_targets|_steps_outside_do)\(|DIRECT_EDGES") == []
+
+
+def test_lists_for_download_have_one_csv_writer() -> None:
+    writing = r"""csv\.(?:writer|DictWriter)\(|from csv import|\bquote_cell\(|replace\('"', '""'\)"""
+    assert set(files_with(writing, outside="plugins/")) == {
+        "esb/message/csv_formulas.py",
+        # These write tables that esb reads itself, or mask a body.
+        "esb/features/new_map/map_text.py",
+        "esb/features/sql_lookups/lookup_refresh.py",
+        "esb/features/tables/files.py",
+        "esb/features/tables/table.py",
+        "esb/message/masking/encodings.py",
+        "esb/message/masking/named_fields.py",
+    }, "use write_list"
+    assert files_with(r'\.encode\("utf-8-sig"\)') == ["esb/message/csv_formulas.py"]

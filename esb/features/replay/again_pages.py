@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import csv
-import io
 import secrets
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -37,7 +35,7 @@ from esb.features.replay.again.report import (
 from esb.features.replay.changed import ChangedList
 from esb.features.replay.handlers import ReplayJson, ReplayStarted
 from esb.groups import group_by
-from esb.message.csv_formulas import guard_cell
+from esb.message.csv_formulas import write_list
 from esb.plugin.on_demand import table_writer
 
 ADDRESS: Final = "/ui/process-again"
@@ -232,9 +230,7 @@ def _write_sheet(columns: Sequence[str], rows: Sequence[Sequence[str]], wanted: 
     if wanted == "xlsx":
         with suppress(ImportError, EncodeError):
             return bytes(table_writer(".xlsx").write_table("deliveries", columns, rows)), "xlsx", _WORKBOOK
-    text = io.StringIO()
-    csv.writer(text, quoting=csv.QUOTE_ALL).writerows(map(guard_cell, row) for row in (columns, *rows))
-    return text.getvalue().encode("utf-8-sig"), "csv", "text/csv; charset=utf-8"
+    return write_list(columns, rows), "csv", "text/csv; charset=utf-8"
 
 
 def _read_selection(visit: Visit) -> AgainSelection:

@@ -24,12 +24,12 @@ from esb.features.tables.cell_checks import describe_columns
 from esb.features.tables.deployments import read_undecided
 from esb.features.tables.differences import changed_cells
 from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows
-from esb.features.tables.files import WORKBOOK_SUFFIX, quote_cell, refusing_as_decode_error, sheet_name
+from esb.features.tables.files import WORKBOOK_SUFFIX, refusing_as_decode_error, sheet_name
 from esb.features.tables.requests import DownloadRequest, HistoryRequest, RowsRequest, UseRequest
 from esb.features.tables.responses import Download, RowJson, Rows, TableChangeJson, TableHistory, TableJson, TableList
 from esb.features.tables.row_uses import UseRecorder
 from esb.features.tables.table import Table
-from esb.message.csv_formulas import guard_cell
+from esb.message.csv_formulas import write_list
 from esb.plugin.on_demand import table_writer
 
 Format = Literal["csv", "xlsx"]
@@ -37,8 +37,6 @@ MEDIA_TYPES: Final = {
     "csv": "text/csv",
     "xlsx": "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
 }
-_DELIMITERS: Final = frozenset(",;\t|")
-"""A spreadsheet may split at any of them, so a cell that contains one gets quotes."""
 
 
 def write_download(
@@ -50,12 +48,7 @@ def write_download(
     if format == "xlsx":
         with refusing_as_decode_error():
             return bytes(table_writer(WORKBOOK_SUFFIX).write_table(sheet_name(own), own.columns, rows, version))
-    delimiter = own.delimiter if own.delimiter in _DELIMITERS else ","
-    lines = [
-        delimiter.join([quote_cell(guard_cell(cell), ",", always=not _DELIMITERS.isdisjoint(cell)) for cell in row])
-        for row in (own.columns, *rows)
-    ]
-    return "\r\n".join([*lines, ""]).encode("utf-8-sig")  # Excel recognises UTF-8 only by the mark
+    return write_list(own.columns, rows, own.delimiter)
 
 
 class RowUse(TypedDict):

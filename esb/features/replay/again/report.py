@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import csv
-import io
 from collections.abc import Mapping, Sequence
 from itertools import dropwhile
 from typing import Annotated, Final, TypedDict
 
 from esb.admin.api.merge_rules import Cursors, Identity, Latest, OldestFirst, merge_values
 from esb.admin.repair.kinds import Kind
-from esb.message.csv_formulas import guard_cell
+from esb.message.csv_formulas import write_list
 
 MAX_EXAMPLES: Final = 3
 """Findings that are named for each cause, and for each reason to leave them out."""
@@ -118,11 +116,8 @@ def wrong_csv(findings: Sequence[Finding]) -> bytes:
     """The deliveries at wrong targets, for a spreadsheet."""
     wrong = [item for item in findings if item["kind"] == "wrong"]
     names = list(dict.fromkeys(name for item in wrong for name in item["keys"]))
-    text = io.StringIO()
-    writer = csv.writer(text)
-    writer.writerow(map(guard_cell, [*names, "wrong target", "note", "route", "accepted", "row", "delivery"]))
+    rows = []
     for item in wrong:
         keys = [item["keys"].get(name, "") for name in names]
-        cells = [*keys, item["target"], item["note"], item["route"], item["accepted"], item["row"], item["id"]]
-        writer.writerow(map(guard_cell, cells))
-    return text.getvalue().encode("utf-8-sig")
+        rows.append([*keys, item["target"], item["note"], item["route"], item["accepted"], item["row"], item["id"]])
+    return write_list([*names, "wrong target", "note", "route", "accepted", "row", "delivery"], rows)
