@@ -118,7 +118,7 @@ def _ask_changed(previews: Mapping[str, ReleasePreview]) -> dict[str, Any]:
 def _release_outdated(file: Path | None, request: Mapping[str, Any], ids: Sequence[str]) -> Iterator[Released]:
     """Asks whether newer values are overwritten, and releases these items with the choice of the request."""
     if not click.confirm(f"{len(ids)} not released. Send them, and overwrite the newer values?", err=True):
-        raise CommandError(f"{len(ids)} not released: discard them with esb held discard ID --why REASON", 1)
+        raise CommandError(f"{len(ids)} not released: check the target before esb held discard ID --why REASON", 1)
     same = {name: request.get(name) for name in ("kind", "reason", "choice", "writes")}
     for start in range(0, len(ids), IDS_AT_ONCE):
         again = {**same, "ids": ids[start : start + IDS_AT_ONCE], "keep_newer": False}

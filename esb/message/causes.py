@@ -11,7 +11,16 @@ from collections.abc import Mapping, Sequence
 from typing import Final, Literal, NamedTuple, get_args
 
 MessageCause = Literal[
-    "conflict", "corrected", "duplicate", "discarded", "erased", "no-case", "order-unknown", "poison", "seems-corrected"
+    "conflict",
+    "corrected",
+    "duplicate",
+    "discarded",
+    "erased",
+    "no-case",
+    "order-unknown",
+    "poison",
+    "resembled",
+    "seems-corrected",
 ]
 DeliveryCause = Literal[
     "circuit-open",

@@ -21,6 +21,7 @@ ACTIONS: Final[Mapping[str, tuple[HeldAction, ...]]] = {
     "outdated": ("send-anyway", "correct", "try-again", "discard"),
     "poison": ("correct", "send-anyway", "discard"),
     "rejected": ("correct", "try-again", "discard"),
+    "resembled": ("correct", "try-again", "discard"),
     "seems-corrected": ("send-anyway", "correct", "discard"),
     "unconfirmed": ("send-anyway", "discard"),
     "undeleted": ("try-again", "discard"),

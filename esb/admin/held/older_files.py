@@ -194,7 +194,7 @@ class OlderFileDoubts:
 
 def _doubt_of(route: str) -> Doubt:
     meaning = "its file would overwrite the values of a newer file, because it was read later"
-    remedy = 'discard it; with order = "mtime" waiting files are read oldest first'
+    remedy = 'compare the two files; with order = "mtime" waiting files are read oldest first'
     return Doubt(meaning, remedy, place="", text="", within=("route", route, "from"))
 
 

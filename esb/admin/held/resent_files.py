@@ -1,7 +1,7 @@
 """Finds the files that are held as a whole, although a later file has brought most of their rows.
 
-Equal rows are no proof of a correction. So a finding only keeps a file from leaving by itself, and warns an operator.
-It never changes the fate of the later file.
+Equal rows are no proof of a correction. So a finding warns an operator. It keeps a file from leaving by itself only
+if the later file has the same name, or with `strict`. It never changes the fate of the later file.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.file_contents import FileContents
@@ -19,9 +19,12 @@ from esb.config.model import Config, RouteSpec
 from esb.config.repeated_rows import expects_repeats, find_doubling_age, list_file_routes
 from esb.config.route_graph import RouteGraph
 from esb.engine.store.outbox.rows import unpack_values
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import MessageState
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged import inherited
-from esb.engine.store.staged.faulty_files import origin_of
+from esb.engine.store.staged.faulty_files import describe_correction, is_same_name, origin_of
+from esb.engine.store.staged.part_keys import change_held
 
 MAX_COMPARED: Final = 50
 """The later files that a held file is compared with: first those of its name, then the next ones."""
@@ -30,6 +33,7 @@ m.accepted_at, {inherited.SOURCE} FROM message m
 WHERE m.id >= ? AND m.part IS NULL AND m.route IN (SELECT value FROM json_each(?)) ORDER BY m.id"""
 _WHOLES: Final = """SELECT iif(m.made = 'part' AND m.part = 1 AND m.last, m.parent, m.id), m.uid FROM message m
 WHERE m.id IN (SELECT value FROM json_each(?))"""
+_STATE: Final = "SELECT state FROM message WHERE id = ?"
 _FIRST_WHOLE: Final = "SELECT min(id) FROM message WHERE id IN (SELECT value FROM json_each(?)) AND part IS NULL"
 
 
@@ -45,17 +49,34 @@ class _File(NamedTuple):
 
 
 class Resent(NamedTuple):
-    """The warning for a held item. With `holds`, only a person may send the item."""
+    """The warning for a held item. With `holds`, only a person may send the item.
+
+    `reason` replaces that of the item when nothing else holds it any more."""
 
     warning: str
     holds: bool = True
+    reason: str = ""
 
 
 async def find_resent(control: ControlBus, letters: Sequence[DeadLetter]) -> dict[str, Resent]:
     """Returns, by their ids, the items whose correction has arrived or may have."""
-    corrected = [item.id for item in letters if item.cause in ("corrected", "seems-corrected")]
-    known = {name: Resent(f"sending {name} repeats a row: a later file has corrected it") for name in corrected}
-    return await _compare_files(control, letters) | known
+    found = await _compare_files(control, letters)
+    for item in letters:
+        if item.cause == "corrected":
+            found[item.id] = Resent(f"sending {item.id} repeats a row: a later file has corrected it")
+        elif item.cause in ("seems-corrected", "resembled"):
+            holds = item.cause == "seems-corrected" or control.config.is_strict(item.route)
+            if item.id not in found or not found[item.id].holds:
+                found[item.id] = Resent(f"sending {item.id} may repeat rows: a later file seems to correct it", holds)
+    return found
+
+
+def save_reasons(transaction: Transaction, kept: Sequence[tuple[DeadLetter, Resent]]) -> None:
+    """Says why these files stay held, although their own fault is mended."""
+    for letter, resent in kept:
+        is_unchanged = select_value(transaction.db, _STATE, (letter.row,)) == letter.state
+        if resent.reason and is_unchanged:
+            change_held(transaction, letter.row, cast(MessageState, letter.state), resent.reason, "seems-corrected")
 
 
 async def _compare_files(control: ControlBus, letters: Sequence[DeadLetter]) -> dict[str, Resent]:
@@ -91,14 +112,18 @@ async def _find_correction(
 ) -> Resent | None:
     """Most later files are no corrections, so one that cannot be read holds only with `strict`."""
     doubt = None
+    is_strict = config.is_strict(held.route)
     for file in later:
         old = await contents.read(held.row)
         new = await contents.read(file.row)
         if old is None or new is None:
             warning = f"sending {held.uid} may repeat rows: it can no longer be compared with the later file {file.uid}"
-            doubt = doubt or Resent(warning, holds=config.is_strict(held.route))
+            reason = f"the later file {file.name!r} may have corrected it, and can no longer be compared"
+            doubt = doubt or Resent(warning, holds=is_strict, reason=reason)
         elif old.is_repeated_by(new) or old.is_mended_by(new, config.hash):
-            return Resent(f"sending {held.uid} repeats rows: the later file {file.uid} seems to correct it")
+            warning = f"sending {held.uid} may repeat rows: the later file {file.uid} seems to correct it"
+            holds = is_strict or is_same_name(held.name, file.name)
+            return Resent(warning, holds=holds, reason=describe_correction(file.name))
     return doubt
 
 
@@ -148,4 +173,4 @@ def _list_later(held: _File, files: Sequence[_File], route: RouteSpec) -> list[_
     later = [file for file in files if file.row > held.row and file.origin == held.origin and file.has_passed]
     if expects_repeats(route):
         later = [file for file in later if file.accepted_at <= held.accepted_at + route.once_for]
-    return sorted(later, key=lambda file: file.name != held.name)[:MAX_COMPARED]
+    return sorted(later, key=lambda file: not is_same_name(held.name, file.name))[:MAX_COMPARED]

@@ -112,6 +112,8 @@ def message_next_step(uid: str, state: str, route: str, kind: str, cause: Cause)
         return "esb status"
     if state == "unmatched" and cause == "no-case":
         return f"add a case to route {route}, then esb held release {uid}"
+    if cause in ("seems-corrected", "resembled"):
+        return f"compare it with the later file; if its rows have not arrived, esb held release {uid}"
     if state == "unmatched":
         return f"decide by its reason: esb held release {uid}, or esb held discard {uid} --why REASON"
     if cause == "order-unknown":

@@ -62,7 +62,9 @@ class Correction(Struct, frozen=True):
         """The parts, of which the repeated ones are parked or dropped. With a doubt all are parked."""
         if not (self.doubt or self.repeated):
             return parts
-        reason = self.doubt or f"duplicate: this row came before in the file {self.name!r}, which this file corrects"
+        reason = self.doubt or (
+            f"duplicate: this row came before in the file {self.name!r}, which this file seems to correct"
+        )
         cause: Cause = "" if self.doubt else "duplicate"
         return [
             new.ended("dropped" if policy == "drop" and self.is_exact else "unmatched", reason, cause)
@@ -144,7 +146,7 @@ async def _examine(store: Store, uid: str, question: Callable[[FaultyFile], T]) 
 def _may_match(file: FaultyFile, sample: Rows, name: str) -> bool:
     """Whether the first rows and the name of a file are worth a comparison of all rows."""
     if file.digests.endswith(UNREAD_ROW):
-        return file.name.casefold() == name.casefold()
+        return faulty_files.is_same_name(file.name, name)
     wanted = set(as_numbers(sample.likenesses))
     return any(item in wanted for item in as_numbers(file.likenesses)) or _is_reformatted(file, sample)
 
@@ -227,7 +229,7 @@ def _describe_doubt(file: FaultyFile) -> str:
     return (
         f"possible duplicate: this file seems to correct {file.name!r}, whose rows were {sent}{end}"
         f"{' except ' + ', '.join(file.places) if file.places else ''}, but other rows differ too; "
-        "release the rows that are new (all, if it is a new file) and discard the others"
+        "compare the two files, and release the rows that are new (all, if it is a new file)"
     )
 
 

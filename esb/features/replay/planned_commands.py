@@ -163,7 +163,7 @@ def _confirm_overwriting(warnings: Sequence[str]) -> bool:
     print_lines(warnings, prefix="! ")
     if not click.confirm("Replay, and overwrite the newer values?", err=True):
         raise CommandError(
-            "nothing was sent: discard these with esb held discard ID --why REASON, then replay the others", 1
+            "nothing was sent: check the target before esb held discard ID --why REASON, then replay the others", 1
         )
     return True
 

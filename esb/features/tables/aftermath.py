@@ -14,7 +14,7 @@ from esb.admin.changes.waiting_report import PARKED, REPLACED, UpdateReport, des
 from esb.admin.changes.waiting_update import compare_all, update_all
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import release_held
-from esb.admin.held.resent_files import find_resent
+from esb.admin.held.resent_files import find_resent, save_reasons
 from esb.admin.messages.message_names import name_messages
 from esb.admin.messages.message_words import summarize_dropped
 from esb.admin.messages.waiting_reasons import halt_json
@@ -97,7 +97,7 @@ async def finish_change(
             else:
                 warnings += _sum_up([report])["notes"]
         count = 0
-        mended, reasons = await _without_resent(control, await _find_mended(control, table, before))
+        mended, reasons = await _without_resent(control, await _find_mended(control, table, before), is_mended=True)
         warnings += reasons
         for kind, ids in group_pairs([(kind, letter.id) for kind, letter in mended]).items():
             done = await release_held(control, {"kind": kind, "ids": ids, "actor": actor, "reason": why})
@@ -130,12 +130,20 @@ async def _find_mended(
     return [(kind, letter) async for kind, letter, _ in found]
 
 
-async def _without_resent(control: ControlBus, items: HeldItems) -> tuple[HeldItems, list[str]]:
-    """Leaves out the files whose correction has arrived, and says so. Warns of those that could not be compared."""
+async def _without_resent(
+    control: ControlBus, items: HeldItems, *, is_mended: bool = False
+) -> tuple[HeldItems, list[str]]:
+    """Leaves out the files whose correction has arrived, and says so. Warns where that is less likely.
+
+    With `is_mended` the items have no fault of their own any more, so those that stay get the new reason."""
     resent = await find_resent(control, [letter for _, letter in items])
     kept = {name: item.warning for name, item in resent.items() if item.holds}
+    if kept and is_mended:
+        files = [(letter, resent[letter.id]) for _, letter in items if letter.id in kept]
+        await control.access.commit(partial(save_reasons, kept=files))
     reasons = [
-        f"not released: {text}; discard it, or send it with esb held release {name}" for name, text in kept.items()
+        f"not released: {text}; compare them, and send it if needed with esb held release {name}"
+        for name, text in kept.items()
     ]
     reasons += [item.warning for item in resent.values() if not item.holds]
     return [(kind, letter) for kind, letter in items if letter.id not in kept], reasons

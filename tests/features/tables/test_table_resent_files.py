@@ -60,11 +60,13 @@ async def send(tables, rows, path="in/day.csv"):
 async def test_a_corrected_file_stays_held_and_its_release_warns(tmp_path, text):
     async with open_table_bus(tmp_path, text) as tables:
         await send(tables, MONDAY)
-        await send(tables, CORRECTED, "in/corrected.csv")
+        await send(tables, CORRECTED)
         applied = await tables.change(code="X", plant="Xanten", size="1")
         control = create_control_bus(tables.bus)
         (held,) = (await show_held(control, ALL))["letters"]
         assert "seems to correct it" in held["corrected"]
+        assert "'day.csv' seems to correct it" in held["reason"]
+        assert "discard" not in f"{applied} {held['reason']} {held['next']}"
         assert f"not released: {held['corrected']}" in str(applied)
         assert (await preview_replay(control, ALL))["repeats"] == [held["corrected"]]
         assert (await find_endpoint("GET", "/process-again").run(control, {"route": "orders"}))["ready"] == 0
@@ -84,11 +86,25 @@ async def test_another_file_of_the_same_name_does_not_hold_it(tmp_path, rows, pa
         assert len(tables.sent()) == 6
 
 
+@pytest.mark.parametrize("text", [WHOLE, STREAMED.replace(', max_bad = "any"', "")], ids=["whole", "row"])
+@pytest.mark.parametrize("strict", ["false", "true"])
+async def test_a_file_of_another_name_holds_only_with_strict(tmp_path, text, strict):
+    async with open_table_bus(tmp_path, text.replace("do = [", f"strict = {strict}\ndo = [")) as tables:
+        await send(tables, MONDAY, "in/north.csv")
+        await send(tables, CORRECTED, "in/south.csv")
+        applied = str(await tables.change(code="X", plant="Xanten", size="1"))
+        await tables.harness.settled()
+        assert "seems to correct it" in applied
+        assert "discard" not in applied
+        assert ("not released" in applied) == (strict == "true")
+        assert (b"Xanten" in b"".join(tables.harness.targets["erp"].bodies)) == (strict == "false")
+
+
 async def test_a_corrected_row_stays_held_and_a_release_of_duplicates_warns(tmp_path):
     async with open_table_bus(tmp_path, STREAMED.replace(', max_bad = "any"', "")) as tables:
         await send(tables, MONDAY)
         await send(tables, CORRECTED)
-        assert "a later file has corrected it" in str(await tables.change(code="X", plant="Xanten", size="1"))
+        assert "a later file seems to correct it" in str(await tables.change(code="X", plant="Xanten", size="1"))
         await tables.harness.settled()
         assert len(tables.sent()) == 3
         released = await release_held(create_control_bus(tables.bus), ALL)
@@ -173,7 +189,7 @@ async def test_a_later_file_that_cannot_be_compared_is_named_and_holds_with_stri
 async def test_a_file_of_one_row_stays_held_only_after_its_correction(tmp_path, text, later, count):
     async with open_table_bus(tmp_path, text) as tables:
         await send(tables, "1,X")
-        await send(tables, later, "in/later.csv")
+        await send(tables, later)
         applied = await tables.change(code="X", plant="Xanten", size="1")
         assert ("seems to correct it" in str(applied)) == (count == 1)
         await tables.harness.settled()

@@ -30,6 +30,7 @@ from esb.engine.store.staged import inherited, unreturned_rows
 from esb.engine.store.staged.corrections import has_pruned_writes, has_written
 from esb.engine.store.staged.part_keys import change_held, supersede_refused
 from esb.engine.store.staged.stages import Progress, SplitFile
+from esb.message.causes import Cause
 from esb.message.joined_rows import DeliveryRows, name_part
 from esb.message.source_names import receiving_source
 
@@ -168,7 +169,10 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
     if not (file.digests or file.replaced or file.corrects or file.resembles):
         return
     for row in file.replaced:
-        _end_corrected(transaction, row, file)
+        if file.corrects:
+            _park_as_corrected(transaction, row, file)
+        else:
+            _end_corrected(transaction, row, file)
     bad = {part: row for part, row, _, _ in db.execute(_BAD, (message.row,))}
     earlier: dict[int, int] = {}
     if not file.corrects and (original := _file_of(db, file.replaced)) is not None:
@@ -209,17 +213,36 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
 
 
 def _end_corrected(transaction: Transaction, row: int, file: SplitFile) -> None:
-    """Returned rows name their originals. That a whole file corrects a row is a guess, which a person must confirm."""
-    is_returned = not file.corrects
-    if is_returned and was_overwritten(transaction.db, row):
+    """Ends a bad row whose returned copy has come back. Returned rows name their originals."""
+    if was_overwritten(transaction.db, row):
         return  # its mark may be the only trace of the newer value
     reason = f"corrected by the file {file.name!r}"
-    change_held(
-        transaction, row, "unmatched", f"{reason}: discard it", cause="corrected" if is_returned else "seems-corrected"
-    )
+    change_held(transaction, row, "unmatched", f"{reason}: discard it", cause="corrected")
     supersede_refused(transaction, row, reason)
-    if is_returned and select_value(transaction.db, _IS_PARKED_WITHOUT_TURN, (row,)):
+    if select_value(transaction.db, _IS_PARKED_WITHOUT_TURN, (row,)):
         set_mark(transaction.db, row, is_message=True, is_outdated=True)
+
+
+def _park_as_corrected(transaction: Transaction, row: int, file: SplitFile) -> None:
+    """Parks a bad row that a whole file seems to correct. That is a guess, so the reason advises no discard."""
+    whole = transaction.db.execute(_FILE_OF_PART, (row,)).fetchone()
+    cause: Cause = "seems-corrected"
+    if whole is not None:
+        *_, source = whole
+        if not is_same_name(file_name(unpack_values(source)), file.name):
+            cause = "resembled"
+    change_held(transaction, row, "unmatched", describe_correction(file.name), cause=cause)
+    supersede_refused(transaction, row, f"corrected by the file {file.name!r}")
+
+
+def describe_correction(name: str) -> str:
+    """The reason of an item that the later file of this name seems to correct."""
+    return f"the later file {name!r} seems to correct it; compare the two files"
+
+
+def is_same_name(earlier: str, later: str) -> bool:
+    """Whether two files have one name. Senders on Windows do not keep the capitals."""
+    return earlier.casefold() == later.casefold()
 
 
 def _forget(db: sqlite3.Connection, uid: str) -> None:

@@ -100,8 +100,11 @@ class Search:
 
         def check(item: Difference) -> Difference:
             found = resent.get(item.member.message.uid)
-            is_resent = found is not None and found.holds
-            return item.left_out(Cause.RESENT) if is_resent else item
+            if found is None:
+                return item
+            if found.holds:
+                return item.left_out(Cause.RESENT)
+            return item if item.cause else item.because(Cause.RESENT)
 
         return [Compared(one.family, list(map(check, one.differences))) for one in compared]
 
