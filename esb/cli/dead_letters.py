@@ -308,6 +308,11 @@ def _print_dead_letter(item: HeldDetails) -> None:
     print_lines(f"failed call: {describe_failed_call(call)}" for call in item.get("failed_calls", ()))
     _print_contacts([item])
     print_lines(filter(None, [item.get("warning"), item.get("corrected")]), prefix="! ")
+    conflict = item.get("conflict")
+    if conflict:
+        first = f", first used by message {conflict['first']}" if conflict["first"] else ""
+        print_line(f"once key: {printable(conflict['key']) or 'no longer known'}{first}")
+        print_lines(map(printable, conflict["differences"]), prefix="  ")
     if item["note"]:
         print_line(f"note: {item['note']}")
     for error in item["errors"]:

@@ -21,7 +21,7 @@ from esb.auth.auths import ApiKeyFile
 from esb.clock import SystemClock
 from esb.config.model import Config, RouteSpec, StepSpec
 from esb.config.pseudonyms import build_mask, with_secret_variables
-from esb.config.sections.part_keys import part_keys
+from esb.config.sections.part_keys import part_keys, part_once
 from esb.config.ways import steps_of
 from esb.engine.routing.masked_text import may_have_renamed_values
 from esb.engine.store.journal_chain import OperatorAction, log_action
@@ -277,6 +277,16 @@ class Redactor:
     def redact_order_key(self, order_by: str, key: str) -> str:
         """The order key of a delivery. It is hidden when it is made of a hidden field."""
         return self._redact_key("", order_by, key)
+
+    def redact_once_key(self, route: str, made: str, key: str) -> str:
+        """An idempotency key is hidden like an order key, and also if it is unknown which fields it is made of."""
+        spec = self._config.routes.get(route)
+        if self._has_unknown_root or (spec is None and self.hidden_fields and not self.unmasked):
+            return HIDDEN
+        template = None
+        if spec is not None:
+            template = part_once(spec) if made == "part" else spec.once
+        return self.redact_order_key(template or "", key)
 
     def shows_key(self, route: str, keys: Mapping[str, str], key: str) -> bool:
         """Whether a key that is not hidden has this value, given as `NAME=VALUE` or alone."""

@@ -19,6 +19,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.body_editing import apply_edit, fingerprint
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails, HeldDetails
 from esb.admin.held.failing_step import replay_to_failure
+from esb.admin.held.key_conflicts import describe_conflict
 from esb.admin.held.outdated_items import LIST_DEPTH, find_outdated
 from esb.admin.held.release_preview import WriteJson, find_objection, preview_releases
 from esb.admin.held.resent_files import find_resent, warn_of_repeats
@@ -197,6 +198,9 @@ async def show_held(control: ControlBus, request: HeldDetailsRequest) -> HeldPag
         details["warning"] = outdated[details["id"]].warning if details["id"] in outdated else ""
     read_redactor = details_reader(control).read_redactor
     redactors = {item.row: await read_redactor(item.id, redactor) for item in rows if item.kind == "message"}
+    for row, details in zip(rows, items, strict=True):
+        if row.cause == "conflict":
+            details["conflict"] = await describe_conflict(control, row.uid, redactors[row.row])
     for message, preview in await preview_releases(control, list(redactors), redactors):
         next(item for item in items if item["id"] == message.uid)["release"] = preview
     is_last = selection.ids or len(rows) < limit

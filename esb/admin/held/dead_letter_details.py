@@ -79,11 +79,20 @@ class EditNote(TypedDict):
     edit: EditJson | None
 
 
+class ConflictJson(TypedDict):
+    """`first` is the id of the message that had the key before; "" if this store does not know it."""
+
+    key: str
+    first: str
+    differences: list[str]
+
+
 class HeldDetails(HeldItemJson, FailureJson, VersionsJson, EditNote):
     encoding: str
     csv: CsvForm | None
     warning: str
     corrected: str
+    conflict: ConflictJson | None
     release: ReleasePreview | None
 
 
@@ -121,6 +130,7 @@ class DeadLetterDetails(Struct, frozen=True):
             "csv": None if item.target else self.csv_form(item.route),
             "warning": "",
             "corrected": "",
+            "conflict": None,
             "release": None,
         }
 

@@ -17,7 +17,13 @@ from esb.admin.access.redactor import Received, Redactor
 from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_words import MAX_QUERY_CHARS
-from esb.admin.messages.search_terms import find_key_starts, name_in_search, shows_key_start, without_key_name
+from esb.admin.messages.search_terms import (
+    find_key_starts,
+    find_once_keys,
+    name_in_search,
+    shows_key_start,
+    without_key_name,
+)
 from esb.admin.request_parsing import (
     WITHHELD,
     BadRequest,
@@ -38,6 +44,7 @@ from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.errors import BodyDamaged, StoreError
 
 MAX_BODY_BYTES = 1_000_000
+_ONCE_KEY: Final = "once key"
 _CONTEXT_CHARS: Final = 60
 _WORDS: Final = re.compile(r'"([^"]+)"|([^\s"]+)')
 _ESCAPES: Final = re.compile(r"(?:\\u[0-9a-fA-F]{4}|\\[/\\])+|&#?\w{2,8};")
@@ -142,7 +149,8 @@ async def search_messages(control: ControlBus, request: SearchRequest) -> Search
     is the beginning of a key, or a part of a file name, of a reason or of the answer to a failed attempt; in double
     quotes it is no key. With `bodies` it has words of the body. `incomplete` says that time ran out; `before` is the
     parameter for the next page; `unsearched` counts the bodies that could not be read. A text that is no key is
-    also looked for in the bodies of held messages; `held_incomplete` says that time ran out there."""
+    also looked for in the bodies of held messages; `held_incomplete` says that time ran out there. The
+    messages whose whole `once` key is `q` are found beside all these."""
     search, limit = await _parse_filters(control, request), parse_limit(request, PAGE_SIZE)
     query = _parse_query(request)
     redactor = await control.redactor(request, "search")
@@ -154,6 +162,7 @@ async def search_messages(control: ControlBus, request: SearchRequest) -> Search
         return {**await _collect_bodies(control, search, query, limit, redactor), "by_key": False}
     is_quoted = len(query) > 2 and query[0] == query[-1] == '"'
     if query and not is_quoted:
+        search = replace(search, once_keys=await find_once_keys(control, query, redactor))
         named = await name_in_search(control, search, query, redactor)
         if named.is_by_name:
             response = await _collect(control, named, limit, redactor)
@@ -163,10 +172,17 @@ async def search_messages(control: ControlBus, request: SearchRequest) -> Search
     text = query[1:-1] if is_quoted else query
     result: SearchResult = {**await _collect(control, replace(search, text=text), limit, redactor), "by_key": False}
     words = without_key_name(control, query)
-    if request.get("withhold") or not _WORDS.search(words) or any(hit["exact"] for hit in result["found"]):
+    names_file = any(hit["exact"] and not _is_by_once_key(hit) for hit in result["found"])
+    if request.get("withhold") or not _WORDS.search(words) or names_file:
         return result
-    held = await _collect_bodies(control, replace(search, key_starts=(), is_held=True), words, limit, redactor)
+    held = await _collect_bodies(
+        control, replace(search, key_starts=(), once_keys={}, is_held=True), words, limit, redactor
+    )
     return _with_held(result, held)
+
+
+def _is_by_once_key(hit: Match) -> bool:
+    return hit["match"] is not None and hit["match"]["in"] == _ONCE_KEY
 
 
 def _with_held(result: SearchResult, held: SearchPage) -> SearchResult:
@@ -285,6 +301,11 @@ async def _describe(
         "match": None,
     }
     hit["reason"] = hit["reason"] or "; ".join(f"{to}: {redactor.redact_text(why)}" for to, why in texts.reasons)
+    for uid, key in search.once_keys.items():
+        is_named_otherwise = search.is_by_name and key in row.keys.values()
+        if (uid == row.uid or uid in row.reason) and not is_named_otherwise:
+            text = f"{key}: {hit['reason']}" if hit["reason"] else key
+            return {**hit, "exact": True, "match": {"in": _ONCE_KEY, "text": text}}
     if not search.text:
         return hit
     wanted = fold_text(search.text)
@@ -321,7 +342,8 @@ def _join_pages(responses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     pages, limit = [item for item in responses if item["by_key"] == by_key], responses[0]["limit"]
     # The page ends where the first member has stopped reading: the next one begins there for all.
     end = max((item["before"] for item in pages if item["before"]), key=_rank, default=None)
-    rows = [row for item in pages for row in item["found"] if end is None or _rank(row["position"]) >= _rank(end)]
+    hits = [row for item in responses for row in item["found"] if item["by_key"] == by_key or _is_by_once_key(row)]
+    rows = [row for row in hits if end is None or _rank(row["position"]) >= _rank(end)]
     rows.sort(key=lambda row: _rank(row["position"]), reverse=True)
     withheld = [item[WITHHELD] for item in pages if WITHHELD in item]
     unsearched = [item["unsearched"] for item in pages if "unsearched" in item]

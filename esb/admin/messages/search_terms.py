@@ -1,4 +1,4 @@
-"""The ids and business keys that the text of a search can mean. Hidden keys are left out."""
+"""The ids, business keys and idempotency keys that the text of a search can mean. Hidden keys are left out."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
-from esb.admin.store import message_keys
+from esb.admin.store import message_keys, once_keys
 from esb.admin.store.message_search import KeyMatch, KeyStart, Search
 from esb.config.sections.part_keys import part_keys
 from esb.engine.store.encryption.columns import fold_key
+from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.file_names import fold_text
 from esb.message.config_format import ConfigFormat
 from esb.message.ids import UID_PATTERN
@@ -79,6 +80,25 @@ async def _find_whole_keys(control: ControlBus, query: str, redactor: Redactor) 
         KeyMatch(*key, tuple(route for route in control.config.routes if _is_hidden(redactor, route, *key)))
         for key in keys[:MAX_SPELLINGS]
     )
+
+
+async def find_once_keys(control: ControlBus, query: str, redactor: Redactor) -> dict[str, str]:
+    """The whole idempotency keys that a text can mean, by the uids of their messages."""
+    typed = [value for name, value in _list_readings(query) if name in ("", "once")]
+    if finds_any_spelling(control):
+        typed = [spelling for text in typed for spelling in usual_spellings(text)]
+    spellings = {spelling for text in typed for spelling in (text, text.upper(), text.lower(), text.title())}
+    holders = await control.query(once_keys.find_holders, spellings)
+    return {uid: key for uid, key in holders.items() if await _shows_once_key(control, uid, key, redactor)}
+
+
+async def _shows_once_key(control: ControlBus, uid: str, key: str, redactor: Redactor) -> bool:
+    journey = await control.query(read_journey, uid)
+    if journey is None:
+        return False
+    body = await control.access.read_shown(journey.body, journey.body_file)
+    redactor = await redactor.with_stored(control.access, journey, body)
+    return redactor.redact_once_key(journey.message.route, journey.message.made, key) == key
 
 
 async def find_key_starts(control: ControlBus, query: str, redactor: Redactor) -> tuple[KeyStart, ...]:

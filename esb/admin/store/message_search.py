@@ -23,7 +23,7 @@ from esb.engine.store.outbox.rows import HELD_STATES, IS_HELD, unpack_texts, unp
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.open_checks import primary_code
 from esb.engine.store.sqlite.selects import select_rows
-from esb.engine.store.sqlite.uid_index import rows_beginning_with
+from esb.engine.store.sqlite.uid_index import row_of, rows_beginning_with
 from esb.engine.store.staged import inherited
 from esb.plugin.remote_steps import requested_route
 
@@ -58,6 +58,9 @@ SELECT message FROM delivery WHERE target = :target AND state IN ('dead', 'parke
 """The open deliveries of a target, by the indexes of its lane. One without a due time waits in the line of its key."""
 _KEY_START = f"""SELECT message FROM keyed WHERE +name IN (SELECT value FROM json_each(:names{{n}}))
 AND {folded_if_sealed("value")} BETWEEN :start{{n}} AND :end{{n}}"""
+_WITH_ONCE_KEY = f"""SELECT h.id FROM json_each(:holders) j CROSS JOIN message h ON h.id = {row_of("j.value")} UNION ALL
+SELECT m.id FROM message m WHERE {IS_HELD}
+AND EXISTS (SELECT 1 FROM json_each(:holders) j WHERE instr({opened("m.reason")}, j.value))"""
 _FILE_NAME = f"instr({opened('f.name')}, :folded)"
 _MESSAGE_REASON = f"r.reason <> '' AND {opened('r.reason')} LIKE :pattern ESCAPE '\\'"
 _DELIVERY_REASON = f"d.error <> '' AND {opened('d.error')} LIKE :pattern ESCAPE '\\'"
@@ -95,6 +98,8 @@ class Search(Struct, frozen=True, kw_only=True):
     uid_part: str = ""
     keys: tuple[KeyMatch, ...] = ()
     key_starts: tuple[KeyStart, ...] = ()
+    once_keys: Mapping[str, str] = {}
+    """Idempotency keys, by the uids of their messages. A held repeat of such a message is found too."""
     text: str = ""
     route: str = ""
     routes: tuple[str, ...] | None = None
@@ -246,6 +251,7 @@ def _parameters(search: Search) -> dict[str, Any]:
         "pattern": "%" + re.sub(r"[^\x01-\x7f]", "_", re.sub(r"([\\%_])", r"\\\1", folded)) + "%",
         "ascii": max(re.split(r"[^\x01-\x7f]", folded), key=len),
         "part": search.uid_part,
+        "holders": json.dumps(list(search.once_keys)),
         "routes": list_routes(search.routes),
     }
     for n, key in enumerate(search.keys):
@@ -309,6 +315,7 @@ def _content_criteria(search: Search) -> list[Criterion]:
     lists = [_KEY_START.format(n=n) for n in range(len(search.key_starts))]
     lists += [f"SELECT id FROM ({rows_beginning_with(':uid')})"] if search.uid else []
     lists += ["SELECT id FROM message WHERE instr(uid, :part)"] if search.uid_part else []
+    lists += [_WITH_ONCE_KEY] if search.once_keys else []
     criteria = [Criterion(rows, f"+m.id IN ({rows})") for rows in lists]
     for n in range(len(search.keys)):
         keyed = f"k.value IN {any_form(f':value{n}')} AND k.name = :name{n} AND k.message = m.id"

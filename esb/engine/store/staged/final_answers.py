@@ -119,6 +119,14 @@ def read_earlier_requests(db: sqlite3.Connection, message: int) -> list[EarlierR
     return [*later, *(item for item in own if all(item.id != one.id for one in later))]
 
 
+def find_conflicting(db: sqlite3.Connection, message: int) -> str:
+    """The uid of the message whose key this one has used with another body; "" if it is not stored."""
+    for row in map(AnswerRow._make, db.execute(_ANSWERS, (message,)).fetchall()):
+        if row.step < SENDER_STEP and not row.target:
+            return select_value(db, "SELECT uid FROM message WHERE id = ?", (_stored(row).sent_by,)) or ""
+    return ""
+
+
 def read_inherited(db: sqlite3.Connection, original: int) -> list[EarlierRequest]:
     """The requests that a correction inherits from this message. A choice was made for other content, and is not."""
     if select_value(db, f"SELECT 1 FROM message m WHERE id = ? AND {HAS_FAILED}", (original,)) is None:

@@ -121,7 +121,12 @@ def find_repeated(db: sqlite3.Connection, progress: Progress, now: float) -> dic
 
 
 def _scope_of(progress: Progress) -> str:
-    return key_scope(f"{progress.message.route}/part", progress.message.caller)
+    return part_key_scope(progress.message.route, progress.message.caller)
+
+
+def part_key_scope(route: str, caller: str) -> str:
+    """The scope of the idempotency keys of a route's parts."""
+    return key_scope(f"{route}/part", caller)
 
 
 def follow_broken_split(transaction: Transaction, progress: Progress) -> None:
@@ -269,7 +274,7 @@ class PartKeys:
         if holder.payload != key.payload:
             state, reason = "quarantined", f"conflict: message {holder.uid} has the same once key with other values"
         mark_held(self._transaction, uid, state)
-        return state, reason, "duplicate" if holder.payload == key.payload else ""
+        return state, reason, "duplicate" if holder.payload == key.payload else "conflict"
 
 
 def mark_held(transaction: Transaction, uid: str, state: str) -> None:
