@@ -6,15 +6,18 @@ Equal rows are no proof of a repeat. They are therefore parked, and an operator 
 from __future__ import annotations
 
 import asyncio
+import re
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import islice
+from pathlib import PurePath
 from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.engine.routing.compiled_route import CompiledRoute
 from esb.engine.staged.part_reader import MOVED_PARTS, PartReader
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.row_likeness import Rows, as_numbers, is_reformatted, mark_repeats
@@ -27,6 +30,7 @@ from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.store import Store
 from esb.errors import MessageError
 from esb.message.causes import Cause
+from esb.message.guesses import note_guess
 
 T = TypeVar("T")
 
@@ -83,7 +87,9 @@ class Correction(Struct, frozen=True):
         return any(self.repeated[part - 1 : part])
 
 
-async def find_correction(store: Store, row: OpenMessage, reader: PartReader, thread: ReaderThread) -> Correction:
+async def find_correction(
+    store: Store, route: CompiledRoute, row: OpenMessage, reader: PartReader, thread: ReaderThread
+) -> Correction:
     """Compares a file with the faulty files of its folder. Raises MessageError when it is one of them, and an edit has
     moved the parts that are made already."""
     origin = faulty_files.origin_of(row.route, row.source)
@@ -104,7 +110,11 @@ async def find_correction(store: Store, row: OpenMessage, reader: PartReader, th
     )
     if not ((uids := [uid for uid in uids if uid != row.uid]) or originals):
         return Correction()
-    found = await _choose(store, uids, rows := await thread.run(reader.read_rows), is_returned=bool(returned))
+    rows = await thread.run(reader.read_rows)
+    if route.uses_file_name and not (route.spec.strict or returned or originals):
+        found = await _choose_by_name(store, uids, rows, file_name(row.source))
+    else:
+        found = await _choose(store, uids, rows, is_returned=bool(returned))
     # Returned rows whose reasons were edited have only probable originals: they inherit no write, and repeat none.
     if originals and not found.name and (count := len(as_numbers(rows.digests))):
         found = Correction(file_name(row.source), repeated=bytes(count), faults=originals[:count])
@@ -161,6 +171,24 @@ async def _choose(store: Store, uids: Sequence[str], rows: Rows, *, is_returned:
             if (found := await _examine(store, uid, partial(_guard_shared, way=way))) is not None:
                 return found
     return Correction()
+
+
+async def _choose_by_name(store: Store, uids: Sequence[str], rows: Rows, name: str) -> Correction:
+    """Like `_choose`, where the name is data: the equal rows of another shop or day are other rows, and only warn."""
+    namesakes = [uid for uid in uids if await _examine(store, uid, partial(_is_named_in, name=name))]
+    found = await _choose(store, namesakes, rows, is_returned=False)
+    if not found.name:
+        similar = await _choose(store, [uid for uid in uids if uid not in namesakes], rows, is_returned=False)
+        if similar.name:
+            meaning = "a file seems to correct a faulty file of another name, and was sent as a new one"
+            note_guess(meaning, "if it was a correction, check the target for repeated rows", is_information=True)
+    return found
+
+
+def _is_named_in(file: FaultyFile, name: str) -> bool:
+    """`shop1.csv` is named in `shop1-new.csv`, but not in `shop10.csv`."""
+    stem = re.escape(PurePath(file.name).stem)
+    return re.search(rf"(?<![^\W_]){stem}(?![^\W_])", name, re.IGNORECASE) is not None
 
 
 def _guard_shared(file: FaultyFile, way: Callable[[FaultyFile], Correction | None]) -> Correction | None:

@@ -190,3 +190,25 @@ async def test_a_correction_is_parked_when_the_second_reading_of_the_faulty_file
         reasons = await parked(bus)
         assert (sent(bus), len(reasons)) == ("acdefghxyz", 8)
         assert all("possible duplicate" in reason and "except line 3" in reason for reason in reasons)
+
+
+WITH_NAME = CONFIG.replace('"body.n" =', '"body.shop" = "source.name", "body.n" =')
+
+
+@pytest.mark.parametrize(
+    ("config", "name", "expected"),
+    [
+        (WITH_NAME, "shop10.csv", "aabccdd"),
+        (WITH_NAME, "Shop1_new.csv", "abcd"),
+        (f"{WITH_NAME}strict = true", "shop10.csv", "abcd"),
+        (CONFIG + 'keys.file = "{source.name}"', "shop10.csv", "abcd"),
+    ],
+    ids=["another shop", "same shop", "strict", "name is no data"],
+)
+async def test_equal_rows_of_another_shop_are_sent_with_a_notice(config, name, expected, caplog) -> None:
+    caplog.set_level("INFO")
+    async with open_harness(config) as bus:
+        await drop(bus, rows("#", "many"), "shop1.csv")
+        await drop(bus, rows("#"), name)
+        assert sent(bus) == expected
+    assert ("of another name" in caplog.text) == (expected != "abcd")
