@@ -45,6 +45,7 @@ CAUSES = {
     "a column with `decimal": ["the wrong decimal mark"],
     "a file overwrites": ["the values of a newer file"],
     "CSV without `formula`": ["run as a formula"],
+    "a file has the rows": ["a faulty file of another name"],
     "corrected rows are": ["corrected rows may overwrite"],
     "a repaired request or event": ["a repaired message may overwrite"],
     "a [repeated window]": ["the items of a repeated window"],

@@ -6,10 +6,12 @@ import pytest
 from support.encryption import encrypting
 from support.page_bus import open_page_bus
 
+from esb import Incoming
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import show_held
 from esb.admin.messages.search import search_messages
 from esb.admin.request_parsing import ONLY_ROUTES
+from esb.config.model import ReplySpec
 
 HEAD = """esb = 2
 defaults.owner = "it"
@@ -26,9 +28,11 @@ CSV = "shop,no,name\nKIEL,17,Roth\nULM,17,NAME\n"
 
 
 async def send_both(bus, body, **options):
+    inbound = bus.harness.bus.inbound
+    accept = inbound._make_acceptor("orders", ReplySpec(), inbound._context)  # `send` would get the conflict back
     for name in ("Huber", "Meier"):
         bus.harness.clock.advance(1)
-        await bus.harness.send("orders", body.replace("NAME", name), can_reject=False, **options)
+        await accept.many([Incoming(body=body.replace("NAME", name).encode(), can_reject=False, **options)])
         await bus.harness.settled()
     return create_control_bus(bus.harness.bus)
 
