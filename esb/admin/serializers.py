@@ -157,7 +157,14 @@ class Contacts(TypedDict):
     runbook: NotRequired[str]
 
 
-class GroupJson(Contacts):
+class HoldJson(TypedDict, total=False):
+    """`hold` decides which actions can work, and `waivable` is the rule that a waiver would pass."""
+
+    hold: str
+    waivable: str
+
+
+class GroupJson(Contacts, HoldJson):
     count: int
     group: Identity[str]
     route: Identity[str]
@@ -172,7 +179,7 @@ class GroupJson(Contacts):
     outdated: NotRequired[int]  # an older node gives none
 
 
-class HeldItemJson(Contacts):
+class HeldItemJson(Contacts, HoldJson):
     id: str
     message: str
     route: str

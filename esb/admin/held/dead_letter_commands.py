@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from esb.admin.access.redactor import masking_redactor
 from esb.admin.api.merge_rules import Cursors, NewestFirst, OldestFirst, SortedBy
 from esb.admin.control_bus import ControlBus
+from esb.admin.held.actions import OVERWRITING_HOLDS
 from esb.admin.held.body_editing import apply_edit, fingerprint
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails, HeldDetails
 from esb.admin.held.failing_step import replay_to_failure
@@ -137,7 +138,7 @@ class Edited(WithNext):
 
 async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
     """Dead, parked or quarantined items: groups by reason with their counts, then one row for each item.
-    `answers` adds the responses of the targets, and a `warning` where a newer value has passed an item."""
+    `answers` adds the responses of the targets, the `hold`, and a `warning` where a newer value has passed an item."""
     kind, selection = request["kind"], parse_selection(request)
     groups, redactor = await _read_groups(control, kind, selection), masking_redactor(control.config, request)
     rows = await control.query(dead_letter_queries.read_dead_letters, kind, selection, limit=parse_limit(request, 100))
@@ -158,12 +159,18 @@ async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
         shown = group_json(group, redactor)
         if kind == "held":
             shown["kind"] = QUEUE_OF_STATE[group.state]
+        if group.example in answers:
+            # A newer value concerns one item, and says nothing about the others of its group.
+            passed = outdated.get(group.example) if group.count == 1 else None
+            shown = {**shown, **await details_reader(control).read_hold(group.example, passed)}
         response["groups"].append({**shown, "answer": answers[group.example]} if group.example in answers else shown)
     for row in rows:
         item = cast(HeldRow, dead_letter_json(row, redactor))
         item["keys"] = redactor.redact_keys(row.route, keys.get(row.uid, {}))
         if row.kind == "delivery" and row.id in answers:
             item["answer"] = answers[row.id]
+        if row.id in answers:
+            item = {**item, **await details_reader(control).read_hold(row.id, outdated.get(row.id))}
         if row.id in outdated:
             item["warning"] = outdated[row.id].warning
         response["deliveries" if row.kind == "delivery" else "messages"].append(item)
@@ -192,6 +199,8 @@ async def show_held(control: ControlBus, request: HeldDetailsRequest) -> HeldPag
     items = [await details_reader(control).describe(item, cut, redactor) for item in rows]
     _add_contacts(control.config, items)
     outdated = await find_outdated(control, rows)
+    read_hold = details_reader(control).read_hold
+    items = [{**details, **await read_hold(details["id"], outdated.get(details["id"]))} for details in items]
     resent = await find_resent(control, rows)
     for details in items:
         details["corrected"] = resent[details["id"]].warning if details["id"] in resent else ""
@@ -202,7 +211,12 @@ async def show_held(control: ControlBus, request: HeldDetailsRequest) -> HeldPag
         if row.cause == "conflict":
             details["conflict"] = await describe_conflict(control, row.uid, redactors[row.row])
     for message, preview in await preview_releases(control, list(redactors), redactors):
-        next(item for item in items if item["id"] == message.uid)["release"] = preview
+        details = next(item for item in items if item["id"] == message.uid)
+        details["release"] = preview
+        if preview["changed"] and details.get("hold") not in OVERWRITING_HOLDS:
+            details["hold"] = "changed-write"
+        if preview["changed"]:
+            details["waivable"] = ""  # a waiver cannot make the choice
     is_last = selection.ids or len(rows) < limit
     cursor = None if is_last else format_cursor(node, dead_letter_queries.last_rows(rows, after))
     return {"letters": items, "after": cursor, "next": items[0]["next"] if items else "esb held list"}

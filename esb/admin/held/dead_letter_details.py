@@ -9,6 +9,7 @@ from typing import TypedDict
 from msgspec import Struct
 
 from esb.admin.access.redactor import Redactor
+from esb.admin.held.actions import list_actions, name_hold
 from esb.admin.held.release_preview import ReleasePreview
 from esb.admin.held.row_editing import CsvForm
 from esb.admin.messages.next_steps import dead_letter_next_step, error_class_of
@@ -16,6 +17,7 @@ from esb.admin.serializers import (
     AttemptJson,
     BodyJson,
     HeldItemJson,
+    HoldJson,
     WithNext,
     attempt_json,
     dead_letter_json,
@@ -27,7 +29,9 @@ from esb.admin.store import dead_letter_queries, message_queries
 from esb.admin.store.dead_letter_queries import DeadLetterBody, DeadLetterRecord
 from esb.admin.store.failed_calls import FailedCall
 from esb.admin.store_access import StoreAccess
-from esb.config.contracts.waivers import rule_name
+from esb.config.contracts.waivers import FINDING_CODES, broken_rules, rule_name
+from esb.engine.staged.part_reader import TooManyBadParts
+from esb.engine.store.outbox.newer_values import Outdated
 from esb.errors import BodyDamaged
 from esb.message.delivery_marks import planned_values
 
@@ -134,6 +138,11 @@ class DeadLetterDetails(Struct, frozen=True):
             "release": None,
         }
 
+    async def read_hold(self, name: str, outdated: Outdated | None = None) -> HoldJson:
+        """The facts that decide on the actions for an item. `outdated` tells of a newer value that has passed it."""
+        record = await self.access.query(dead_letter_queries.read_details, name)
+        return {} if record is None else _describe_hold(record, outdated)
+
     async def read_answer(self, name: str, redactor: Redactor) -> str:
         """The beginning of the target's last response to a delivery, on one line; "" when there was none."""
         record = await self.access.query(dead_letter_queries.read_details, name)
@@ -214,6 +223,24 @@ class DeadLetterDetails(Struct, frozen=True):
             "failed_calls": list(record.failed_calls),
             "next": dead_letter_next_step(record, edited=edited),
         }
+
+
+def _describe_hold(record: DeadLetterRecord, outdated: Outdated | None) -> HoldJson:
+    letter = record.letter
+    can_waive = letter.state == "quarantined" and record.code in (*FINDING_CODES, TooManyBadParts.code)
+    rule = broken_rules({"errors": record.errors})[0] if can_waive else ""
+    hold = name_hold(
+        letter.cause, letter.state, error_class_of(record), code=record.code, rule=rule, maybe_sent=record.maybe_sent
+    )
+    if list_actions(hold) == ("discard",):
+        return {"hold": hold, "waivable": ""}
+    if letter.is_outdated:
+        hold = "replaced"
+    elif outdated is not None and not outdated.is_weak:
+        is_certain = outdated.is_needless and outdated.has_arrived and not outdated.doubt
+        uncertain = "outdated" if "try-again" in list_actions(hold) else "order-unknown"
+        hold = "replaced" if is_certain else uncertain
+    return {"hold": hold, "waivable": rule}
 
 
 def _last_failure_time(record: DeadLetterRecord) -> float:

@@ -141,6 +141,7 @@ class DeadLetterRecord(Struct, frozen=True, kw_only=True):
     errors: tuple[Any, ...]
     attempts: tuple[AttemptRow, ...]
     values: dict[str, str]
+    maybe_sent: bool = False
     failed_calls: tuple[FailedCall, ...] = ()
     call_attempts: tuple[AttemptRow, ...] = ()
     """The attempts of the failed requests that the message has sent itself."""
@@ -451,10 +452,10 @@ def read_details(db: sqlite3.Connection, name: str) -> DeadLetterRecord | None:
     whole = read_journey(db, item.uid)
     assert whole is not None
     if item.kind == "delivery":
-        query = "SELECT d.body, d.edited, d.params FROM delivery d WHERE d.id = ?"
+        query = "SELECT d.body, d.edited, d.params, d.maybe_sent FROM delivery d WHERE d.id = ?"
     else:
-        query = "SELECT m.body, m.edited, NULL FROM message m WHERE m.id = ?"
-    sent, edited, packed = marking_damage(db.execute(query, (item.row,))).fetchone()
+        query = "SELECT m.body, m.edited, NULL, 0 FROM message m WHERE m.id = ?"
+    sent, edited, packed, maybe_sent = marking_damage(db.execute(query, (item.row,))).fetchone()
     params = read_params(packed)
     trace = unpack_values(whole.trace or None)
     tries = read_attempts(db, item.row) if item.kind == "delivery" else ()
@@ -474,6 +475,7 @@ def read_details(db: sqlite3.Connection, name: str) -> DeadLetterRecord | None:
         errors=errors,
         attempts=tries,
         values=dict(params.values),
+        maybe_sent=bool(maybe_sent),
         failed_calls=tuple(calls.values()),
         call_attempts=tuple(attempt for row in whole.deliveries if row.row in calls for attempt in row.attempt_rows),
     )

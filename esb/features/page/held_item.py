@@ -1,20 +1,23 @@
-"""The page of one held item: why it failed, and the form that fixes its body."""
+"""The page of one held item: why it failed, and the forms that correct its body."""
 
 from __future__ import annotations
 
+import asyncio
+import base64
 from collections.abc import Mapping, Sequence
 
 from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.held.body_editing import MAX_EDITED_BYTES, decode_body, fingerprint, release_body
+from esb.admin.held.body_editing import MAX_EDITED_BYTES, decode_body, find_wrong_value, fingerprint, release_body
 from esb.admin.held.dead_letter_commands import Edited, HeldPage
 from esb.admin.held.dead_letter_details import HeldDetails
 from esb.admin.held.row_editing import BadRow, find_bad_row
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import BodyJson, body_bytes
-from esb.features.page.held import release_selection
+from esb.features.page.held import release_selection, send_anyway
+from esb.features.page.held_offers import offer_items
 from esb.features.page.held_selection import parse_held
 from esb.features.page.page_part import read_held_notices
 from esb.features.page.rendering import url
@@ -44,7 +47,7 @@ async def unmask(visit: Visit) -> web.Response:
 
 
 async def fix(visit: Visit) -> web.Response:
-    """Saves the typed body. The buttons that release post this form too, so that they send what the person sees."""
+    """Saves the typed body. The buttons that send post this form too, so that they send what the person sees."""
     form, (kind, name) = await visit.form(), _item_of(visit)
     if "text" not in form:
         raise BadRequest("the form has no text")
@@ -55,9 +58,46 @@ async def fix(visit: Visit) -> web.Response:
         )
     except Refused as error:
         return await _render(visit, refusal=error, typed=typed)
-    if form.get("release") or form.get("overwrite"):
-        return await release_selection(visit, parse_held(kind, {"ids": [name]}))
-    saved = Notice("ok", "The body is saved, and the original is kept. Nothing is sent until you release it.")
+    selection = parse_held(kind, {"ids": [name]})
+    if form.get("anyway"):
+        return await send_anyway(visit)
+    if form.get("release"):
+        return await release_selection(visit, selection)
+    if form.get("preview"):
+        return visit.redirect(selection.address("replay"))
+    return _report_edit(visit, found)
+
+
+async def download(visit: Visit) -> web.Response:
+    """A body that no form can show, as a file. Hidden values need a reason."""
+    form = await visit.form()
+    kind, name = _item_of(visit)
+    found = await visit.get(
+        HeldPage, "/held/{kind}/show", kind=kind, ids=[name], body="1", unmask=form.get("reason"), key=form.get("key")
+    )
+    body = release_body(found["letters"][0]) if found["letters"] else None
+    if body is None or body.get("masked"):
+        raise BadRequest("the body is deleted, or has values that are hidden from you")
+    headers = {"Content-Disposition": 'attachment; filename="body"'}
+    return web.Response(body=body_bytes(body), content_type="application/octet-stream", headers=headers)
+
+
+async def upload(visit: Visit) -> web.Response:
+    """Replaces the body with a corrected file."""
+    form = await visit.form()
+    kind, name = _item_of(visit)
+    file = (await visit.request.post()).get("file")
+    if not isinstance(file, web.FileField):
+        raise BadRequest("choose the corrected file")
+    with file.file:
+        body = base64.b64encode(await asyncio.to_thread(file.file.read)).decode()
+    found = await visit.post(Edited, "/held/{kind}/edit", kind=kind, id=name, body=body, reason=form.get("reason"))
+    return _report_edit(visit, found)
+
+
+def _report_edit(visit: Visit, found: Edited) -> web.Response:
+    kind, name = _item_of(visit)
+    saved = Notice("ok", "The body is saved, and the original is kept. Nothing has been sent yet.")
     unchanged = Notice("info", "The stored body has this text already: nothing was changed.")
     address = url("/ui/held", kind, "item", name, saved=1 if found["edited"] else None)
     return visit.redirect(address, saved if found["edited"] else unchanged)
@@ -101,6 +141,10 @@ async def _render(
     )
     editor = replace(typed, encoding=editor.encoding) if typed and typed.base else editor
     row = _find_row(letter, editor.text)
+    errors = _open_errors(letter) if letter else []
+    offer = await offer_items(visit, kind, [letter]) if letter else None
+    if offer and not errors and not offer.correction and not offer.overwrites and "try-again" in offer.actions:
+        offer = replace(offer, advised="try-again")  # it is corrected already
     return visit.render(
         "held_item.html",
         http_status=refusal.status if refusal else 200 if letter else 404,
@@ -108,7 +152,10 @@ async def _render(
         letter=letter,
         editor=editor,
         row=row,
-        fields=row.list_fields(_open_errors(letter)) if row and letter else None,
+        fields=row.list_fields(errors) if row else None,
+        wrong_value=find_wrong_value(editor.text, errors[0]) if errors else None,
+        offer=offer,
+        is_unmasked=bool(unmasking),
         sections=await read_held_notices(visit, letter["message"]) if letter else [],
         **({"notice": Notice("failing", f"Nothing was done: {refusal}.")} if refusal else {}),
     )
@@ -130,7 +177,7 @@ async def _read_letter(visit: Visit, unmasking: Mapping[str, str | None]) -> Hel
 
 def _open_editor(body: BodyJson | None, encoding: str) -> Editor:
     if body is None:
-        return Editor(obstacle="its body is deleted")
+        return Editor(obstacle="deleted")
     if body.get("masked"):
         return Editor(obstacle="withheld" if body.get("withheld") else "masked")
     if body.get("cut"):

@@ -16,12 +16,6 @@ from esb.features.page.time_fields import as_local, with_offset
 from esb.features.page.visit import Visit
 
 TITLES: Final = {"held": "Held", "dead": "Dead letters", "quarantine": "Quarantine", "parked": "Parked"}
-_NOUNS: Final = {
-    "held": "held item",
-    "dead": "dead letter",
-    "quarantine": "quarantined message",
-    "parked": "parked item",
-}
 
 
 class HeldSelection(Struct, frozen=True):
@@ -29,14 +23,6 @@ class HeldSelection(Struct, frozen=True):
 
     kind: str
     fields: Mapping[str, Any]
-
-    @property
-    def title(self) -> str:
-        return TITLES[self.kind]
-
-    @property
-    def noun(self) -> str:
-        return _NOUNS[self.kind]
 
     @property
     def parameters(self) -> dict[str, Any]:
@@ -87,4 +73,5 @@ async def read_selection(visit: Visit) -> HeldSelection:
     query = visit.request.query
     is_form = visit.request.method == "POST"
     given = await visit.form_lists() if is_form else {name: query.getall(name) for name in query}
-    return parse_held(visit.request.match_info.get("kind", "held"), given, visit.site.zone())
+    kind = visit.request.match_info.get("kind") or query.get("kind") or "held"
+    return parse_held(kind, given, visit.site.zone())

@@ -23,6 +23,7 @@ from esb.admin.messages.search import SEARCH_STATES, SearchResult
 from esb.admin.messages.step_view import MAX_BODY_CHARS
 from esb.admin.monitoring.status import BusStatus
 from esb.admin.store.message_queries import QUEUE_OF_STATE
+from esb.features.page.held_offers import offer_messages
 from esb.features.page.page_part import list_parts, read_held_notices
 from esb.features.page.rendering import command, url
 from esb.features.page.time_fields import as_local, with_offset
@@ -114,13 +115,15 @@ async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Respons
     explained, why_not, may_rerun = await _explain(visit, message, unmask)
     states = [message["state"], *(item["state"] for item in message["deliveries"])]
     bodies = [message.get("body"), *(item["sent"]["body"] for item in message["deliveries"] if item["sent"])]
+    followers = _list_followers(name, journeys)
     return visit.render(
         "message.html",
         message=message,
         actions=[part.message_actions(visit, message) for part in list_parts() if part.message_actions],
         causes=[await part.message_causes(visit, message["route"]) for part in list_parts() if part.message_causes],
         journeys=journeys,
-        followers=_list_followers(name, journeys),
+        followers=followers,
+        offers=await offer_messages(visit, [item["id"] for item in (message, *followers) if _has_held(item)]),
         rows=format_rows(message),
         events=list_events(journeys),
         explained=explained,
@@ -135,6 +138,10 @@ async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Respons
         is_unmasked=bool(unmask),
         is_masked=any(body and body.get("masked") for body in bodies),
     )
+
+
+def _has_held(message: MessageDetails) -> bool:
+    return message["state"] in QUEUE_OF_STATE or any(item["state"] in QUEUE_OF_STATE for item in message["deliveries"])
 
 
 def _list_followers(uid: str, journeys: Sequence[TracedMessage]) -> list[TracedMessage]:

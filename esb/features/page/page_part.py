@@ -31,6 +31,13 @@ class Page(Struct, frozen=True):
     is_live: bool = False
 
 
+class Correction(Struct, frozen=True):
+    """A form that opens the place where the cause of a hold is corrected."""
+
+    address: str
+    fields: Mapping[str, str]
+
+
 class PagePart(Struct, frozen=True, kw_only=True):
     """The result of the hook `esb_pages`."""
 
@@ -40,6 +47,8 @@ class PagePart(Struct, frozen=True, kw_only=True):
     """Shown above the held items of this kind, which have these causes."""
     held_notice: Callable[[Visit, str], Awaitable[Section]] | None = None
     """Shown on the pages of the held message with this id."""
+    held_correction: Callable[[Visit, str], Awaitable[Correction | None]] | None = None
+    """The place that Correct opens for the held item with this id, if its body is not at fault."""
     message_actions: Callable[[Visit, MessageDetails], Section] | None = None
     """Forms on the page of this message."""
     message_causes: Callable[[Visit, str], Awaitable[Section]] | None = None

@@ -10,6 +10,8 @@ from typing import Final
 from aiohttp import web
 
 from esb.admin.api.merge_rules import gaps_of
+from esb.admin.repair.commands import KEEPING_EDITS
+from esb.features.page.held_offers import needs_consent
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.rendering import command, url
@@ -54,10 +56,12 @@ async def _render_dry_run(
     visit: Visit, selection: HeldSelection, given: Mapping[str, str], refusal: Refused | None = None
 ) -> web.Response:
     """Each view gives its form a new name, under which the replay starts only once."""
-    through = given.get("through") or "now"
+    through = given.get("through") or KEEPING_EDITS
     found = await visit.get(
         ReplayPreview, "/held/{kind}/preview", **selection.parameters, through=through, limit=MAX_SHOWN
     )
+    if not given.get("through") and found["counts"].keys() == {"untried"}:  # such as a whole list, or a tap's copy
+        return await _render_dry_run(visit, selection, {**given, "through": "sent"}, refusal)
     visit.routes = selection.list_routes(item["route"] for item in found["deliveries"] if "ids" in selection.fields)
     return visit.render(
         "replay/dry_run.html",
@@ -65,6 +69,7 @@ async def _render_dry_run(
         selection=selection,
         seen=selection.up_to(found["last"]),
         through=through,
+        needs_consent=await needs_consent(visit, selection, as_stored=through == "sent"),
         found=found,
         outdated={item["name"]: await read_outdated(visit, item["name"]) for item in found["halts"]},
         name=secrets.token_hex(6),
@@ -77,6 +82,8 @@ async def _render_dry_run(
 async def start(visit: Visit) -> web.Response:
     selection, form = await read_selection(visit), await visit.form()
     fields = {name: form.get(name) for name in ("name", "through", "rate", "wait", "reason", "configuration", "total")}
+    if form.get("overwrite") and not form.get("reason", "").strip():
+        return await _render_dry_run(visit, selection, form, Refused(400, {"title": "sending anyway needs a reason"}))
     is_filter = bool(selection.fields) and "ids" not in selection.fields
     try:
         found = await visit.post(

@@ -84,6 +84,7 @@ def esb_pages() -> PagePart:
         pages=(*pages.PAGES, *draft_pages.PAGES),
         menu=pages.MENU,
         queue_notice=pages.show_missing_of_causes,
+        held_correction=pages.find_correction,
         held_notice=pages.show_missing_of_message,
         message_causes=pages.link_tables_of_message,
         route_facts=pages.link_tables_of_route,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import json
 from collections.abc import Sequence
 from typing import Final
 from urllib.parse import quote
@@ -12,7 +13,7 @@ from aiohttp import web
 from esb.admin.serializers import GroupJson
 from esb.config.sections.csv_file import MAX_LINES
 from esb.features.page.overview import Paging, parse_paging
-from esb.features.page.page_part import Page
+from esb.features.page.page_part import Correction, Page
 from esb.features.page.rendering import url
 from esb.features.page.visit import Count, MenuEntry, Notice, Refused, Section, Visit
 from esb.features.replay.again_pages import AgainSelection, with_refresh
@@ -82,6 +83,14 @@ async def _read_missing_of_tables(visit: Visit, names: Sequence[str]) -> list[Mi
 
 async def show_missing_of_message(visit: Visit, message_id: str) -> Section:
     return visit.render_section("tables/missing.html", missing=await read_missing_rows(visit, id=message_id))
+
+
+async def find_correction(visit: Visit, item_id: str) -> Correction | None:
+    """The form that adds the row which a held item lacks, if the person may add it."""
+    for row in await read_missing_rows(visit, id=item_id):
+        if row["may_edit"]:
+            return Correction(url("/ui/tables", row["table"], "add"), {"cells": json.dumps(row["cells"])})
+    return None
 
 
 async def show_missing_of_causes(visit: Visit, kind: str, groups: Sequence[GroupJson]) -> Section:

@@ -83,5 +83,5 @@ async def test_a_held_message_leads_to_the_editor_of_each_item(tmp_path: Path, r
         for name in refusing:
             bus.harness.targets[name].answer("422")
         uid = await send(bus, '{"id": "1"}' if refusing else "{")
-        links = set(re.findall(r'href="([^"]+)">Fix, release or discard it', await bus.text(f"/ui/messages/{uid}")))
-        assert ["Save the body" in await bus.text(link) for link in links] == [True] * (len(refusing) or 1)
+        links = set(re.findall(r'href="([^"]+)#fix"', await bus.text(f"/ui/messages/{uid}")))
+        assert ["Save and send" in await bus.text(link) for link in links] == [True] * (len(refusing) or 1)

@@ -94,29 +94,34 @@ async def test_a_cause_is_found_tried_replayed_stopped_and_finished(browser: Bro
         for number in range(4711, 4715):
             await order(bus, number, answer=NO_CURRENCY)
         await send(bus, "files", "report", "403")
+        last = bus.harness.targets["erp"].received[-1]
+        correction = {"text": '{"order":4714,"by":"hand"}', "base": fingerprint(b'{"order":4714,"total":20}')}
+        await bus.client.post(f"/ui/held/dead/item/{last.id}/fix", data=correction)
         await bus.harness.apply_config(CONFIG.replace("[route.orders]", "currency = '\"EUR\"'\n[route.orders]"))
         await tab.goto("/ui/held/dead")
         await expect(tab.locator(".causes li").first).to_contain_text("field <b>currency</b> is required")
         await expect(tab.locator("#items tbody tr").first).to_contain_text("order 4711")
         await check_page(tab, "held")
-        await tab.get_by_role("link", name="Replay…").first.click()
+        await tab.get_by_role("link", name="Try again").first.click()
         await expect(tab.locator(".trials li").first).to_contain_text('{"order":4711,"total":20,"currency":"EUR"}')
+        await expect(tab.locator("main")).not_to_contain_text("would be replaced")
         await check_page(tab, "held-dry-run")
         await tab.get_by_label("Highest rate").fill("fast")
-        await press(tab, "Start the replay")
+        await press(tab, "Send")
         await expect(tab.get_by_role("alert")).to_contain_text('"fast" is not a rate')
         await tab.get_by_label("Highest rate").fill("1/d")
         await tab.get_by_label("Time limit for each step").fill("9d")
-        await press(tab, "Start the replay")
+        await press(tab, "Send")
         await run_until(bus, tab, succeeded=1)
         await check_page(tab, "held-replay")
         await press(tab, "Stop the replay")
         await expect(tab.locator("#progress")).to_contain_text("3 items stay as they are")
-        await tab.get_by_role("link", name="Dry run of the rest").click()
+        await tab.get_by_role("link", name="Try the rest again").click()
         await tab.get_by_label("Time limit for each step").fill("9d")
-        await press(tab, "Start the replay")
+        await press(tab, "Send")
         await run_until(bus, tab, phase="done")
         assert sorted(json.loads(body)["order"] for body in bus.harness.targets["erp"].bodies) == [*range(4711, 4715)]
+        assert correction["text"].encode() in bus.harness.targets["erp"].bodies, "Try again keeps a correction"
         assert bus.harness.targets["archive"].bodies == []
         await tab.goto("/ui/replays")
         await expect(tab.locator("tbody .state")).to_have_text(["finished", "stopped"])
@@ -130,18 +135,16 @@ async def test_one_entry_lists_all_kinds_and_a_replay_takes_them_all(browser: Br
         await order(bus, 3, total=5000)
         await tab.goto("/")
         await tab.get_by_role("link", name="Held 3").click()
-        await expect(tab.locator(".causes .tag")).to_have_text(["parked", "quarantine", "dead"])
-        await expect(tab.locator(".tabs a")).to_have_text(["All 3", "Dead letters 1", "Quarantine 1", "Parked 1"])
+        await expect(tab.locator(".causes .tag")).to_have_text(["parked", "quarantined", "dead letter"])
         await check_page(tab, "held-all")
         await tab.get_by_role("link", name="order 3").click()
-        await expect(tab.get_by_role("button", name="Waive the rule")).to_be_visible()
+        await expect(tab.get_by_role("button", name="Send anyway")).to_be_visible()
         (tmp_path / "contracts" / "order@2.toml").write_text('[field]\nid = { type = "int" }\n')
         await bus.harness.apply_config(CONFIG.replace("total > 0", "total >= 0").replace("order@1", "order@2"))
         await tab.goto("/ui/held")
-        await tab.get_by_text("whatever their cause").click()
-        await tab.get_by_role("link", name="Dry run").click()
+        await tab.locator("#actions").get_by_role("link", name="Try again").click()
         await tab.get_by_label("Time limit for each step").fill("9d")
-        await press(tab, "Start the replay")
+        await press(tab, "Send")
         await run_until(bus, tab, phase="done")
         assert sorted(json.loads(body)["order"] for body in bus.harness.targets["erp"].bodies) == [1, 2, 3]
 
@@ -159,13 +162,11 @@ async def test_a_fix_changes_only_what_was_typed_and_hidden_values_stay(browser:
         await expect(text).to_be_visible()
         await check_page(tab, "held-item")
         await text.fill((await text.input_value()).replace(" x", " Ł"))
-        await press(tab, "Save the body")
+        await press(tab, "Save and send")
         await expect(tab.get_by_role("alert")).to_contain_text("line 4 has 'Ł'")
         await tab.locator("textarea").fill((await tab.locator("textarea").input_value()).replace("Ł", "Söhne"))
-        await press(tab, "Save the body")
-        await expect(tab.locator("#notice")).to_contain_text("The body is saved")
-        await press(tab, "Release it")
-        await expect(tab.locator("#notice")).to_contain_text("1 dead letter released")
+        await press(tab, "Save and send")
+        await expect(tab.locator("#notice")).to_contain_text("1 item sent on")
         await bus.harness.settled()
         assert bus.harness.targets["archive"].bodies == [body.replace(b" x", " Söhne".encode("cp1252"))]
 
@@ -177,19 +178,21 @@ async def test_items_are_waived_and_discarded_without_javascript(browser: Browse
         await tab.goto("/ui/held/quarantine")
         await take_screenshots(tab, "held-quarantine")
         await order(bus, 4, total=6000)
-        await tab.get_by_label("Reason for the waiver").fill("agreed by phone")
-        await press(tab, "Waive the rule")
-        await expect(tab.locator("#notice")).to_contain_text("1 quarantined message waived")
+        await press(tab, "Send anyway")
+        await tab.get_by_label("Reason to send").fill("agreed by phone")
+        await press(tab, "Send it")
+        await expect(tab.locator("#notice")).to_contain_text("1 item sent on")
         await bus.harness.settled()
         assert bus.harness.targets["erp"].bodies == [b'{"order":1,"total":5000}'], "not the one that came later"
         await tab.goto("/ui/held/parked")
         await tab.get_by_label(f"Select {unmatched[1]}").check()
         await press(tab, "Continue with the selected items")
         await expect(tab).to_have_url(re.compile("ids="))
+        await press(tab, "Discard")
         await tab.get_by_label("Reason to discard").fill("a test order")
         await press(tab, "Discard it")
-        await expect(tab.locator("#notice")).to_contain_text("1 parked item discarded")
-        await expect(tab.locator("#items tbody th a")).to_have_attribute("title", unmatched[0])
+        await expect(tab.locator("#notice")).to_contain_text("1 item discarded")
+        await expect(tab.locator("#items tbody th a").first).to_have_attribute("title", unmatched[0])
 
 
 @pytest.mark.slow
@@ -200,8 +203,8 @@ async def test_a_time_range_is_that_of_the_zone_of_the_bus(tmp_path: Path) -> No
             text = await bus.text(f"/ui/held/dead{page}?since=2025-06-15T17:07&until=2025-06-15T17:08&route=&target=")
             assert [f'title="{name}"' in text for name in names] == [False, True, False]
         assert "is not a time" in await bus.text("/ui/held/dead?since=noon", 400)
-        assert "A message comes here when" in await bus.text("/ui/held/quarantine")
-        assert "It may have been released" in await bus.text(f"/ui/held/parked/item/{names[0]}", 404)
+        assert "Nothing matches" in await bus.text("/ui/held?kind=quarantine")
+        assert "It may have been sent on" in await bus.text(f"/ui/held/parked/item/{names[0]}", 404)
         assert (await bus.client.post("/ui/held/dead/discard", data={"reason": "none is named"})).status == 400
 
 
@@ -251,7 +254,7 @@ async def test_content_and_actions_need_their_rights(tmp_path: Path) -> None:
                 response = await bus.client.get(f"/ui/held/dead{page}", headers=bearer(user))
                 found = re.search("total&#34;: ?987|currency", await response.text())
                 assert (response.status, bool(found)) == (200, sees), (user, page)
-        for page in ("release", "discard", "replay"):
+        for page in ("release", "send-anyway", "discard", "replay"):
             form = {"ids": name, "name": "one", "reason": "none"}
             assert (await bus.client.post(f"/ui/held/dead/{page}", data=form, headers=bearer("vera"))).status == 403
 
@@ -312,18 +315,20 @@ async def test_the_buttons_that_release_send_what_is_typed(browser: Browser, tmp
         await tab.goto(f"/ui/held/quarantine/item/{item.id}")
         price, notice = tab.locator('[name="cell"]').last, tab.locator("#notice")
         await price.fill("y")
-        await press(tab, "Release it")
+        await press(tab, "Save and send")
         await expect(notice).to_contain_text("1 failed again, 0 went on")
         await expect(price).to_have_value("y")
 
         await tab.get_by_text("Edit it as text").click()
         await tab.locator("#fix-text textarea").fill("sku,n\nB,10\n")
-        await press(tab, "Release it")
+        await tab.locator("#fix-text").get_by_role("button", name="Save and send").click()
         await expect(notice).to_contain_text("would overwrite a newer value")
         await expect(price).to_have_value("10")
 
         await price.fill("11")
-        await press(tab, "Overwrite the newer value")
-        await expect(notice).to_contain_text("released")
+        await press(tab, "Send anyway")
+        await tab.get_by_label("Reason to send").fill("the later price was wrong")
+        await press(tab, "Send it")
+        await expect(notice).to_contain_text("sent on")
         await bus.harness.settled()
         assert [json.loads(body)["n"] for body in bus.harness.targets["erp"].bodies] == [14, 11]

@@ -91,7 +91,7 @@ async def apply_the_plan(tab: Page) -> None:
 
 async def try_and_replay(tab: Page, erp: Peer) -> None:
     await tab.goto("/ui/held/dead")
-    await tab.get_by_role("link", name="Dry run").click()
+    await tab.get_by_role("link", name="Try again").click()
     await expect(tab.locator(".trials")).to_contain_text('{"order":4711,"currency":"EUR"}')
     await expect(tab.locator(".notice")).to_contain_text("erp accepts nothing now, paused: the old server is off")
     assert erp.seen == [], "a dry run sends nothing"
@@ -102,7 +102,7 @@ async def try_and_replay(tab: Page, erp: Peer) -> None:
     await tab.get_by_label("Highest rate").fill("2/s")
     await tab.get_by_label("Time limit for each step").fill("10m")
     await tab.get_by_label("Reason").fill("version 2 works")
-    await press(tab, "Start the replay")
+    await tab.locator("#start .primary").click()
     await expect(tab.locator("#progress")).to_contain_text("Each item that was sent has arrived")
 
 

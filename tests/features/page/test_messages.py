@@ -129,10 +129,10 @@ async def test_the_filters_find_a_dead_letter_without_javascript(browser: Browse
         await expect(tab.locator("main")).to_contain_text("esb messages search plant --target erp --state dead")
         await expect(tab.locator("#found li")).to_contain_text("field `plant` is required")
         await tab.get_by_role("link", name="order 4712").click()
-        link = tab.get_by_role("link", name="Fix, release or discard it")
+        link = tab.get_by_role("link", name="Correct", exact=True)
         await take_screenshots(tab, "message-dead")
         await link.click()
-        await expect(tab.get_by_role("heading", level=1)).to_contain_text("Dead letter: order 4712")
+        await expect(tab.get_by_role("heading", level=1)).to_contain_text("Held item: order 4712")
 
 
 async def test_the_playground_shows_the_chosen_case_and_why_the_others_failed(browser: Browser, tmp_path: Path) -> None:
@@ -179,7 +179,7 @@ async def test_each_message_has_one_address_and_each_limit_is_shown(
 ) -> None:
     async with open_shop(tmp_path) as (bus, ids):
         assert (await bus.client.get(f"/ui/messages/{ids[0]}.erp")).url.path == f"/ui/messages/{ids[0]}"
-        assert "This message waits for a person" in await bus.text(f"/ui/messages/{ids[3]}")
+        assert "This message is held" in await bus.text(f"/ui/messages/{ids[3]}")
         assert "Search for 4711" in await bus.text("/ui/messages/4711", 404)
         assert "No message found" in await bus.text("/ui/messages?q=nothing")
         assert "is not a time" in await bus.text("/ui/messages?since=yesterday", 400)

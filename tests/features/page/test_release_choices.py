@@ -43,7 +43,7 @@ async def test_a_release_on_the_page_asks_for_a_changed_write(tmp_path: Path, ch
         assert f'name="writes" value="{create.received[0].id}"' in page
         form = {**dict(re.findall(r'name="(csrf\w*)" value="([^"]*)"', page)), "ids": uid}
         refused = await (await bus.client.post("/ui/held/quarantine/release", data=form)).text()
-        assert "0 released, 1 not" in refused
+        assert "0 sent, 1 not" in refused
         await bus.client.post(
             "/ui/held/quarantine/release", data={**form, "choice": choice, "writes": create.received[0].id}
         )
@@ -64,27 +64,27 @@ async def test_a_release_of_many_leaves_an_outdated_dead_letter_to_its_own_page(
         form = dict(re.findall(r'name="(csrf\w*)" value="([^"]*)"', await bus.text("/ui/held/dead")))
         page = await (await bus.client.post("/ui/held/dead/release", data={**form, "target": "out"})).text()
         await bus.harness.settled()
-        assert "0 released, 1 not: they would overwrite a newer value" in page
+        assert "0 sent, 1 not: they would overwrite a newer value" in page
         assert out.bodies == [b"new"]
         form["ids"] = out.received[0].id
         page = await (await bus.client.post("/ui/held/dead/release", data=form)).text()
-        assert "0 released, 1 not" in page, "a list of one item has no warning"
+        assert "0 sent, 1 not" in page, "a list of one item has no warning"
         assert 'name="overwrite" value="1"' in page
         await bus.client.post("/ui/held/dead/release", data={**form, "overwrite": "1"})
         await bus.harness.settled()
         assert out.bodies == [b"new", b"old"]
 
 
-async def test_release_it_saves_the_typed_correction_first(tmp_path: Path) -> None:
+async def test_sending_saves_the_typed_correction_first(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG.partition("do = ")[0] + 'do = [{ read = "json" }]\nto = ["out"]') as bus:
         bus.harness.targets["out"].answer("400", "400")
         await bus.harness.send("r", "1")
         await bus.harness.settled()
         address = f"/ui/held/dead/item/{bus.harness.targets['out'].received[0].id}"
-        for text, notice in (("2", "1 failed again, 0 went on"), ("3", "1 dead letter released")):
+        for text, notice in (("2", "1 failed again, 0 went on"), ("3", "1 item sent on")):
             page = await bus.text(address)
             assert 'id="fix-text"' in page
-            assert 'form="fix-text" name="release" value="1"' in page
+            assert 'name="release" value="1"' in page
             form = dict(re.findall(r'name="(csrf\w*|base)" value="([^"]*)"', page))
             response = await bus.client.post(f"{address}/fix", data={**form, "text": text, "release": "1"})
             assert notice in await response.text()

@@ -26,7 +26,7 @@ document.addEventListener("submit", ({ target }) => {
   if (target.matches('[action="/logout"]')) indexedDB.deleteDatabase("esb-workbench");
 });
 
-// A typed correction: the buttons that release post the form in which it was typed, and leaving without it asks first.
+// A typed correction: the buttons that send post the form in which it was typed, and leaving without it asks first.
 
 const corrected = new Set();
 
@@ -35,8 +35,36 @@ document.addEventListener("input", ({ target: { form, name } }) => {
   corrected.add(form);
   for (const button of document.querySelectorAll('button[form^="fix-"]')) button.setAttribute("form", form.id);
 });
-document.addEventListener("submit", ({ target }) => corrected.delete(target));
+document.addEventListener("submit", ({ target }) => {
+  const typed = [...corrected].at(-1);
+  if (typed && target.matches('[action$="/send-anyway"]')) takeCorrection(target, typed);
+  corrected.delete(target);
+});
 addEventListener("beforeunload", (event) => corrected.size && event.preventDefault());
+
+function takeCorrection(form, typed) {
+  for (const [name, value] of [...new FormData(typed), ["anyway", "1"]]) {
+    form.append(Object.assign(document.createElement("input"), { type: "hidden", name, value }));
+  }
+  form.action = typed.action;
+  corrected.delete(typed);
+}
+
+function selectWrongValue() {
+  const cell = document.querySelector("#fix [aria-invalid]");
+  const field = cell ?? document.querySelector("#fix :is(input:not([type=hidden]), textarea)");
+  const place = document.querySelector("[data-wrong-value]")?.dataset.wrongValue;
+  if (field?.name === "text" && place) field.setSelectionRange(...place.split(" ").map(Number));
+  field?.focus();
+  cell?.select();
+}
+
+addEventListener("load", () => location.hash === "#fix" && selectWrongValue());
+document.addEventListener("click", (event) => {
+  if (!event.target.closest('a[href="#fix"]')) return;
+  event.preventDefault();
+  selectWrongValue();
+});
 
 // Commands
 

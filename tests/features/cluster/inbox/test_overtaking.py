@@ -86,7 +86,7 @@ async def test_other_repairs_keep_the_doubt_and_the_page_offers_to_overwrite(tmp
         application = AdminApi(home.bus, Metrics()).build_application()
         async with TestClient(TestServer(application, port=free_port())) as client:
             page = await client.get(f"/ui/held/quarantine/item/{uid}")
-            assert "Overwrite the newer value" in await page.text()
+            assert 'name="overwrite" value="1"' in await page.text()
 
 
 async def test_a_target_that_only_keeps_an_order_needs_no_flag(tmp_path: Path) -> None:

@@ -1,0 +1,144 @@
+"""The highlighted action repairs each kind of held item, and no page of it asks for a shell."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+from aiohttp import FormData
+from playwright.async_api import Browser, Page, expect
+from support.page_bus import PageBus, check_accessibility, open_page_bus, open_tab, take_screenshots
+from support.users import USERS, bearer
+
+from esb.admin.held.body_editing import find_wrong_value
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+CONFIG = """esb = 2
+[defaults]
+strict = true
+owner = "Sales IT"
+[retry.careful]
+unknown = { as = "park" }
+[target.erp]
+memory = "erp"
+retry = "careful"
+[lookup.plants]
+csv = "plants.csv"
+key = "code"
+value = "plant"
+[route.orders]
+from = { memory = "orders" }
+to = ["route:checked"]
+[route.checked]
+from = { route = true }
+once = "{body.id}"
+keys = { order = "{body.id}" }
+do = [{ read = "json" }, { set = { "body.n" = "int(body.n)", "body.at" = "lookup('plants', body.at)" } }, { write = "json" }]
+to = ["erp"]
+[route.rows]
+from = { memory = "rows" }
+do = [{ read = "csv" }, { split = "rows" }, { set = { "body.n" = "int(body.n)" } }, { write = "json" }]
+to = ["erp"]
+[route.lists]
+from = { memory = "lists" }
+do = [{ read = "csv" }, { write = "json" }]
+to = ["erp"]
+[route.files]
+from = { memory = "files" }
+to = ["erp"]
+"""
+FILES = {"lookups/plants.csv": "code,plant\nHH,Hamburg\n"}
+
+
+async def send(bus: PageBus, route: str, body: bytes | str) -> str:
+    accepted = await bus.harness.send(route, body)
+    await bus.harness.advance(1)
+    return accepted.id
+
+
+async def order(bus: PageBus, number: int, n: str = "1", at: str = "HH") -> str:
+    return await send(bus, "orders", json.dumps({"id": number, "n": n, "at": at}))
+
+
+async def follow_advice(tab: Page, address: str, advised: str, name: str) -> None:
+    await tab.goto(address)
+    assert not re.search(r"esb (held|quarantine|dead|parked) ", await tab.inner_text("main"))
+    button = tab.locator(".held-actions .primary:visible")
+    await expect(button).to_have_text(advised)
+    await take_screenshots(tab, f"actions-{name}")
+    await button.click()
+    await tab.wait_for_load_state()
+    await take_screenshots(tab, f"actions-{name}-clicked")
+
+
+async def type_and_send(tab: Page, text: str, button: str) -> None:
+    await expect(tab.locator("input:focus, textarea:focus")).to_be_visible()
+    await tab.keyboard.insert_text(text)
+    await tab.get_by_role("button", name=button).click()
+    await expect(tab.locator("#notice")).to_contain_text("1 item sent on")
+
+
+async def test_correct_opens_the_wrong_value_or_the_table(browser: Browser, tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG, FILES) as bus, open_tab(browser, bus.url) as tab:
+        await order(bus, 1, n="1O")
+        await follow_advice(tab, "/ui/held", "Correct", "number")
+        await type_and_send(tab, "10", "Save and send")
+
+        file = await send(bus, "rows", "sku,n\nA,5\nB,2O\n")
+        await follow_advice(tab, f"/ui/messages/{file}", "Correct", "row")
+        await type_and_send(tab, "20", "Save and send")
+
+        await order(bus, 2, at="UL")
+        await follow_advice(tab, "/ui/held", "Correct", "table")
+        await expect(tab.get_by_label("plant, row")).not_to_have_count(0)
+        await expect(tab.locator("#notice")).to_contain_text("Fill in the new row")
+        assert [json.loads(body)["n"] for body in bus.harness.targets["erp"].bodies] == [10, 5, 20]
+
+
+async def test_send_anyway_passes_a_doubt_and_journals_the_reason(browser: Browser, tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG, FILES) as bus, open_tab(browser, bus.url) as tab:
+        erp = bus.harness.targets["erp"]
+        await order(bus, 1)
+        conflict = await order(bus, 1, n="2")
+        doubted = await send(bus, "lists", "sku,n\nA,5\nB,2\nTotal,7\n")
+        erp.answer("timeout")
+        await send(bus, "files", "report")
+        await tab.goto("/ui/held")
+        await expect(tab.locator("#actions .button:visible")).to_have_text(["Discard"])
+        await take_screenshots(tab, "actions-all")
+        assert (await bus.client.post("/ui/held/held/send-anyway", data={"ids": conflict})).status == 400
+        assert "This sends them anyway" in await bus.text("/ui/held/parked/replay")
+        places = {"conflict": "/ui/held?route=checked", "doubt": f"/ui/messages/{doubted}", "lost": "/ui/held"}
+        for name, address in places.items():
+            before = len(erp.bodies)
+            await follow_advice(tab, address, "Send anyway", name)
+            if name == "lost":
+                await check_accessibility(tab)
+            await type_and_send(tab, f"checked the {name}", "Send it")
+            await bus.harness.settled()
+            assert len(erp.bodies) == before + 1
+            assert f"checked the {name}" in await bus.text("/ui/audit")
+
+
+async def test_a_body_that_is_no_text_is_corrected_as_a_file_by_those_who_may(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG + USERS, FILES) as bus:
+        bus.harness.targets["erp"].answer("422")
+        address = f"/ui/held/dead/item/{await send(bus, 'files', bytes([0, 1]))}.erp"
+        assert "Download the body" in await (await bus.client.get(address, headers=bearer("paula"))).text()
+        assert (await bus.client.post(f"{address}/download", headers=bearer("otto"))).status in (400, 403)
+        for user, status in (("vera", 403), ("ada", 200)):
+            form = FormData()
+            form.add_field("file", b"\0\2", filename="body")
+            assert (await bus.client.post(f"{address}/upload", data=form, headers=bearer(user))).status == status
+        assert await (await bus.client.post(f"{address}/download", headers=bearer("paula"))).read() == b"\0\2"
+
+
+@pytest.mark.parametrize(
+    ("text", "place", "span"),
+    [('{"a": 7, "n": 7}', "body.n", (14, 15)), ("<a>😀\r\n<n>x</n>", "body.a.n", (9, 10)), ("x;x", "", None)],
+)
+async def test_the_wrong_value_is_found_where_one_place_fits(text: str, place: str, span: object) -> None:
+    assert find_wrong_value(text, {"place": place, "message": 'it is "x"'}) == span
