@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import secrets
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -66,6 +67,15 @@ class Plant:
 
     async def update(self, target: str = "erp") -> Any:
         return (await self.post("/waiting/update", target=target))["counts"]
+
+    async def replay(self, path: str = "/replays", **fields: Any) -> Any:
+        """Starts a replay, and returns its record when it has ended; None if nothing was selected."""
+        started = await self.post(path, name=secrets.token_hex(4), **fields)
+        if not started["selected"]:
+            return None
+        while (run := await self.get(f"/replays/{started['name']}"))["phase"] == "running":
+            await self.harness.advance(0.5)
+        return run
 
     async def taken(self, target: str = "erp", field: str = "plant") -> list[Any]:
         await self.harness.advance(1)

@@ -255,7 +255,7 @@ def view_delivery(item: StoredItem, compared: Compared, rules: Rules) -> Deliver
     obstacles = [one for one in gaps if one.member.message.row == item.message.row]
     obstacles += [one for one in own if one.kind == "left_out"]
     sides = next((one.sides for one in (*obstacles, *own) if one.sides), None)
-    mask = sides.find_hidden() if sides else rules.inputs.mask
+    mask = sides.find_hidden() if sides and (obstacles or item.letter.reason) else rules.inputs.mask
     trial = replace(
         _new_trial(item.letter, mask, "untried", ()),
         edited_body=read_body(item.message) if item.letter.edited else None,

@@ -32,7 +32,7 @@ def compare_delivery(family: Family, sent: StoredDelivery, rules: Rules) -> Comp
         return Compared(family, found)
     if any(item.failure and item.member.message.row == owner.message.row for item in found):
         return Compared(family, found)
-    return Compared(family, _compare_rows(replace(family, head=owner, origins=()), sent, rules))
+    return Compared(family, _compare_rows(replace(family, head=owner, origins=(), is_cut=True), sent, rules))
 
 
 def _compare_rows(family: Family, sent: StoredDelivery, rules: Rules) -> list[Difference]:

@@ -151,6 +151,8 @@ class Family(Struct, frozen=True, kw_only=True):
     lost_rows: int
     """The rows of a split that are no longer stored."""
     version: object
+    is_cut: bool = False
+    """Its origins are left out, because their steps cannot run again."""
 
 
 def select_heads(db: sqlite3.Connection, which: Selection, table: str | None, after: int, limit: int) -> list[int]:

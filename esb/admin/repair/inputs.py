@@ -187,14 +187,28 @@ class Inputs:
             return None, plans
         is_unchanged = parent is stored.message
         if message.made == "source":
-            return message if is_unchanged else _with_body(message, parent.body or b""), plans
-        if message.made == "part" and is_unchanged and self.only_splits(parent.route):
+            return message if is_unchanged else _with_event(message, stored.message, parent), plans
+        if message.made == "part" and is_unchanged and self.only_splits(parent.route) and _is_as_read(message, parent):
             return message, plans
         origin = self.plan_origin(parent)
         check_plan(origin.plan)
         find = origin.find_row if message.made == "part" else origin.find_handed
         new = find(stored, message)
         return None if new is None else new.put_into(message), [*plans, origin]
+
+
+def _is_as_read(row: OpenMessage, whole: OpenMessage) -> bool:
+    """False for a row that has values of `carry` or of a removed step, if its message can be split again."""
+    decisions = decisions_of(row)
+    can_split = has_body(whole) and whole.size <= MAX_BODY_BYTES and not whole.stage
+    return not (can_split and (decisions.raw_json or decisions.carry))
+
+
+def _with_event(message: OpenMessage, old: OpenMessage, new: OpenMessage) -> OpenMessage:
+    """The message of a subscriber with the changes of its event."""
+    kept = {name: value for name, value in message.headers.items() if name in new.headers or name not in old.headers}
+    changed = dict(new.headers.items() - old.headers.items())
+    return replace(_with_body(message, new.body or b""), headers=kept | changed, media=new.media)
 
 
 def _with_body(message: OpenMessage, body: bytes) -> OpenMessage:

@@ -173,7 +173,7 @@ class Pairing:
         """Runs the steps of the origins, and notes those that cannot run again."""
         first = (*self._family.origins, head)[0]
         made = first.message.made
-        is_plain_part = made == "part" and self.inputs.only_splits(first.message.route)
+        is_plain_part = made == "part" and self.inputs.only_splits(first.message.route) and not self._family.is_cut
         self.lacks_origin = is_made_by_steps(first.message) and not (first.is_edited or is_plain_part)
         is_repaired = any(PROCESSED_KEY in sent.delivery.values for sent in head.sent)
         self._check(Cause.ORIGIN_GONE, self.lacks_origin and is_repaired)

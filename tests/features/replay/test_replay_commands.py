@@ -219,8 +219,8 @@ def test_a_delivered_message_is_sent_again_marked_as_a_replay(shop: Shop) -> Non
     assert shop.call(*which).exit_code == 1
     shop.erp.dislikes = set()
     left = shop.json("dead", "replay", f"{name}.r3", "--through", "now")
-    assert (left["replayed"], left["had"]) == (0, 1), "the target has it: a replay that died is no reason to send again"
-    assert shop.erp.taken[-1] == (21, f"{name}.r2", "1")
+    assert (left["replayed"], left["had"]) == (1, 0), "an earlier round does not prove that the target has this one"
+    assert shop.erp.taken[-1] == (21, f"{name}.r3", "1")
     assert shop.json("account")["balanced"]
 
 

@@ -54,8 +54,12 @@ _LEFT = f"""SELECT id, message, nr FROM delivery
 WHERE message IN (SELECT value FROM json_each(?)) AND {IS_REQUEST}
 AND state NOT IN ('delivered', 'superseded')
 AND nr NOT IN (SELECT nr FROM answer WHERE message = delivery.message AND nr IS NOT NULL AND target GLOB 'undo *')"""
-_RECORDED = """WITH RECURSIVE family (id) AS (SELECT ? UNION ALL
-SELECT m.id FROM message m JOIN family f ON m.parent = f.id WHERE m.part IS NULL OR m.part <= ? OR m.made = 'call')
+# One condition with OR would visit every row of a large file.
+_RECORDED = """WITH RECURSIVE family (id) AS (SELECT :message
+UNION ALL SELECT m.id FROM family f CROSS JOIN message m ON m.parent = f.id AND m.part IS NULL
+UNION ALL SELECT m.id FROM family f CROSS JOIN message m ON m.parent = f.id AND m.part <= :parts
+UNION ALL SELECT m.id FROM family f CROSS JOIN message m ON m.parent = f.id AND m.part > :parts AND m.made = 'call'
+WHERE (SELECT parts = 0 OR EXISTS (SELECT 1 FROM answer WHERE message = f.id) FROM message WHERE id = f.id))
 SELECT a.about, a.data FROM family f JOIN answer a ON a.message = f.id WHERE a.data IS NOT NULL"""
 _READY = f"""SELECT id FROM message WHERE open = 1 AND {IS_ASKING} AND id > ?
 ORDER BY id LIMIT ?"""
@@ -224,7 +228,7 @@ def read_sender_answer(db: sqlite3.Connection, message: int) -> Answer | None:
 
 def read_recorded_answers(db: sqlite3.Connection, message: int, parts: int) -> dict[bytes, Answer]:
     """The answers to a message, its first parts and all that was made of them, by the marks of the requests."""
-    found = db.execute(_RECORDED, (message, parts))
+    found = db.execute(_RECORDED, {"message": message, "parts": parts})
     return {about: replace(_answer_or_mark(data), about=about) for about, data in found}
 
 

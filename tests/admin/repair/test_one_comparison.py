@@ -1,0 +1,129 @@
+"""Each command that repairs runs the earlier steps again, and a repair can be repaired."""
+
+from __future__ import annotations
+
+import base64
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.wrong_plant import CONFIG, MENDED, Plant, open_plant
+
+from esb.admin.repair.commands import KEEPING_EDITS
+from esb.dry_run.replan import Replanner
+
+pytestmark = pytest.mark.slow
+
+ROWS = """{ set = { "body.rows" = '[1, 2, 3].map(n, {"id": n, "plant": body.plant})' } }, { split = "body.rows" }"""
+CARRY = """{ split = "body.rows", carry = { plant = "'WRONG'" } }, { set = { "body.plant" = "parent.plant" } }"""
+WRONG_ROWS = """{ set = { "body.rows" = '[{"plant": "WRONG"}]' } }, """
+SPLITTING = CONFIG.replace('{ map = "order" }', '{ map = "order" }, ' + ROWS)
+PUBLISHING = CONFIG.replace('["erp"]', '["topic:sold"]\n[route.out]\nfrom = { topic = "sold" }\nto = ["erp"]')
+REPAIRS: dict[str, dict[str, Any]] = {
+    "dead replay": {"kind": "dead", "all": True},
+    "replay": {"kind": "delivered", "all": True},
+    "changed": {"kind": "delivered", "all": True, "changed": True},
+    "process again": {"path": "/process-again", "route": "orders"},
+}
+
+
+async def refuse(plant: Plant, body: object, *answers: str) -> str:
+    plant.harness.targets["erp"].answer(*answers or ["422"], "ok")
+    sent = await plant.harness.send("orders", json.dumps(body))
+    await plant.harness.advance(1)
+    return sent.id
+
+
+@pytest.mark.parametrize(
+    ("way", "is_discarded"),
+    [("dead replay", False), ("process again", False), ("process again", True), ("changed", True), ("replay", True)],
+)
+async def test_a_refused_repair_is_repaired(tmp_path: Path, way: str, is_discarded: bool) -> None:
+    async with open_plant(tmp_path) as plant:
+        await refuse(plant, {"id": 1}, "ok", "422")
+        await plant.apply(CONFIG.replace("WRONG", "TYPO"))
+        assert (await plant.replay(**REPAIRS["process again"]))["phase"] == "failed"
+        if is_discarded:
+            assert "error" not in await plant.post("/held/dead/discard", "ada", all=True, reason="a typo")
+            assert (await plant.get("/process-again?route=orders"))["ready"] == 0
+        await plant.apply()
+        await plant.replay(**REPAIRS[way])
+        assert await plant.taken() == ["WRONG", "A1"]
+
+
+@pytest.mark.parametrize("way", ["update", *REPAIRS])
+async def test_a_run_splits_a_file_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: str) -> None:
+    planned = []
+    plan = Replanner.plan
+
+    def count(self: Replanner, row: Any, *arguments: Any) -> Any:
+        planned.append(row.made)
+        return plan(self, row, *arguments)
+
+    monkeypatch.setattr("esb.admin.repair.inputs.CHUNK_ROWS", 2)
+    monkeypatch.setattr("esb.admin.changes.waiting_update.REQUEST_ROWS", 1)
+    async with open_plant(tmp_path, SPLITTING) as plant:
+        if way == "update":
+            await plant.pause()
+        await refuse(plant, {"id": 1}, *["422" if way == "dead replay" else "ok"] * 3)
+        await plant.apply(SPLITTING.replace("WRONG", "A1"))
+        monkeypatch.setattr(Replanner, "plan", count)
+        if way == "update":
+            report = await plant.post("/waiting/update", target="erp")
+            while report["after"]:
+                report = await plant.post("/waiting/update", target="erp", after=report["after"])
+        else:
+            await plant.replay(**REPAIRS[way])
+        assert planned.count("source") == 1
+        await plant.resume()
+        assert (await plant.taken())[-3:] == ["A1"] * 3
+
+
+@pytest.mark.parametrize("steps", [CARRY, WRONG_ROWS + '{ split = "body.rows" }'], ids=["carry", "removed step"])
+async def test_a_route_that_only_splits_corrects_its_rows(tmp_path: Path, steps: str) -> None:
+    config = CONFIG.replace('{ map = "order" }', steps)
+    async with open_plant(tmp_path, config) as plant:
+        await refuse(plant, {"id": 1, "rows": [{"id": 1, "plant": "A1"}]})
+        await plant.apply(config.replace(WRONG_ROWS, "").replace("WRONG", "A1"))
+        await plant.replay(**REPAIRS["dead replay"])
+        assert await plant.taken() == ["A1"]
+
+
+@pytest.mark.parametrize("rows", ["[3, 1, 2]", "[0, 1, 2, 3]"])
+async def test_a_row_never_gets_the_content_of_another_one(tmp_path: Path, rows: str) -> None:
+    async with open_plant(tmp_path, SPLITTING) as plant:
+        await refuse(plant, {"id": 1})
+        await plant.apply(SPLITTING.replace("[1, 2, 3]", rows))
+        await plant.replay(**REPAIRS["dead replay"])
+        assert sorted(await plant.taken(field="id")) == [1, 2, 3]
+
+
+async def test_an_update_does_not_fall_back_to_an_input_that_it_has_corrected(tmp_path: Path) -> None:
+    async with open_plant(tmp_path, SPLITTING, 1) as plant:
+        await plant.apply(SPLITTING.replace("WRONG", "A1"))
+        assert await plant.update() == {"changes": 3}
+        await plant.apply(SPLITTING.replace("[1, 2, 3]", "[1]"))
+        assert await plant.update() == {"untried": 3}
+
+
+@pytest.mark.parametrize(("through", "first"), [("now", "A1"), (KEEPING_EDITS, "C3")])
+async def test_trying_again_keeps_an_edit(tmp_path: Path, through: str, first: str) -> None:
+    async with open_plant(tmp_path) as plant:
+        uid = await refuse(plant, {"id": 1}, "422", "422")
+        await plant.order(2)
+        await plant.post("/held/dead/edit", "ada", id=f"{uid}.erp", body=base64.b64encode(b'{"plant":"C3"}').decode())
+        await plant.apply(MENDED)
+        await plant.replay(**REPAIRS["dead replay"], through=through)
+        assert await plant.taken() == [first, "A1"]
+
+
+@pytest.mark.parametrize("config", [SPLITTING, PUBLISHING], ids=["split", "topic"])
+async def test_a_preview_hides_the_values_of_the_origin(tmp_path: Path, config: str) -> None:
+    async with open_plant(tmp_path, config) as plant:
+        await refuse(plant, {"id": 1, "iban": "DE02120300000000202051"})
+        await plant.apply(config.replace("'WRONG'", "body.iban"))
+        preview = await plant.get("/held/dead/preview", "paula")
+        assert preview["counts"] == {"changes": 1}
+        assert "WRONG" in str(preview)
+        assert "DE0212" not in str(preview)
