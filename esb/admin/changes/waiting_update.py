@@ -43,7 +43,8 @@ REQUEST_ROWS: Final = 2000
 REQUEST_S: Final = 2.0
 """A request takes no further batch after this many deliveries, or this time."""
 BATCH_ROWS: Final = 200
-BATCH_BYTES: Final = 4_000_000
+BATCH_BYTES: Final = 250_000
+"""A part is compared row by row, so this also limits the time of a batch."""
 
 Routes = Collection[str] | None
 """The routes whose deliveries are meant; None for all."""

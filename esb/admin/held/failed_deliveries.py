@@ -20,7 +20,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.release_preview import StoredRequests, preview_release, read_requests
 from esb.admin.messages.message_words import describe_release
 from esb.admin.messages.past_configs import ConfigUnavailable
-from esb.admin.repair.commands import REPLAY, Command
+from esb.admin.repair.commands import DEAD_REPLAY, REPLAY, Command
 from esb.admin.repair.comparison import Rules
 from esb.admin.repair.deliveries import (
     RowsApart,
@@ -173,7 +173,9 @@ def _try_item(item: StoredItem, rules: Rules | None, mask: Mask, as_sent: bool) 
     sent = item.round
     if sent and sent.delivery.content is None and sent.file is None:
         raise FileNotFoundError("the sent body is deleted")
-    if sent and (as_sent or (sent.is_edited and rules and rules.command.sends_edit)):
+    if sent and sent.is_edited and rules and rules.command.sends_edit:
+        return _edited_trial(item, sent, rules, mask)
+    if sent and as_sent:
         return _stored_trial(item, sent, rules, mask)
     if not has_body(item.message):
         raise FileNotFoundError(Cause.DELETED.value)
@@ -186,6 +188,15 @@ def _try_item(item: StoredItem, rules: Rules | None, mask: Mask, as_sent: bool) 
     mask = seen.hidden_by(mask)
     trial = _with_requests(_message_trial(item.letter, result, mask), item.requests, rules.inputs.replanner, mask)
     return replace(trial, edited_body=result.content() if item.letter.edited else None)
+
+
+def _edited_trial(item: StoredItem, sent: Sent, rules: Rules, mask: Mask) -> DeliveryTrial:
+    """The trial of a delivery that keeps its edit. That body fits only its own target."""
+    (planned,) = try_stored([item], replace(rules, command=DEAD_REPLAY), mask)
+    if planned.verdict != "elsewhere":
+        return _stored_trial(item, sent, rules, mask)
+    details = (*planned.details, Cause.EDITED.value)
+    return replace(planned, verdict="untried", details=details, outputs=(), cause=Cause.EDITED)
 
 
 def _stored_trial(item: StoredItem, sent: Sent, rules: Rules | None, mask: Mask) -> DeliveryTrial:

@@ -113,6 +113,9 @@ async def test_trying_again_keeps_an_edit(tmp_path: Path, through: str, first: s
         uid = await refuse(plant, {"id": 1}, "422", "422")
         await plant.order(2)
         await plant.post("/held/dead/edit", "ada", id=f"{uid}.erp", body=base64.b64encode(b'{"plant":"C3"}').decode())
+        await plant.apply(CONFIG.replace('["erp"]', '["wms"]'))
+        preview = await plant.get(f"/held/dead/preview?through={KEEPING_EDITS}")
+        assert preview["counts"] == {"untried": 1, "elsewhere": 1}
         await plant.apply(MENDED)
         await plant.replay(**REPAIRS["dead replay"], through=through)
         assert await plant.taken() == [first, "A1"]
