@@ -588,7 +588,7 @@ async def test_a_replay_of_a_list_is_never_planned_in_part_and_spares_a_later_li
     async with open_shop(tmp_path, db, keys) as shop:
         old = f"{await shop.send('A1 B1')}.db"
         await shop.send("A2 C2")
-        with pytest.raises(BadRequest, match="it is a whole list"):
+        with pytest.raises(BadRequest, match="its rows go as one list"):
             await shop.act("/send-again", id=old)
         (warning,) = (await shop.act("/send-again", id=old, through="sent", dry=True))["warnings"]
         assert (shop.rows(), "overwrites a newer value" in warning) == ("A2 C2", True)
