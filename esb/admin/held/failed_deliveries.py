@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache, partial
 from itertools import groupby
 from pathlib import Path
@@ -56,7 +56,7 @@ from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import BodyDamaged, NotReady
 from esb.groups import group_by
 from esb.message.delivery_marks import planned_values
-from esb.message.joined_rows import has_joined_rows
+from esb.message.joined_rows import DeliveryRows, has_joined_rows, with_rows
 from esb.message.masking import Mask
 from esb.plugin.registry import Registry
 
@@ -98,6 +98,27 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
     """Whether the outputs only show the delivery, which is sent as it is."""
     is_unclear: bool = False
     """Whether the old and the new deliveries of its message do not match one to one."""
+    repeat: Compared | None = None
+    """Of a delivered one: the findings that its output sends. They hold bodies, so keep them only for a batch."""
+
+    @property
+    def rows(self) -> Sequence[Difference]:
+        return self.repeat.differences if self.repeat else ()
+
+    def marked(self, mark: Callable[[Family, Sequence[Difference]], list[Difference]]) -> DeliveryTrial:
+        """The trial with marks on the findings of its repeat. Its output lacks the outdated ones."""
+        if self.repeat is None or not self.outputs:
+            return self
+        trial = replace(self, repeat=Compared(self.repeat.family, mark(self.repeat.family, self.rows)))
+        outdated = [row.position for row in trial.rows if row.kind == "outdated"]
+        if not outdated:
+            return trial
+        (output,) = self.outputs
+        part = DeliveryRows.of(output.params.values)
+        if part is None or len(outdated) == len(trial.rows):
+            return replace(trial, outputs=())
+        values = with_rows(output.params.values, unchanged=tuple(sorted({*part.unchanged, *outdated})))
+        return replace(trial, outputs=(replace(output, params=replace(output.params, values=values)),))
 
 
 class StoredItem(Struct, frozen=True):
@@ -209,6 +230,10 @@ def _stored_trial(item: StoredItem, sent: Sent, rules: Rules | None, mask: Mask)
     elif rules is not None and rules.inputs.requests.differs_as_stored(sent.request, old, body):
         details = (f"the stored body, in another text or envelope: {old.target} has changed since",)
     trial = _new_trial(item.letter, mask, "changes" if details else "same", details)
+    if item.family and sent.state == "delivered":
+        owner = find_owner(item.family, old)
+        same = Difference(kind="same", member=owner, routes=tuple(_list_routes(item)), target=old.target, sent=sent)
+        trial = replace(trial, repeat=Compared(item.family, [same]))
     params = DeliveryParams(planned_values(old.values), old.headers)
     return replace(trial, outputs=(EncodedOutput(body, old.media, params),), is_as_stored=True)
 
@@ -256,7 +281,7 @@ def _with_requests(
 
 
 def view_delivery(item: StoredItem, compared: Compared, rules: Rules) -> DeliveryTrial:
-    """The trial of a delivery, from the result of `compare_delivery`. Its outputs lack the outdated rows."""
+    """The trial of a delivery, from the result of `compare_delivery`."""
     assert item.round is not None
     found = compared.differences
     own = list_own(found, item.round.delivery)
@@ -280,20 +305,23 @@ def view_delivery(item: StoredItem, compared: Compared, rules: Rules) -> Deliver
         return replace(
             trial, verdict="fails" if first.cause is Cause.FAILS else "untried", details=details, cause=first.cause
         )
+    if not own and rules.before is not None:  # that change has no effect on it
+        return replace(trial, verdict="same", missing=_name_missing(found, item.round))
     if not own:
         return replace(trial, details=(Cause.COPY.value,), cause=Cause.COPY)
     try:
         if any(one.wanted for one in own):
-            return _paired_trial(trial, item.round, own, found, rules.command)
+            return _paired_trial(trial, item.round, own, compared, rules.command)
         return _moved_trial(trial, item.round, own, found, rules.inputs.replanner.config)
     except RowsApart as reason:
         return replace(trial, verdict="fails", details=(str(reason),))
 
 
 def _paired_trial(
-    trial: DeliveryTrial, sent: Sent, own: Sequence[Difference], found: Sequence[Difference], command: Command
+    trial: DeliveryTrial, sent: Sent, own: Sequence[Difference], compared: Compared, command: Command
 ) -> DeliveryTrial:
     """The trial of a delivery that stays at its target."""
+    found = compared.differences
     changed = [one for one in own if one.kind != "same"]
     needs_same = "same" in command.verdicts or sent.state != "delivered"
     chosen = [one for one in own if one.kind == "different" or (one.kind == "same" and needs_same)]
@@ -314,9 +342,14 @@ def _paired_trial(
         details=tuple(details),
         outputs=(_encode(make_output(sent, wanted)),) if wanted else (),
         is_built_otherwise=bool(changed) and has_same_output,
-        missing=tuple(sorted({one.target for one in list_missing(found, sent)})),
+        missing=_name_missing(found, sent),
+        repeat=Compared(compared.family, chosen) if sent.state == "delivered" else None,
         is_unclear=has_unpaired and (bool(changed) or new.delivery.nr != sent.delivery.nr),
     )
+
+
+def _name_missing(found: Sequence[Difference], sent: Sent) -> tuple[str, ...]:
+    return tuple(sorted({one.target for one in list_missing(found, sent)}))
 
 
 def _moved_trial(
@@ -380,9 +413,11 @@ class Planning(Struct, frozen=True):
     as_sent: bool = False
     command: Command = REPLAY
     origins: Origins = {}
+    before: Inputs | None = None
+    """As in `Rules`."""
 
     def rules(self, replanner: Replanner) -> Rules:
-        return Rules(inputs=Inputs(replanner, self.origins), command=self.command)
+        return Rules(inputs=Inputs(replanner, self.origins), command=self.command, before=self.before)
 
     async def try_all(
         self, items: Iterable[StoredItem], replanner: Replanner | None, mask: Mask, running: Config

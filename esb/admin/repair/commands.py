@@ -23,6 +23,8 @@ class Command(Struct, frozen=True, kw_only=True):
     """Any other obstacle leaves a delivery out."""
     sends_edit: bool = False
     """A delivery that a person has edited is sent as it is."""
+    overwrites: bool = False
+    """It repeats a value that a newer one has replaced, unless the route is `strict`."""
     is_whole: bool = False
     """It selects messages: it also sends what is missing, and releases what has gone nowhere."""
 
@@ -37,7 +39,7 @@ _UNMATCHED: Final = {Cause.OTHER_ROWS, Cause.MOVED_ROWS}
 UPDATE: Final = Command(verdicts=("changes", "elsewhere"), ignores=_SELECTED | _UNMATCHED)
 DEAD_REPLAY: Final = Command(verdicts=("same", "changes", "elsewhere"), ignores=_SELECTED | _UNMATCHED | {Cause.EDITED})
 TRY_AGAIN: Final = Command(verdicts=("same", "changes", "elsewhere"), ignores=_SELECTED | _UNMATCHED, sends_edit=True)
-REPLAY: Final = Command(verdicts=("same", "changes"), ignores=_SELECTED | _UNMATCHED | {Cause.EDITED})
+REPLAY: Final = Command(verdicts=("same", "changes"), ignores=_SELECTED | _UNMATCHED | {Cause.EDITED}, overwrites=True)
 CHANGED: Final = Command(verdicts=("changes",), ignores=_SELECTED)
 PROCESS_AGAIN: Final = Command(is_whole=True)
 

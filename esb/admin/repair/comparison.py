@@ -201,7 +201,9 @@ class _Comparison:
         if not (before.is_planned or self._sides.is_planned):
             return list(found)
         if list(map(_summary_of, before.wanted)) == list(map(_summary_of, self._sides.wanted)):
-            return []
+            # The change may affect the steps that have not run again.
+            gaps = [item for item in found if not item.target and item.cause is not Cause.FAILS]
+            return [] if self._rules.command.is_whole else gaps
         earlier = {(item.target, item.delivery.nr): item for item in before.wanted}
         return [item for item in found if self._is_effect(item, earlier)]
 

@@ -33,6 +33,8 @@ class Difference(Struct, frozen=True, kw_only=True):
     count: int = 1
     is_overtaken: bool = False
     """It is sent after a later message of its key."""
+    replaced: int = 0
+    """The number of its values that are left out for newer ones."""
     sides: Pairing | None = None
 
     @property

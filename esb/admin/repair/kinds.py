@@ -71,5 +71,6 @@ class Cause(Enum):
     # Later messages
     OVERTAKEN = "a later message with the same {} is already at {}, or on its way"
     OUTDATED = "the target has a newer value"
+    PARTLY_OUTDATED = "the target has a newer value for some of its rows"
     MAYBE_OUTDATED = "it may overwrite a newer value: {}"
     OUTDATED_EVENT = "its subscribers may overwrite a newer value"

@@ -5,19 +5,21 @@ A key need not name one record, so only `strict` holds them back. The guard judg
 
 from __future__ import annotations
 
+import json
 import sqlite3
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
+from esb.admin.repair.commands import PROCESS_AGAIN, Command
 from esb.admin.repair.difference import Difference
 from esb.admin.repair.families import Family
 from esb.admin.repair.kinds import Cause
 from esb.config.model import Config
 from esb.engine.store.encryption.statements import any_form
-from esb.engine.store.outbox.ages import age_reader
+from esb.engine.store.outbox.ages import Age, age_reader
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
 from esb.engine.store.outbox.newer_values import HOME_MOVED, NewerValues, Outdated, Planned, read_departures
 from esb.engine.store.outbox.rows import keyed_rows
@@ -38,6 +40,7 @@ _KEYED: Final = f"""SELECT k.message FROM keyed k WHERE k.value IN {any_form("?"
 WITH RECURSIVE made (id) AS (SELECT k.message UNION ALL SELECT c.id FROM made JOIN message c ON c.parent = made.id)
 SELECT 1 FROM made CROSS JOIN delivery d ON d.message = made.id WHERE {_IS_AHEAD})
 ORDER BY k.message DESC LIMIT {MAX_AGES}"""
+_DELIVERIES: Final = "SELECT target, message FROM delivery WHERE id IN (SELECT value FROM json_each(?))"
 
 
 class LaterMessages:
@@ -51,6 +54,18 @@ class LaterMessages:
         self._newest: dict[tuple[str, ...], list[int]] = {}
         self._lines: dict[str, tuple[int, dict[str, list[int]]]] = {}
         """For each target, a row and the messages behind it by their order keys."""
+        self._repeated: set[tuple[str, Age]] = set()
+
+    def add_repeated(self, db: sqlite3.Connection, rows: Sequence[int]) -> None:
+        """Notes the deliveries that the run repeats in their order, so that none of them is in the way of another."""
+        age_of = age_reader(db)
+        for target, message in db.execute(_DELIVERIES, (json.dumps(rows),)).fetchall():
+            age = age_of(message)
+            self._repeated.update((target, age[: depth + 1]) for depth in range(len(age)))
+
+    def _without_repeated(self, db: sqlite3.Connection, target: str, messages: Sequence[int]) -> Iterator[int]:
+        age_of = age_reader(db)
+        return (row for row in messages if (target, age_of(row)) not in self._repeated)
 
     def mark(self, db: sqlite3.Connection, family: Family, found: Sequence[Difference]) -> list[Difference]:
         """Returns the findings of a family with their notes."""
@@ -63,11 +78,10 @@ class LaterMessages:
         return _skip_dependents(marked, skipped, family) if skipped else marked
 
     def _judge(self, db: sqlite3.Connection, family: Family, item: Difference) -> Difference:
-        wanted = item.wanted
-        keeps_position = item.sent is not None and item.sent.state == "due"
-        if wanted is None or not item.is_sent or keeps_position:
+        if not _goes_last(item) or item.cause is Cause.MAYBE_OUTDATED:
             return item
-        reach = wanted.start.reach if wanted.start and item.target not in self._config.targets else {item.target}
+        start = item.wanted.start if item.wanted else None
+        reach = start.reach if start and item.target not in self._config.targets else {item.target}
         for target in sorted(reach - self._guarded):
             key = self._find_key(db, family, item, target)
             if key:
@@ -88,14 +102,14 @@ class LaterMessages:
                 key = (value, name, target)
                 if key not in self._newest:
                     rows = [other for (other,) in db.execute(_KEYED, key).fetchall()]
-                    self._newest[key] = sorted(rows, key=age_of)[-1:]
+                    self._newest[key] = sorted(self._without_repeated(db, target, rows), key=age_of)[-1:]
                 if value and has_later_message(db, self._newest[key], age):
                     return f"key {name}"
-        order_key = item.wanted.line_key if item.wanted else None
+        order_key = item.wanted.line_key if item.wanted else item.sent.delivery.order_key if item.sent else None
         if order_key is None or order_key == ANY_KEY:
             return ""
         line = self._read_lines(db, target, after=age[0]).get(order_key, [])
-        return "order key" if has_later_message(db, line[:MAX_AGES], age) else ""
+        return "order key" if has_later_message(db, self._without_repeated(db, target, line[:MAX_AGES]), age) else ""
 
     def _read_lines(self, db: sqlite3.Connection, target: str, after: int) -> dict[str, list[int]]:
         start, lines = self._lines.get(target, (None, {}))
@@ -103,6 +117,11 @@ class LaterMessages:
             lines = group_pairs(db.execute(_ORDER_KEYS, (after, target)))
             self._lines[target] = (after, lines)
         return lines
+
+
+def _goes_last(item: Difference) -> bool:
+    """Whether it would be sent behind all others. A waiting delivery keeps its position."""
+    return (item.is_sent or item.kind == "same") and not (item.sent and item.sent.state == "due")
 
 
 def _skip_dependents(found: Sequence[Difference], skipped: Sequence[Difference], family: Family) -> list[Difference]:
@@ -125,29 +144,47 @@ def _skip_dependents(found: Sequence[Difference], skipped: Sequence[Difference],
 
 
 def mark_outdated(
-    db: sqlite3.Connection, guard: NewerValues | None, family: Family, found: Sequence[Difference]
+    db: sqlite3.Connection,
+    guard: NewerValues | None,
+    family: Family,
+    found: Sequence[Difference],
+    command: Command = PROCESS_AGAIN,
 ) -> list[Difference]:
     """Marks the findings that would overwrite a newer value. Without a `guard` the operator insists."""
-    return [item if guard is None else _judge_value(db, guard, family, item) for item in found]
+    return [_judge_value(db, guard, family, item, command) if guard and _goes_last(item) else item for item in found]
 
 
-def _judge_value(db: sqlite3.Connection, guard: NewerValues, family: Family, item: Difference) -> Difference:
-    wanted = item.wanted
-    keeps_position = item.sent is not None and item.sent.state == "due"
-    if wanted is None or not item.is_sent or keeps_position:
-        return item
-    is_event = wanted.target.startswith(TOPIC_PREFIX)
-    if is_event and wanted.start and wanted.start.reach.intersection(guard.targets):
+def _judge_value(
+    db: sqlite3.Connection, guard: NewerValues, family: Family, item: Difference, command: Command
+) -> Difference:
+    start = item.wanted.start if item.wanted else None
+    if item.target.startswith(TOPIC_PREFIX) and start and start.reach.intersection(guard.targets):
         return item.because(Cause.OUTDATED_EVENT, kind="outdated")
-    if wanted.target not in guard.targets:
+    is_strict = guard.records.config.is_strict(item.member.message.route)
+    if item.target not in guard.targets or (command.overwrites and not is_strict):
         return item
+    if guard.takes_lists(item.target) and not command.is_whole:  # `reenter` keeps a later list
+        return item
+    found = _find_newer_than(db, guard, family, item)
+    if found is None:
+        return item
+    if not found.doubt:
+        cause = Cause.OUTDATED if found.replaced else Cause.PARTLY_OUTDATED
+        return replace(item, kind="outdated", cause=cause, replaced=found.replaced, is_overtaken=False)
+    # Where a key has several records, the later value may be for another one.
+    stops = command.is_whole or is_strict or guard.records.targets[item.target].has_one_record_per_key
+    return item.because(Cause.MAYBE_OUTDATED, found.doubt, kind="outdated" if stops else None)
+
+
+def _find_newer_than(db: sqlite3.Connection, guard: NewerValues, family: Family, item: Difference) -> Outdated | None:
+    if item.kind == "same" and item.sent and item.sent.position is None:
+        return next(iter(guard.find(db, [item.sent.delivery.row]).values()), None)
+    wanted = item.wanted
+    assert wanted is not None
     message = wanted.member.message
     is_row = message.row == family.head.message.row and message.uid != family.head.message.uid
     planned = Planned(wanted.target, wanted.line_key, wanted.body, wanted.delivery.values)
-    found = find_newer(db, guard, message.row, planned, part=message.part if is_row else None)
-    if found is None:
-        return item
-    return item.because(Cause.MAYBE_OUTDATED if found.doubt else Cause.OUTDATED, found.doubt, kind="outdated")
+    return find_newer(db, guard, message.row, planned, part=message.part if is_row else None)
 
 
 def find_newer(

@@ -48,6 +48,8 @@ class ReplayResult(TypedDict, total=False):
     had: int
     skipped: int
     replaced: int
+    overtaken: int
+    too_late: int
     left: int
     failed: list[FailedItem]
     open: list[OpenItem]
@@ -142,7 +144,11 @@ def print_progress(run: ReplayJson | ReplayResult) -> None:
         print_line(f"{run['had']} not sent: the target already has them, or they were released or discarded")
     if run.get("replaced"):
         print_line(describe_replaced(run["replaced"]))
-    if run.get("skipped", 0) > run.get("replaced", 0):
+    if run.get("overtaken"):
+        print_line(f"! {run['overtaken']} sent after a later message with the same key")
+    if run.get("too_late"):
+        print_line(f"! {run['too_late']} left out because of a later message with the same key; --overwrite insists")
+    if run.get("skipped", 0) > run.get("replaced", 0) + run.get("too_late", 0):
         why = "they would fail in processing, need a choice, or cannot be reprocessed"
         print_line(
             f"{run['skipped']} not sent" + ("" if run.get("phase") == "done" and run.get("note") else f": {why}")

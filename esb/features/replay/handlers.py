@@ -141,6 +141,8 @@ class ReplayJson(TypedDict):
     had: int
     skipped: int
     replaced: int
+    overtaken: int
+    too_late: int
     failed: list[FailedItem]
     open: list[OpenItem]
     left: int
@@ -381,6 +383,8 @@ async def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> 
         "had": run.had,
         "skipped": run.skipped,
         "replaced": run.replaced,
+        "overtaken": run.overtaken,
+        "too_late": run.too_late,
         "failed": [{"id": item.id, "reason": redactor.redact_text(item.reason)} for item in run.failed],
         "open": [{"id": item.id, "target": item.target} for item in run.open],
         "left": run.selected - run.replayed - run.had - run.skipped,

@@ -39,7 +39,7 @@ from esb.errors import EsbError, describe
 from esb.features.replay import records
 from esb.features.replay.defaults import describe_unsure
 from esb.features.replay.records import Phase, ReplayRun, Setback
-from esb.features.replay.replaced import ReplacedValues
+from esb.features.replay.repeats import RepeatFilter, count_marks
 from esb.features.replay.trials import check_through, is_sent, targets_of
 from esb.groups import group_by
 
@@ -223,19 +223,20 @@ class Resending:
         self._run = run
         self._items = items
         self._planning: Planning
-        # `ReplacedValues` decides on a delivered item, unless it would undo a later list.
+        # `RepeatFilter` decides on a delivered item, unless it would undo a later list.
         guard = NewerValues(control.config)
         self._guard = (guard.of_lists() if run.kind == "delivered" else guard) if keeps_newer else None
-        self._replaced = ReplacedValues(control.config, {**run.selection, "kind": run.kind, "keep_newer": keeps_newer})
-        self._unsure: set[str] = set()
+        self._request = {**run.selection, "kind": run.kind, "through": run.through, "keep_newer": keeps_newer}
+        self._repeats: RepeatFilter
+        self._unsure = 0
         self.outdated: set[tuple[str, str]] = set()
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[Groups]:
         groups = await self._control.query(_group_by_batch, self._items)
+        self._repeats = await self._control.query(RepeatFilter, self._bus.config, self._request, self._items)
         async with open_planning(self._control, self._run.through) as planning:
-            command = command_of({**self._run.selection, "kind": self._run.kind, "through": self._run.through})
-            self._planning = replace(planning, command=command)
+            self._planning = replace(planning, command=command_of(self._request))
             yield groups
 
     def describe_end(self) -> str:
@@ -244,7 +245,7 @@ class Resending:
             is_delivered = self._run.kind == "delivered"
             other_way = "send their files again" if is_delivered else "check the target and discard them"
             return f"{count} not sent because of a newer value: {other_way}, or replay them with --overwrite"
-        return describe_unsure(len(self._unsure)) if self._unsure else ""
+        return describe_unsure(self._unsure) if self._unsure else ""
 
     async def send_batch(self, items: Sequence[Selected]) -> list[str]:
         control = self._control
@@ -259,12 +260,12 @@ class Resending:
             needless = {item.id for item in outdated if item.is_needless} & {it.id for it in ready if not it.target}
             self._guard.left_alone += needless
             ready = [item for item in ready if item.id not in needless]
-        remainder = await control.query(self._replaced.leave_out, ready)
-        await check_halts(control, targets_of(remainder.trials))
+        ready = await control.query(self._repeats.check, ready)
+        await check_halts(control, targets_of(ready))
         stored = {
             item.id: await write_outputs(control, () if item.is_as_stored else item.outputs)
-            for item in remainder.trials
-            if item.target
+            for item in ready
+            if item.target and item.outputs
         }
         sent = await control.access.commit(partial(self._commit_batch, ready=ready, stored=stored, count=len(items)))
         if sent is None:
@@ -280,16 +281,17 @@ class Resending:
         count: int,
     ) -> list[str] | None:
         # A newer value may have come while the bodies were stored.
-        remainder = self._replaced.leave_out(transaction.db, ready)
-        self._unsure.update(remainder.unsure)
+        ready = self._repeats.check_values(transaction.db, ready)
+        marks = count_marks(ready)
+        self._unsure += marks.pop("unsure", 0)
         deliveries = {}
-        for item in remainder.trials:
-            if item.id in stored:
+        for item in ready:
+            if item.target and item.outputs:
                 pairs = zip(stored[item.id], item.outputs, strict=False)
                 deliveries[item.id] = [replace(output, params=planned.params) for output, planned in pairs]
         messages = [item.id for item in ready if not item.target]
         skipped = count - len(deliveries) - len(messages)
-        records.add_counts(transaction, self._run.name, replaced=sum(remainder.replaced.values()))
+        records.add_counts(transaction, self._run.name, **marks)
         return records.send_step(transaction, self._run.name, deliveries, messages, skipped=skipped, guard=self._guard)
 
 

@@ -8,7 +8,6 @@ import base64
 import os
 import secrets
 import shlex
-import sqlite3
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -21,12 +20,10 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.admin.changes.waiting_report import REPLACED, count_findings
-from esb.admin.held.failed_deliveries import Planning, read_stored
-from esb.admin.held.outdated_items import MAX_NAMED, list_warnings, read_warnings
+from esb.admin.held.failed_deliveries import Planning, StoredItem, read_stored
+from esb.admin.held.outdated_items import read_warnings
 from esb.admin.repair.commands import command_of
 from esb.admin.request_parsing import BadRequest, parse_selection
-from esb.admin.store.message_queries import find_delivery
-from esb.admin.store.replay import Selected
 from esb.cli.bus_config import load_reachable_config
 from esb.cli.client import call_api, record_view
 from esb.cli.config_files import load_config
@@ -41,10 +38,10 @@ from esb.config.pseudonyms import build_mask
 from esb.dry_run.replan import open_watched_replanner
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
-from esb.errors import ConfigError, StoreError, counted
+from esb.errors import ConfigError, StoreError
 from esb.features.replay.commands import follow_replay, print_progress
 from esb.features.replay.defaults import DEFAULT_RATE, MISSING_HINT, ReplayOptions
-from esb.features.replay.replaced import ReplacedValues
+from esb.features.replay.repeats import Remarks, RepeatFilter
 from esb.features.replay.trials import (
     VERDICT_WORDS,
     check_changed,
@@ -241,47 +238,33 @@ async def _try_stores(
     planning: Planning, running: Config, request: Mapping[str, Any]
 ) -> tuple[list[DeliveryTrial], int, list[str]]:
     config, trials, unstored, warnings = planning.config, list["DeliveryTrial"](), 0, list[str]()
-    limit = sys.maxsize if request.get("changed") else MAX_DELIVERIES + 1
+    only_changed = bool(request.get("changed"))
+    remarks = Remarks(only_changed)
     async with open_watched_replanner(config, planning.registry, SystemClock()) as replanner:
         for store in find_stores(config.data_folder).values():
             with open_reader(store, seconds=600.0) as reader:
                 unstored += reader.query(count_unstored, request)
-                items = reader.query(select_items, request, limit)
+                items = reader.query(select_items, request, sys.maxsize if only_changed else MAX_DELIVERIES + 1)
+                repeats = reader.query(RepeatFilter, running, request, items)
                 first = len(trials)
-                rows = [(item.row, item.is_message) for item in items]
-                for batch in batched(rows, BATCH_SIZE):
+                unsent: set[int] = set()
+                for batch in batched([(item.row, item.is_message) for item in items], BATCH_SIZE):
                     stored = reader.query(read_stored, store, batch, config)
                     found = await planning.try_all(stored, replanner, build_mask(config), running)
-                    trials += map(_without_unsent_body, found) if request.get("changed") else found
-                warnings += reader.query(_read_warnings, running, request, items, trials[first:])
-    return trials, unstored, warnings
+                    checked = reader.query(repeats.check, found)
+                    remarks.add(checked)
+                    unsent.update(_list_left_out(stored, checked))
+                    trials += [replace(trial, repeat=None) for trial in found]
+                sent = [item for item in items if item.row not in unsent]
+                warnings += reader.query(read_warnings, running, sent, trials[first:])
+    return trials, unstored, warnings + remarks.list_warnings()
 
 
-def _read_warnings(
-    db: sqlite3.Connection,
-    config: Config,
-    request: Mapping[str, Any],
-    items: Sequence[Selected],
-    trials: Sequence[DeliveryTrial],
-) -> list[str]:
-    """Names the items that overwrite a newer value, and those that are left out for that reason."""
-    replaced = ReplacedValues(config, request)
-    covered = [trial for trial in trials if replaced.covers(trial)]
-    rows = {find_delivery(db, trial.id) for trial in covered}
-    warnings = read_warnings(db, config, [item for item in items if item.row not in rows], trials)
-    sends = partial(is_sent, kind=request["kind"], only_changed=bool(request.get("changed")))
-    remainder = replaced.leave_out(db, list(filter(sends, covered)))
-    left_out = [f"{name} may overwrite a newer value: left out" for name in remainder.unsure]
-    for name, count in remainder.replaced.items():
-        if count:
-            left_out.append(f"{name} has {counted(count, 'outdated value', 'outdated values')}: left out")
-    if len(left_out) > MAX_NAMED:
-        left_out[MAX_NAMED:] = [f"{len(left_out) - MAX_NAMED} more have outdated values: left out"]
-    return warnings + list_warnings(remainder.doubted) + left_out
-
-
-def _without_unsent_body(trial: DeliveryTrial) -> DeliveryTrial:
-    return trial if trial.verdict == "changes" else replace(trial, outputs=(), edited_body=None)
+def _list_left_out(items: Sequence[StoredItem], trials: Sequence[DeliveryTrial]) -> Iterator[int]:
+    """The rows of the delivered items that overwrite nothing, because they or their outdated rows are not sent."""
+    for item, trial in zip(items, trials, strict=True):
+        if item.letter.state == "delivered" and (not trial.rows or any(row.kind == "outdated" for row in trial.rows)):
+            yield item.letter.row
 
 
 @contextmanager

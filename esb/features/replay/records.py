@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.store.message_queries import find_delivery
-from esb.admin.store.replay import resend_outputs
+from esb.admin.store.replay import IS_LAST_ROUND, resend_outputs
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.reentry import Output, PlanAgain, reenter
@@ -32,8 +32,7 @@ MAX_RECORDS: Final = 100
 """Replays that a store remembers."""
 
 _OWNER = "replays"
-_STATE = """SELECT d.state, EXISTS (SELECT 1 FROM delivery r WHERE r.message = d.message AND r.target = d.target
-AND r.nr = d.nr AND r.round > d.round AND r.state NOT IN ('dropped', 'expired')) FROM delivery d WHERE d.id = ?"""
+_STATE = f"SELECT d.state, NOT {IS_LAST_ROUND} FROM delivery d WHERE d.id = ?"
 
 
 class Setback(Struct, frozen=True):
@@ -68,6 +67,9 @@ class ReplayRun(Struct, frozen=True, kw_only=True):
     skipped: int = 0
     replaced: int = 0
     """Delivered values that were left out because of a newer one. Each row of a part counts."""
+    overtaken: int = 0
+    too_late: int = 0
+    """Deliveries with a later message of their key: those that were sent, and those that `strict` has left out."""
     failed: tuple[Setback, ...] = ()
     open: tuple[Setback, ...] = ()
 

@@ -394,6 +394,7 @@ def _resend(file: Path | None, fields: Mapping[str, Any], dry_run: bool, reason:
     }
     name = replay_prefix(fields["change"]) + secrets.token_hex(4)
     started: ReplayStarted = _call(file, "POST", "/tables/delivered/replay", name=name, reason=reason, **fields, **seen)
+    started["warnings"] += found.get("warnings", ())
     print_with_next(started, as_json, partial(output.print_resent, found))
 
 

@@ -165,6 +165,7 @@ def _print_delivered_counts(response: ChangedList) -> None:
         print_line(describe_replaced(response["replaced"]))
     if response.get("unsure"):
         print_line(f"! {describe_unsure(response['unsure'])}")
+    print_lines(response.get("warnings", ()), prefix="! ")
     if response["not_compared"]:
         print_line(f"! deliveries that could not be compared: {response['not_compared']}")
     if response["cut"]:

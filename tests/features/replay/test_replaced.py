@@ -8,11 +8,11 @@ from support.waiting import until
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held
-from esb.admin.held.failed_deliveries import Planning, try_items
+from esb.admin.held.failed_deliveries import Planning
+from esb.admin.repair.commands import CHANGED
 from esb.features.replay.changed import list_changed
 from esb.features.replay.handlers import show_replay, start_replay
-from esb.features.replay.planned_commands import _read_warnings
-from esb.features.replay.trials import select_items
+from esb.features.replay.planned_commands import _try_stores
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow
@@ -48,11 +48,9 @@ async def open_shop(folder, text, *files):
 
 
 async def warnings_of_changes(harness):
-    control = create_control_bus(harness.bus)
-    request = {"kind": "delivered", "all": True, "changed": True}
-    items = await control.query(select_items, request, 10)
-    trials = await try_items(control, Planning(control.config, harness.bus.registry), items)
-    return await control.query(_read_warnings, control.config, request, items, trials)
+    planning = Planning(harness.bus.config, harness.bus.registry, command=CHANGED)
+    _, _, warnings = await _try_stores(planning, planning.config, {"kind": "delivered", "all": True, "changed": True})
+    return warnings
 
 
 async def replay(harness, **fields):

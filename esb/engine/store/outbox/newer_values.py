@@ -28,14 +28,14 @@ from esb.engine.store.outbox.home_records import read_claims
 from esb.engine.store.outbox.outdated_marks import has_mark, was_overwritten
 from esb.engine.store.outbox.record_keys import RecordKeys, Write
 from esb.engine.store.outbox.rows import unpack_values
-from esb.engine.store.outbox.transaction import Transaction, iter_deliveries, read_deliveries
+from esb.engine.store.outbox.transaction import Transaction, iter_deliveries
 from esb.engine.store.outbox.value_index import NEWER, ValueIndex, Verdict
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.staged import inherited
 from esb.message.delivery_marks import UNATTENDED_KEY
 from esb.message.guesses import Guess, Listener, ignore_guess
-from esb.message.joined_rows import ANY_KEY, with_rows
+from esb.message.joined_rows import ANY_KEY
 
 HOME_MOVED: Final = "the home of its route has moved to another node"
 HOME_CUT_OFF: Final = "its home has accepted other messages while it waited at the broker"
@@ -79,6 +79,8 @@ class Outdated(NamedTuple):
     """False while a newer value is on its way, and may still fail."""
     is_weak: bool = False
     """The doubt does not hold a release. It is never set for a delivery of a route that is `strict`."""
+    replaced: int = 1
+    """The number of its values if newer ones have replaced them all, and 0 if only some."""
 
     @property
     def warning(self) -> str:
@@ -293,18 +295,6 @@ class NewerValues:
         findings = [_sum_up(uid, own, is_held=uid not in with_others) for uid, own in verdicts.items()]
         return [finding for finding in findings if finding]
 
-    def list_replaced(self, db: sqlite3.Connection, row: int, body: bytes) -> list[bool | None]:
-        """Returns for each row in the new body of a delivery whether its key has a newer value; None if unknown.
-
-        The list is empty for a delivery with a single write.
-        """
-        (stored,) = read_deliveries(db, (row,))
-        age_of = age_reader(db)
-        values = with_rows(stored.values, left=(), unchanged=())
-        writes = self.records.of_output(stored.target, values, body, age_of(stored.message), stored.order_key)
-        verdicts = self.index.judge(db, writes) if len(writes) > 1 else []
-        return [None if verdict.kind == "unknown" else verdict.kind == "outdated" for verdict in verdicts]
-
     def has_later(self, db: sqlite3.Connection, message: int) -> bool:
         """Whether a target that overwrites has a value that came in after this message.
 
@@ -357,7 +347,8 @@ def _sum_up(name: str, verdicts: Sequence[Verdict], *, is_held: bool) -> Outdate
     if certain:
         is_needless = is_held and len(certain) == len(verdicts)
         has_arrived = all(verdict.has_arrived for verdict in certain)
-        return Outdated(id=name, newer=certain[0].newer, is_needless=is_needless, has_arrived=has_arrived)
+        count = len(verdicts) if all(verdict.kind == "outdated" for verdict in verdicts) else 0
+        return Outdated(name, newer=certain[0].newer, is_needless=is_needless, has_arrived=has_arrived, replaced=count)
     doubts = [verdict for verdict in verdicts if verdict.kind == "unknown"]
     if not doubts:
         return None
