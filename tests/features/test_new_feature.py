@@ -153,7 +153,7 @@ async def test_a_feature_adds_a_job_an_endpoint_a_command_and_a_page_with_two_li
         [style] = re.findall(r'href="(/static/pulse[^"]*)"', page)
         assert await bus.ask(style) == (200, FEATURE["static/pulse.css"])
         menu = (await bus.ask("/"))[1].partition("</nav>")[0]
-        assert re.findall(r'<a href="/ui/(\w+)"', menu)[-3:] == ["audit", "pulse", "help"]
+        assert re.findall(r'<a href="/ui/(\w+)"', menu)[-3:] == ["system", "pulse", "help"]
         assert bus.stop() == 0
 
 

@@ -49,7 +49,7 @@ _CONTEXT_CHARS: Final = 60
 _WORDS: Final = re.compile(r'"([^"]+)"|([^\s"]+)')
 _ESCAPES: Final = re.compile(r"(?:\\u[0-9a-fA-F]{4}|\\[/\\])+|&#?\w{2,8};")
 
-SEARCH_STATES: Final = (*get_args(MessageState), "parked")
+SEARCH_STATES: Final = (*get_args(MessageState), "parked", "held")
 PAGE_SIZE: Final = 50
 TIME_LIMIT_S = 3.0
 _BODIES_OF_BATCH: Final = 100

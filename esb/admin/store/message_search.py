@@ -39,6 +39,7 @@ _SEALED_STEPS_PER_CHECK = 1000
 _DELIVERY_STATES: Final[Mapping[str, str]] = {
     "open": "'due', 'forwarded', 'parked'",
     "done": "'delivered'",
+    "held": "'dead', 'parked'",
     "dead": "'dead'",
     "parked": "'parked'",
     "expired": "'expired'",
@@ -284,7 +285,9 @@ def _is_state_of_message(search: Search) -> bool:
 
 
 def _held_criteria(search: Search) -> list[Criterion]:
-    """A message is dead or parked also when one of its deliveries is."""
+    """A message is held, dead or parked also when one of its deliveries is."""
+    if search.state == "held" and not search.target:
+        return _ANY_HELD
     own = "unmatched" if search.state == "parked" else search.state
     if not _is_state_of_message(search) or own not in HELD_STATES:
         return []
@@ -304,6 +307,8 @@ def _target_criteria(search: Search) -> list[Criterion]:
     rows = f"SELECT d.message FROM delivery d WHERE {term}"
     if states is None:
         rows += " ORDER BY d.message DESC"
+    elif search.state == "held":
+        rows += f" AND d.state IN ({states})"
     elif search.state in ("dead", "parked"):
         rows += f" AND {_HELD}"
     elif search.state == "open" and requested_route(search.target) is None:  # a request to a route is in no lane

@@ -195,5 +195,6 @@ _PAGES: Final = (
 )
 _SUBMISSIONS: Final = Count("drafts", "attention", _count_submissions)
 PAGE_PART: Final = PagePart(
-    pages=_PAGES, menu=[MenuEntry("Drafts", HOME, "edit", "Change", count=_SUBMISSIONS, is_for_editors=True)]
+    pages=_PAGES,
+    menu=[MenuEntry("Drafts", HOME, "edit", "Change", count=_SUBMISSIONS, is_for_editors=True, under="/ui/config")],
 )

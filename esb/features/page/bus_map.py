@@ -19,7 +19,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.monitoring.traffic import SOURCE_SEPARATOR, GraphJson
-from esb.admin.store.message_queries import QUEUE_STATES
 from esb.config.tools.graph import RouteLinks, System
 from esb.config.tools.systems import SystemMap, Use
 from esb.features.page.figures import Overview, Row, State
@@ -50,9 +49,9 @@ _SERVER: Final = re.compile(r"sqlite:///|[\w+]+://[^/\s]*(/$)?")
 _WITHOUT_CASE: Final = "all messages"
 _ENDINGS: Final = {
     "drop": "dropped",
-    "park": "parked",
+    "park": "held",
     "dead": "dead",
-    "quarantine": "quarantined",
+    "quarantine": "held",
     "reply": "answered",
     "note": "noted",
 }
@@ -169,7 +168,7 @@ def _describe(row: Row, waiting: int) -> str:
     rates = row.rates
     parts = [f"{format_number(rates.per_minute)}/min"]
     parts += [f"{format_number(waiting)} waiting"] if waiting else []
-    parts += [f"{format_number(held)} held"] if (held := sum(row.held.get(kind, 0) for kind in QUEUE_STATES)) else []
+    parts += [f"{format_number(held)} held"] if (held := row.held["all"]) else []
     parts += [f"{format_percent(share)} errors"] if (share := rates.error_rate) else []
     return " · ".join(parts[:2])
 

@@ -151,7 +151,7 @@ async def _finish_change(visit: Visit, response: Applied, line: str) -> web.Resp
 def _describe_change(response: Applied, line: str) -> Notice:
     """The notice of a change, with the deliveries that need a decision after it."""
     remarks = [
-        f"{format_count(item['homeless'], 'delivery is', 'deliveries are')} parked for {item['target']}, which exists "
+        f"{format_count(item['homeless'], 'delivery is', 'deliveries are')} held for {item['target']}, which exists "
         f"again: {response['next']}"
         for item in response["back"]
     ]

@@ -13,7 +13,7 @@ from esb.admin.monitoring.status import BusStatus
 from esb.features.page.figures import State
 from esb.features.page.formats import format_moment
 from esb.features.page.overview import read_overview
-from esb.features.page.parts import pause_part, resume_part
+from esb.features.page.parts import pause_part, probe_part, resume_part
 from esb.features.page.problems import Problem
 from esb.features.page.visit import Visit
 
@@ -35,6 +35,10 @@ async def list_connections(visit: Visit, **shown: Any) -> web.Response:
 
 async def pause(visit: Visit) -> web.Response:
     return await pause_part(visit, "connection", list_connections)
+
+
+async def probe(visit: Visit) -> web.Response:
+    return await probe_part(visit, "connection")
 
 
 async def resume(visit: Visit) -> web.Response:

@@ -12,7 +12,7 @@ from msgspec import Struct
 from esb.admin.messages.message_words import in_rows
 from esb.admin.monitoring.incidents import SEVERITIES
 from esb.admin.monitoring.traffic_meter import HISTORY_MINUTES
-from esb.features.page.problems import Problem, list_problems
+from esb.features.page.problems import Problem, list_notes, list_problems
 
 if TYPE_CHECKING:
     from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
@@ -54,7 +54,7 @@ class Rates(Struct, frozen=True):
 
 
 class Row(Struct, frozen=True):
-    """A route or a target: its entries in the status and in the traffic, and its held items by kind."""
+    """A route or a target: its entries in the status and in the traffic, and its counts of held items."""
 
     name: str
     state: State
@@ -88,6 +88,10 @@ class Overview(Struct, frozen=True):
     links: Mapping[str, NamedRates]
     held: Mapping[str, int]
     rates: Rates
+
+    @property
+    def notes(self) -> list[Problem]:
+        return list_notes(self.status)
 
     @property
     def today(self) -> int:
@@ -154,14 +158,12 @@ def _find_states(problems: Sequence[Problem]) -> dict[str, State]:
 
 
 def _count_held(held: Mapping[str, Sequence[GroupJson]]) -> dict[str, Counter[str]]:
-    """The held items of each component by kind, and as `outdated KIND`; "" stands for the whole bus."""
+    """The held items of each component as `all` and as `outdated`; "" stands for the whole bus."""
     counts: dict[str, Counter[str]] = {}
-    for kind, groups in held.items():
+    for groups in held.values():
         for group in groups:
             for component in ("", f"route.{group['route']}", f"target.{group['target']}"):
-                counts.setdefault(component, Counter())[kind] += group["count"]
-                if outdated := group.get("outdated"):
-                    counts[component][f"outdated {kind}"] += outdated
+                counts.setdefault(component, Counter()).update(all=group["count"], outdated=group.get("outdated", 0))
     return counts
 
 

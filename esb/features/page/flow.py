@@ -18,7 +18,7 @@ from esb.config.tools.systems import SystemMap
 from esb.features.page import bus_map, ring_layout
 from esb.features.page.figures import Overview, Row, filter_rows
 from esb.features.page.overview import parse_paging, read_overview
-from esb.features.page.system_picture import bundle_arrows, draw_picture, list_routes_at
+from esb.features.page.system_picture import bundle_arrows, draw_picture, label_systems, list_routes_at
 from esb.features.page.visit import Refused, Visit
 
 ROUTES_OF_PAGE: Final = 30
@@ -96,7 +96,8 @@ async def _read_conditions(visit: Visit, graph: GraphJson, shown: Sequence[Row])
 def _render(visit: Visit, view: str, overview: Overview, **values: Any) -> web.Response:
     if "save" not in visit.request.query:
         problems = [problem for problem in overview.problems if problem.stops_bus]
-        return visit.render(f"{view}.html", problems=problems, status=overview.status, **values)
+        labels = label_systems(values["systems"])
+        return visit.render(f"{view}.html", problems=problems, status=overview.status, labels=labels, **values)
     response = visit.render("map.svg", view=view, **values)
     response.content_type = "image/svg+xml"
     response.headers["Content-Disposition"] = 'attachment; filename="flow.svg"'

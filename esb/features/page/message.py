@@ -26,6 +26,7 @@ from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.features.page.held_offers import offer_messages
 from esb.features.page.page_part import list_parts, read_held_notices
 from esb.features.page.rendering import command, url
+from esb.features.page.states import name_outcome, name_state
 from esb.features.page.time_fields import as_local, with_offset
 from esb.features.page.timeline import list_events
 from esb.features.page.visit import Notice, Refused, Visit
@@ -66,7 +67,7 @@ async def show_search(visit: Visit) -> web.Response:
         is_first_page=not before,
         routes=_choices([item["name"] for item in known["routes"]], typed["route"]),
         targets=_choices([item["name"] for item in known["targets"]], typed["target"]),
-        states=_choices(list(SEARCH_STATES), typed["state"]),
+        states=sorted((name_state(state), state) for state in SEARCH_STATES),
         same_command=_search_command(criteria),
         **problem,
     )
@@ -129,7 +130,7 @@ async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Respons
         explained=explained,
         why_not=why_not,
         may_rerun=may_rerun,
-        outcome="" if explained is None else format_outcome(explained),
+        outcome="" if explained is None else name_outcome(format_outcome(explained)),
         cases=[(case, format_case(case)) for case in message["cases"]],
         decision=format_decision(message["trace"]),
         differing=[] if explained is None else _differing_targets(message, explained),

@@ -92,7 +92,7 @@ async def redirect_to_overview(visit: Visit) -> web.Response:
 
 async def show_overview(visit: Visit) -> web.Response:
     if not visit.principal.sees_routes:
-        return visit.redirect(visit.list_menu()[""][0].address)
+        return visit.redirect(visit.list_menu()[""][0][0].address)
     overview, query = await read_overview(visit), visit.request.query
     overview = replace(overview, problems=await with_answers(visit, overview.problems))
     text = query.get("filter", "")

@@ -14,6 +14,7 @@ from esb.admin.changes.config_view import RouteConfig, TargetConfig
 from esb.admin.messages.message_view import MessageList
 from esb.admin.monitoring.part_activity import Activity
 from esb.admin.operation.pauses import Paused, Resumed
+from esb.admin.operation.targets import Probed
 from esb.admin.request_parsing import BadRequest, check_name
 from esb.admin.typed_times import place_in_zone
 from esb.errors import EsbError
@@ -134,6 +135,21 @@ async def resume_part(visit: Visit, scope: Scope) -> web.Response:
     response = await visit.post(Resumed, "/resume", scope=scope, name=name)
     remark = response["resumed"].removeprefix(f"{scope} {name}")
     notice = done(response, f"{scope.title()} {name} is resumed{remark}.", command("resume", scope, name))
+    return visit.redirect(part_url(scope, name), notice)
+
+
+async def probe_part(visit: Visit, scope: Scope) -> web.Response:
+    """Tests a target or a connection, and goes back to its page."""
+    name = visit.request.match_info["name"]
+    subject = f"connection.{name}" if scope == "connection" else name
+    response = await visit.post(Probed, "/probe", target=subject)
+    line = command("probe", subject)
+    if response["ok"] is None:
+        notice = Notice("info", f"{scope.title()} {name} cannot be probed.", line, response["said"])
+    elif response["ok"]:
+        notice = Notice("ok", f"{scope.title()} {name} responds.", line, response["said"])
+    else:
+        notice = Notice("failing", f"The probe of {scope} {name} failed.", line, response["said"])
     return visit.redirect(part_url(scope, name), notice)
 
 

@@ -13,6 +13,7 @@ from esb.admin.messages.message_words import format_outcome
 from esb.admin.messages.playground import MAX_PASTED_BYTES, PastedExplanation
 from esb.admin.monitoring.status import BusStatus
 from esb.features.page.rendering import command
+from esb.features.page.states import name_outcome
 from esb.features.page.visit import Notice, Refused, Visit
 from esb.message.header_lines import parse_header_lines
 
@@ -50,7 +51,9 @@ async def try_message(visit: Visit) -> web.Response:
         return await _render(visit, form, http_status=error.status, notice=Notice("failing", str(error)))
     words = [word for item in headers.items() for word in ("-H", "=".join(item))]
     same_command = command("explain", result["route"], name or "FILE", *words, "--steps")
-    return await _render(visit, form, result=result, outcome=format_outcome(result), same_command=same_command)
+    return await _render(
+        visit, form, result=result, outcome=name_outcome(format_outcome(result)), same_command=same_command
+    )
 
 
 async def _read_message(visit: Visit, form: Mapping[str, str]) -> tuple[bytes, str]:

@@ -10,7 +10,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.monitoring.incidents import SEVERITIES, Incident, list_incidents, route_of
-from esb.features.page.formats import format_count
+from esb.features.page.formats import format_count, without_commands
+from esb.features.page.remedies import Remedy, list_remedies, without_remedies
 from esb.features.page.rendering import command, url
 from esb.groups import group_pairs
 
@@ -20,12 +21,7 @@ if TYPE_CHECKING:
     from esb.admin.serializers import GroupJson, NamedTime
 
 
-_HELD: Final = {
-    "dead": ("dead letter", "Fix the cause, then replay {them}. Nothing is sent again until you do."),
-    "quarantine": ("quarantined message", "Correct {them} or the configuration, then release {them}."),
-    "parked": ("parked message", "Fix the cause and release {them}, or discard {them}."),
-}
-"""For each kind: the name of one item, and what to do."""
+_HELD_ADVICE: Final = "Correct the cause and try again, or discard {them}. Nothing is sent until you decide."
 _RETRY_ADVICE: Final = "Check the target. Its deliveries are retried, and go out when it works again."
 _CONNECTION_ADVICE: Final = (
     "Check that system. When it works again, each source and target continues with its next attempt."
@@ -55,7 +51,7 @@ class Problem(Struct, frozen=True, kw_only=True):
     """One problem. `routes` are the affected entries of the status. `messages` is the number of messages that it holds
     up, `impact` says that in words. `page` is the text and the address of the link to its details. `cause`
     selects the failed attempts or the held items whose `answer` explains it. `parts` are the components that fail
-    with a connection."""
+    with a connection. `held` counts the held items of each route."""
 
     id: str
     severity: str
@@ -72,14 +68,23 @@ class Problem(Struct, frozen=True, kw_only=True):
     cause: Mapping[str, str] = {}
     answer: Answer | None = None
     parts: tuple[str, ...] = ()
+    held: Mapping[str, int] = {}
+
+    @property
+    def remedies(self) -> list[Remedy]:
+        """The buttons beside the link to `page`. Held items have their actions on that page."""
+        return [] if self.held else list_remedies(self.component, self.reason, self.command)
+
+    @property
+    def page_reason(self) -> str:
+        """The reason keeps a command only if no button replaces it."""
+        return without_commands(self.reason) if self.held else without_remedies(self.reason)
 
     @property
     def needs_shell(self) -> bool:
         """Whether it has a command for which no page has a button."""
-        return bool(self.command) and (
-            self.page == _SYSTEM_PAGE
-            or self.component.startswith(("drift", "format", "guess", "ack", "canary", "connection"))
-        )
+        has_page = self.command == "esb nodes" or (self.page != _SYSTEM_PAGE and self.component != "canary")
+        return bool(self.command) and not (has_page or self.remedies)
 
     @property
     def stops_bus(self) -> bool:
@@ -94,11 +99,15 @@ def list_problems(
     since = {item["name"]: item["first"] for item in failing}
     targets = {f"target.{item['name']}": item for item in status["targets"]}
     routes, groups = _routes_by_component(status), _groups_by_component(held)
-    problems = []
+    problems: list[Problem] = []
+    with_held = set()
     for incident in list_incidents(status):
         problem = _from_incident(incident, routes, since)
-        if found := groups.get((incident.held, incident.component)):
-            problem = _with_held(problem, incident.held, found, routes)
+        if incident.held and incident.component in groups:
+            if incident.component in with_held:
+                continue
+            with_held.add(incident.component)
+            problem = _with_held(problem, groups[incident.component], routes)
         elif incident.component in targets:
             problem = _with_target(problem, targets[incident.component])
         elif incident.parts:
@@ -106,6 +115,24 @@ def list_problems(
             problem = _with_parts(problem, parts, targets)
         problems.append(problem)
     return sorted(_with_unique_ids(problems), key=lambda item: (SEVERITIES.index(item.severity), -item.messages))
+
+
+def list_notes(status: BusStatus) -> list[Problem]:
+    """The information of a status, which needs nobody, in the form of problems."""
+    return [
+        Problem(
+            id=item["component"],
+            severity="info",
+            component=item["component"],
+            title=item["title"],
+            reason=item["reason"],
+            since=None,
+            routes=(),
+            command=item["command"],
+            page=_SYSTEM_PAGE,
+        )
+        for item in status.get("information", ())
+    ]
 
 
 def _with_unique_ids(problems: Sequence[Problem]) -> Iterator[Problem]:
@@ -124,13 +151,13 @@ def _routes_by_component(status: BusStatus) -> dict[str, list[RouteStatus]]:
     )
 
 
-def _groups_by_component(held: Mapping[str, Sequence[GroupJson]]) -> dict[tuple[str, str], list[GroupJson]]:
-    found: dict[tuple[str, str], list[GroupJson]] = {}
+def _groups_by_component(held: Mapping[str, Sequence[GroupJson]]) -> dict[str, list[GroupJson]]:
+    found: dict[str, list[GroupJson]] = {}
     for kind, groups in held.items():
         for group in groups:
             component = f"target.{group['target']}" if group["target"] else f"route.{group['route']}"
             if count := group["count"] - group.get("outdated", 0):
-                found.setdefault((kind, component), []).append({**group, "count": count})
+                found.setdefault(component, []).append({**group, "kind": kind, "count": count})
     return found
 
 
@@ -200,22 +227,21 @@ def _with_target(problem: Problem, target: TargetStatus) -> Problem:
     )
 
 
-def _with_held(
-    problem: Problem, kind: str, groups: Sequence[GroupJson], routes: Mapping[str, Sequence[RouteStatus]]
-) -> Problem:
-    (noun, advice), (scope, _, name) = _HELD[kind], problem.component.partition(".")
+def _with_held(problem: Problem, groups: Sequence[GroupJson], routes: Mapping[str, Sequence[RouteStatus]]) -> Problem:
+    scope, _, name = problem.component.partition(".")
     count, largest = sum(group["count"] for group in groups), max(groups, key=lambda group: group["count"])
-    names = dict.fromkeys(group["route"] for group in groups)
+    by_route = group_pairs((group["route"], group["count"]) for group in groups)
     others = f" (and {format_count(len(groups) - 1, 'other cause')})" if groups[1:] else ""
-    cause = {"kind": kind, "group": largest["group"], "route": largest["route"], "target": name}
+    cause = {"kind": largest["kind"], "group": largest["group"], "route": largest["route"], "target": name}
     return replace(
         problem,
         cause=cause if scope == "target" else {},
-        title=f"{scope.capitalize()} {name} has {format_count(count, noun)}",
+        title=f"{scope.capitalize()} {name} has {format_count(count, 'held item')}",
         reason=largest["reason"] + others,
         since=min(group["first"] for group in groups),
-        routes=[route for name in names for route in routes.get(f"route.{name}", ())],
-        advice=advice.format(them="it" if count == 1 else "them"),
+        routes=[route for name in by_route for route in routes.get(f"route.{name}", ())],
+        held={route: sum(counts) for route, counts in by_route.items()},
+        advice=_HELD_ADVICE.format(them="it" if count == 1 else "them"),
         messages=count,
-        page=("Show it" if count == 1 else "Show them", url("/ui/held", kind, **{scope: name})),
+        page=("Show it" if count == 1 else "Show them", url("/ui/held", **{scope: name})),
     )

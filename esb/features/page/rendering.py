@@ -15,6 +15,7 @@ from urllib.parse import quote, urlencode
 
 from esb.admin.held.body_editing import readable_text
 from esb.features.page import formats
+from esb.features.page.states import show_state
 from esb.hooks import list_features
 from esb.redaction import printable
 
@@ -86,6 +87,7 @@ def _environment() -> jinja2.Environment:
         percent=formats.format_percent,
         size=formats.format_size,
         curve=formats.format_curve,
+        show_state=show_state,
         largest=max,
         printable=printable,
         duration=formats.format_duration,

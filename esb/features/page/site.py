@@ -20,6 +20,7 @@ from esb.errors import EsbError
 from esb.features.page import (
     configuration,
     connections,
+    decisions,
     flow,
     held,
     held_item,
@@ -47,6 +48,9 @@ PAGES: Final = (
     Page("GET", "/ui/connections", connections.list_connections, is_live=True),
     Page("POST", "/ui/connections/{name}/pause", connections.pause),
     Page("POST", "/ui/connections/{name}/resume", connections.resume),
+    Page("POST", "/ui/connections/{name}/probe", connections.probe),
+    Page("GET", "/ui/problems/{kind}", decisions.show_decision),
+    Page("POST", "/ui/problems/{kind}", decisions.decide),
     Page("GET", "/ui/help", help.show_search),
     Page("GET", "/ui/help/{path:.*}", help.show_page),
     Page("GET", "/ui/map", flow.show_flow, is_live=True),
@@ -92,14 +96,16 @@ MENU: Final = (
     MenuEntry("Overview", "/", "overview", rank=10),
     MenuEntry("Routes", "/ui/routes", "route", rank=20, count=Count("routes")),
     MenuEntry("Targets", "/ui/targets", "target", rank=25, count=Count("targets")),
-    MenuEntry("Connections", "/ui/connections", "connection", rank=27),
+    MenuEntry("Connections", "/ui/connections", "connection", rank=27, under="/ui/targets"),
     MenuEntry("Flow", "/ui/map", "map", rank=30, endpoint=("GET", "/graph")),
     MenuEntry("Messages", "/ui/messages", "message", rank=40),
     MenuEntry("Held", "/ui/held", "dead", rank=41, count=Count("held", "attention")),
     MenuEntry("Configuration", "/ui/config", "config", "Change", rank=20, endpoint=("GET", "/config")),
-    MenuEntry("Playground", "/ui/playground", "play", "Change", rank=90, endpoint=("POST", "/playground")),
+    MenuEntry(
+        "Playground", "/ui/playground", "play", "Change", rank=90, endpoint=("POST", "/playground"), under="/ui/config"
+    ),
     MenuEntry("System", "/ui/system", "system", "Bus", rank=10, endpoint=("GET", "/system")),
-    MenuEntry("Audit", "/ui/audit", "audit", "Bus", rank=20, endpoint=("GET", "/actions")),
+    MenuEntry("Audit", "/ui/audit", "audit", "Bus", rank=20, endpoint=("GET", "/actions"), under="/ui/system"),
     MenuEntry("Help", "/ui/help", "help", "Bus", rank=90, is_for_editors=True),
 )
 RETRY_S: Final = 2

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -19,7 +19,7 @@ from esb.features.page.figures import Overview, State
 from esb.features.page.formats import format_count, format_short_number, wrap_address
 from esb.features.page.problems import Problem
 from esb.features.page.ring_layout import Curve, Layout, Pair, Rectangle, lay_out
-from esb.groups import group_by
+from esb.groups import group_by, group_pairs
 from esb.redaction import printable
 
 BUS: Final = System("this bus", "bus", "esb", about="Messages begin or end within the bus.")
@@ -48,6 +48,7 @@ class Bundle(Struct, frozen=True, kw_only=True):
     start: str
     end: str
     count: str
+    """Today's messages. Beside the sign of a problem it counts only those that are held or wait."""
     description: str
     tone: str
     """The tone of a problem, "flowing" or "idle"."""
@@ -83,6 +84,17 @@ def list_routes_at(systems: SystemMap, name: str) -> set[str]:
     return {route for arrow in touching for route in arrow.routes}
 
 
+def label_systems(systems: SystemMap) -> dict[str, str]:
+    """The shown name of each box. A server with one named target has its name, unless another box has that."""
+    labels = {system.name: system.name for system in (*systems.systems, BUS)}
+    targets = group_pairs((use.system, use.target) for route in systems.routes for use in route.uses if use.target)
+    for system in systems.systems:
+        names = set(targets.get(system.name, ()))
+        if system.kind == "server" and len(names) == 1 and names.isdisjoint(labels):
+            labels[system.name] = names.pop()
+    return labels
+
+
 def draw_picture(graph: GraphJson, systems: SystemMap, overview: Overview) -> Picture:
     """The picture with the present states and counts."""
     arrows = bundle_arrows(systems)
@@ -93,15 +105,16 @@ def draw_picture(graph: GraphJson, systems: SystemMap, overview: Overview) -> Pi
     main_ways = _find_main_ways(systems, msgspec.convert(graph["routes"], list[RouteLinks]))
     groups = [end for end in msgspec.convert(graph["systems"], list[End]) if end.members]
     uncounted = {member for group in groups for member in group.members}.union(systems.shared_targets)
+    labels = label_systems(systems)
     bundles = []
     for pair, bundled in arrows.items():
         components = _list_components(bundled, systems, groups)
-        trouble = next((problem.severity for problem in overview.problems if _concerns(problem, pair, components)), "")
+        trouble = _find_delays(pair, components, overview, systems.shared_targets)
         count = _count_deliveries(bundled, overview, uncounted) or _count_messages(bundled, overview, main_ways)
-        bundles.append(_draw_bundle(pair, bundled, overview, layout, count=count, trouble=trouble))
+        bundles.append(_draw_bundle(pair, bundled, overview, layout, labels=labels, count=count, trouble=trouble))
     senders = Counter(arrow.end for arrow in systems.arrows for _ in arrow.last_routes)
     return Picture(
-        boxes=[_draw_box(system, systems, overview, layout) for system in shown],
+        boxes=[_draw_box(system, labels[system.name], systems, overview, layout) for system in shown],
         bundles=bundles,
         height=layout.height,
         most_used=max(senders, key=senders.__getitem__, default=""),
@@ -144,22 +157,24 @@ def _count_messages(arrows: Sequence[Arrow], overview: Overview, main_ways: Coll
     return _Count(sum(row.traffic["today"] for row in counted), is_exact=on_main_ways and not has_unsent)
 
 
-def _draw_box(system: System, systems: SystemMap, overview: Overview, layout: Layout) -> SystemBox:
+def _draw_box(system: System, label: str, systems: SystemMap, overview: Overview, layout: Layout) -> SystemBox:
     routes = format_count(len(list_routes_at(systems, system.name)), "route")
     joins = [join.name for join in systems.joins if join.system == system.name]
     note = f"{system.adapter} · {routes}"
-    facts = [note, *joins, *(server for server in system.servers if server != system.name), system.about]
+    facts = [note, *joins, *(server for server in system.servers if server != label), system.about]
     trouble = _find_trouble(system, systems, overview)
     if trouble is not None:
         note = trouble.word
         facts.insert(0, trouble.word)
     elif len(joins) == 1 and joins[0].startswith("queue "):
         note = joins[0]
+    elif label != system.name:
+        note = system.name
     return SystemBox(
         name=system.name,
-        lines=_wrap_name(printable(system.name)),
+        lines=_wrap_name(printable(label)),
         note=note,
-        description=f"{system.name}: {', '.join(filter(None, facts))}",
+        description=f"{label}: {', '.join(filter(None, facts))}",
         symbol=_SYMBOLS.get(system.kind, "system"),
         tone="" if trouble is None else trouble.tone,
         area=layout.boxes[system.name],
@@ -190,13 +205,20 @@ def _draw_bundle(
     arrows: Sequence[Arrow],
     overview: Overview,
     layout: Layout,
+    *,
+    labels: Mapping[str, str],
     count: _Count,
-    trouble: str,
+    trouble: State | None,
 ) -> Bundle:
     start, end = pair
     routes = sorted({route for arrow in arrows for route in arrow.routes})
     today = count.today
-    word = trouble or ("ok" if overview.status["running"] else "stopped")
+    if trouble is None:
+        word = "ok" if overview.status["running"] else "stopped"
+        shown = State("flowing" if today else "idle", ("" if count.is_exact else "≤") + format_short_number(today))
+    else:
+        word = f"{trouble.tone}, {trouble.word}" if trouble.word else trouble.tone
+        shown = trouble
     only_asks = all(arrow.role in ASKING for arrow in arrows)
     names = ", ".join(routes if len(routes) <= 6 else [*routes[:5], "…"])
     figures = f"{format_count(today, 'message')} today in {format_count(len(routes), 'route')}"
@@ -205,9 +227,9 @@ def _draw_bundle(
     return Bundle(
         start=start,
         end=end,
-        count=("" if count.is_exact else "≤") + format_short_number(today),
-        description=f"{start} {'asks' if only_asks else 'to'} {end}: {word}, {figures} ({names})",
-        tone=trouble or ("flowing" if today else "idle"),
+        count=shown.word,
+        description=f"{labels[start]} {'asks' if only_asks else 'to'} {labels[end]}: {word}, {figures} ({names})",
+        tone=shown.tone,
         width=round(1.1 + math.log10(max(1, today)) / 4, 1),
         only_asks=only_asks,
         curve=layout.curves.get(pair),
@@ -227,11 +249,30 @@ def _list_components(arrows: Sequence[Arrow], systems: SystemMap, groups: Sequen
     return {f"route.{route}" for route in routes} | {f"target.{target}" for target in targets}
 
 
+def _find_delays(pair: Pair, components: Collection[str], overview: Overview, shared: Collection[str]) -> State | None:
+    """The tone of an arrow's worst problem, with the number of messages that are held or wait, if there are any."""
+    problems = [problem for problem in overview.problems if _concerns(problem, pair, components)]
+    if not problems:
+        return None
+    worst = problems[0]
+    if worst.held:
+        held = sum(count for item in problems for route, count in item.held.items() if f"route.{route}" in components)
+        return State(worst.severity, f"{format_short_number(held)} held")
+    targets = [row.target for row in overview.targets if f"target.{row.name}" in components]
+    waiting = sum(target["waiting"] + target.get("in_turn", 0) for target in targets)
+    if not waiting:
+        return State(worst.severity, "")
+    limit = "≤" if any(target["name"] in shared for target in targets) else ""
+    return State(worst.severity, f"{limit}{format_short_number(waiting)} {'waits' if waiting == 1 else 'wait'}")
+
+
 def _concerns(problem: Problem, pair: Pair, components: Collection[str]) -> bool:
     """Whether a problem concerns the arrow with these routes and targets.
 
     The problem of a target does not concern the arrows of its routes to other systems."""
     kind, _, name = problem.component.partition(".")
+    if problem.held and not any(f"route.{route}" in components for route in problem.held):
+        return False
     if any(part in components for part in (problem.component, *problem.parts)):
         return True
     if kind == "target" or (kind == "connection" and name not in pair):

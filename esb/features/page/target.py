@@ -14,10 +14,10 @@ from esb.admin.access.route_scope import ALL_ROUTES
 from esb.admin.messages.backlog import WaitingList
 from esb.admin.monitoring.backlog_forecast import forecast_end
 from esb.admin.monitoring.part_status import TargetStatus
-from esb.admin.operation.targets import Probed, Retried
+from esb.admin.operation.targets import Retried
 from esb.features.page.formats import format_count, format_duration
 from esb.features.page.page_part import list_parts
-from esb.features.page.parts import done, part_url, pause_part, read_part
+from esb.features.page.parts import done, part_url, pause_part, probe_part, read_part
 from esb.features.page.rendering import command
 from esb.features.page.visit import Notice, Visit
 from esb.features.page.waiting_update import read_outdated
@@ -103,12 +103,4 @@ async def retry_now(visit: Visit) -> web.Response:
 
 
 async def probe(visit: Visit) -> web.Response:
-    name = visit.request.match_info["name"]
-    response, line = await visit.post(Probed, "/probe", target=name), command("probe", name)
-    if response["ok"] is None:
-        notice = Notice("info", f"Target {name} cannot be probed.", line, response["said"])
-    elif response["ok"]:
-        notice = Notice("ok", f"Target {name} responds.", line, response["said"])
-    else:
-        notice = Notice("failing", f"The probe of target {name} failed.", line, response["said"])
-    return visit.redirect(part_url("target", name), notice)
+    return await probe_part(visit, "target")

@@ -26,6 +26,7 @@ from esb.engine.store.outbox.file_names import received_name
 from esb.engine.store.records import QUESTION_CLASS
 from esb.features.page.formats import to_seconds
 from esb.features.page.rendering import url
+from esb.features.page.states import name_state, show_state
 from esb.features.page.visit import Refused, Visit
 
 MESSAGES_OF_PAGE: Final = 20
@@ -38,7 +39,6 @@ _VERBS: Final = {
     "waive": "Rule waived",
     "discard": "Discarded",
 }
-_TONES = {"delivered": "ok", "dead": "failing", "dropped": "idle", "superseded": "idle", "split": "ok", "done": "ok"}
 
 
 class Event(Struct, frozen=True, kw_only=True):
@@ -89,8 +89,9 @@ def _message_events(item: TracedMessage) -> Iterator[Event]:
     if item["closed"] and (item["reason"] or item["parts"] or not (item["deliveries"] or item["handed"])):
         rows = format_rows(item)
         detail = "; ".join(filter(None, (rows and f"rows: {rows}", item["reason"])))
-        tone = _TONES.get(item["state"], "attention")
-        yield Event(at=to_seconds(item["closed"]), tone=tone, title=item["state"].capitalize(), detail=detail, **place)
+        tone = show_state(item["state"]).tone
+        title = name_state(item["state"]).capitalize()
+        yield Event(at=to_seconds(item["closed"]), tone=tone, title=title, detail=detail, **place)
     for delivery in item["deliveries"]:
         tag = "write" if delivery.get("writes") else ""  # a node of an earlier version does not say
         yield from _delivery_events(delivery, {**place, "tag": tag})
@@ -118,13 +119,13 @@ def _delivery_events(delivery: DeliveryDetails, origin: Mapping[str, str]) -> It
         yield Event(at=to_seconds(attempt["at"]), tone=tone, title=title, detail=detail, **place | node)
     if delivery["ended"]:
         detail = delivery["note"] if state == "delivered" else delivery["reason"]
-        tone, node = _TONES.get(state, "attention"), {"node": delivery["node"] or place["node"]}
-        yield Event(
-            at=to_seconds(delivery["ended"]), tone=tone, title=state.capitalize(), detail=detail, **place | node
-        )
+        tone = show_state(state).tone
+        title = name_state(state).capitalize()
+        node = {"node": delivery["node"] or place["node"]}
+        yield Event(at=to_seconds(delivery["ended"]), tone=tone, title=title, detail=detail, **place | node)
     else:
         why = delivery["reason"] if delivery["waits"] is None else delivery["waits"]["why"]
-        tone, title = ("attention", "Parked") if state == "parked" else ("waiting", "Waits")
+        tone, title = ("attention", name_state(state).capitalize()) if state == "parked" else ("waiting", "Waits")
         yield Event(at=None, tone=tone, title=title, detail=why, **place)
 
 

@@ -11,7 +11,6 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from esb.admin.monitoring.incidents import STATE_OF_QUEUE
 from esb.features.page.figures import Overview, Rates, Row
 from esb.features.page.formats import format_age, format_duration, format_number, format_percent, to_seconds
 from esb.redaction import printable
@@ -60,7 +59,7 @@ def _age(moment: str | None, now: float) -> str:
     return format_age(moment, now) if moment else "-"
 
 
-_HELD: Final = Column("held", 2, lambda row: format_number(sum(row.held.get(kind, 0) for kind in STATE_OF_QUEUE)))
+_HELD: Final = Column("held", 2, lambda row: format_number(row.held["all"]))
 _STATE: Final = Column("state", 0, lambda row: row.state.word, False)
 _RATES: Final = (
     Column("/min", 1, lambda row: format_number(row.rates.per_minute)),

@@ -18,7 +18,7 @@ from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
 from esb.features.page.rendering import render
-from esb.groups import group_pairs
+from esb.groups import group_by, group_pairs
 
 T = TypeVar("T", bound=Mapping[str, object])
 """The type of the response of an endpoint. A test compares it with that of the handler."""
@@ -106,14 +106,18 @@ class Visit:
             return str(error)[:1].upper() + str(error)[1:]
         return ""
 
-    def list_menu(self) -> dict[str, list[MenuEntry]]:
-        """The entries of the menu for this person, by group. The short menu of an editor has no groups."""
+    def list_menu(self) -> dict[str, list[list[MenuEntry]]]:
+        """The entries of the menu for this person, by group, each followed by the entries under it.
+
+        The short menu of an editor has no groups."""
         sees_routes = self.principal.sees_routes
-        return group_pairs(
-            (entry.group if sees_routes else "", entry)
+        allowed = [
+            entry
             for entry in self._menu
             if (sees_routes or entry.is_for_editors) and not (entry.endpoint and self.refusal(*entry.endpoint))
-        )
+        ]
+        families = group_by(allowed, lambda entry: entry.under or entry.address).values()
+        return group_by(families, lambda family: family[0].group if sees_routes else "")
 
     async def form(self) -> Mapping[str, str]:
         """The text fields of the posted form. Raises BadRequest."""
@@ -169,6 +173,8 @@ class MenuEntry(Struct, frozen=True):
     """The entry is hidden from a person who may not call this method and path."""
     is_for_editors: bool = False
     """A person who sees no route gets the entry too."""
+    under: str = ""
+    """The address of an earlier entry. This one is then a tab on its page, or replaces it where it is hidden."""
 
 
 class Section(Struct, frozen=True):

@@ -234,9 +234,9 @@ def _write_sheet(columns: Sequence[str], rows: Sequence[Sequence[str]], wanted: 
 
 
 def _read_selection(visit: Visit) -> AgainSelection:
-    """The message, route or target in the address."""
+    """The message, route, target or notice in the address."""
     given = visit.request.query
-    query = {name: given[name] for name in ("route", "target") if given.get(name)}
+    query = {name: given[name] for name in ("route", "target", "group") if given.get(name)}
     fields: dict[str, object] = dict(query)
     options = [word for name, value in query.items() for word in (f"--{name}", value)]
     uid = given.get("id", "")

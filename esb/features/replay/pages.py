@@ -145,7 +145,7 @@ PAGE_PART: Final = PagePart(
         Page("POST", "/ui/replays/{name}/stop", stop),
         *again_pages.PAGES,
     ),
-    menu=[MenuEntry("Replays", "/ui/replays", "replay", rank=42)],
+    menu=[MenuEntry("Replays", "/ui/replays", "replay", rank=42, under="/ui/held")],
     target_section=again_pages.show_recent,
     route_facts=again_pages.link_from_route,
     queue_notice=_show_running,

@@ -7,7 +7,7 @@ import secrets
 import shlex
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import redirect_stdout
+from contextlib import redirect_stdout, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
@@ -258,13 +258,16 @@ def _decide(
     if not yes:
         revision = _confirm(file, draft, revision, f"{verb.capitalize()} this change?")
     outcome: Outcome = _call(file, "POST", f"/tables/{verb}", **_name_draft(file, draft, revision), **fields)
-    _report_outcome(outcome, as_json)
+    _report_outcome(file, outcome, as_json)
 
 
-def _report_outcome(outcome: Outcome, as_json: bool) -> None:
+def _report_outcome(file: Path | None, outcome: Outcome, as_json: bool) -> None:
     print_response(outcome, as_json, output.print_outcome)
-    if outcome["state"] == "applied":
-        _suggest("replay", outcome["table"], outcome["change"], "--dry-run")
+    if outcome["state"] == "applied" and not as_json:
+        print_line("done: new messages use the new rows", err=True)
+        with suppress(CommandError):  # the change is applied, also if no hint can be given
+            found: TableHistory = _call(file, "GET", "/tables/history", table=outcome["table"])
+            output.print_question(found, outcome["change"])
 
 
 @_subcommand('apply DRAFT --why "Hamburg has moved" --update')
@@ -344,7 +347,7 @@ def undo(file: Path | None, as_json: bool, **fields: Any) -> None:
 def restore(file: Path | None, as_json: bool, **fields: Any) -> None:
     """Restore the edits that a deployed file lacks. The other rows of the file stay."""
     outcome: Outcome = _call(file, "POST", "/tables/restore", **fields)
-    _report_outcome(outcome, as_json)
+    _report_outcome(file, outcome, as_json)
 
 
 @_subcommand("accept plants.csv")
@@ -353,7 +356,7 @@ def restore(file: Path | None, as_json: bool, **fields: Any) -> None:
 def accept(file: Path | None, as_json: bool, **fields: Any) -> None:
     """Accept a deployed file, and give up the edits that it lacks."""
     outcome: Outcome = _call(file, "POST", "/tables/accept", **fields)
-    _report_outcome(outcome, as_json)
+    _report_outcome(file, outcome, as_json)
 
 
 def _add_follow_up(verb: str, about: str, *options: Callable[[Any], Any]) -> None:

@@ -10,6 +10,7 @@ from esb.cli.output import print_table
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted
 from esb.features.replay.defaults import describe_replaced, describe_unsure
+from esb.features.tables.replaced_rows import replaced_rows_since
 
 if TYPE_CHECKING:
     from esb.features.replay.changed import ChangedList
@@ -136,6 +137,18 @@ def print_outcome(outcome: Outcome) -> None:
         print_line("the draft is discarded")
     print_lines(outcome["notes"])
     print_lines(outcome["warnings"], prefix="! ", err=True)
+
+
+def print_question(response: TableHistory, change: str) -> None:
+    """Names the commands that compare the messages since the replaced rows came into force. They send nothing."""
+    table = response["table"]
+    if table["kind"] == "holidays" or not table["routes"]:
+        return
+    since = replaced_rows_since(response["history"], change)
+    options = f" --since {since}" if since else ""
+    print_line("were the old rows a mistake? Only then, look at the earlier messages:", err=True)
+    for route in table["routes"]:
+        print_line(f"  esb messages replay --route {route}{options} --process-again --diff", err=True)
 
 
 def print_finished(response: Finished) -> None:

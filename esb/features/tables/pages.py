@@ -35,6 +35,8 @@ ROWS_OF_PAGE: Final = 50
 CHANGES_OF_PAGE: Final = 20
 MAX_SEARCHES: Final = 5
 """The tables, or causes, whose missing rows a list shows. Each search plans held messages again."""
+_PREVIEW_KEYS: Final = ("mistake", "earlier", "since", "until", "all", "run")
+"""An address with one of these asks for the messages that went out with the old rows."""
 
 
 def table_of(visit: Visit) -> str:
@@ -152,7 +154,7 @@ async def show_history(visit: Visit) -> web.Response:
 
 
 async def show_affected(visit: Visit) -> web.Response:
-    """Without `change` the last one is meant."""
+    """Without `change` the last one is meant. Delivered messages are compared only on request, or after an undo."""
     found = await visit.get(TableHistory, "/tables/history", table=table_of(visit), limit=MAX_CONTENTS)
     if not found["history"]:
         return visit.redirect(table_url(visit, "history"))
@@ -160,11 +162,20 @@ async def show_affected(visit: Visit) -> web.Response:
     affected = await visit.get(Affected, "/tables/affected", table=table_of(visit), change=change)
     table, delivered = found["table"], Section("")
     may_act = table["may_edit"] or table["may_approve"] or visit.principal.has_role("operator")
-    if table["kind"] != "holidays" and not affected["resends_running"]:
+    is_undo = any(entry["id"] == change and entry["undoes"] for entry in found["history"])
+    is_asked = any(key in visit.request.query for key in _PREVIEW_KEYS)
+    is_mistake = table["kind"] != "holidays" and (is_undo or is_asked)
+    if is_mistake and not affected["resends_running"]:
         since = "" if _includes_earlier(visit) else replaced_rows_since(found["history"], change)
         delivered = await _select_messages(visit, change).render(visit, may_send=may_act, wrong_since=since)
     page = visit.render(
-        "tables/affected.html", table=table, change=change, affected=affected, delivered=delivered, may_act=may_act
+        "tables/affected.html",
+        table=table,
+        change=change,
+        affected=affected,
+        delivered=delivered,
+        may_act=may_act,
+        is_mistake=is_mistake,
     )
     return with_refresh(page, is_running=bool(affected["resends_running"]))
 
@@ -180,7 +191,7 @@ def _select_messages(visit: Visit, change: str) -> AgainSelection:
         endpoint="/tables/process-again",
         fields={"table": table_of(visit), "change": change, "earlier": "1"},  # the page shows and gives the time
         address=table_url(visit, "messages"),
-        query={"change": change, "earlier": "1"} if _includes_earlier(visit) else {"change": change},
+        query={"change": change, "earlier": "1"} if _includes_earlier(visit) else {"change": change, "mistake": "1"},
     )
 
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from itertools import dropwhile
-from typing import cast
+from typing import TYPE_CHECKING, cast
 
-from esb.features.tables.responses import TableChangeJson
+if TYPE_CHECKING:
+    from esb.features.tables.responses import TableChangeJson
 
 
 def replaced_rows_since(history: Sequence[TableChangeJson], change: str) -> str:

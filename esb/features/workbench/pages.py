@@ -62,5 +62,9 @@ def _refuse(status: int, text: str) -> web.Response:
 
 PAGE_PART: Final = PagePart(
     pages=(Page("GET", HOME, show_workbench), Page("GET", HOME + "/messages/{id}", take_message)),
-    menu=[MenuEntry("Workbench", HOME, "route", "Change", rank=80, endpoint=("POST", "/workbench/open"))],
+    menu=[
+        MenuEntry(
+            "Workbench", HOME, "route", "Change", rank=80, endpoint=("POST", "/workbench/open"), under="/ui/config"
+        )
+    ],
 )

@@ -265,7 +265,7 @@ async def test_the_page_is_readable_without_javascript_and_escapes_what_senders_
         await browser.close()
     assert "plant-1" in text
     assert "<b>orders</b>" in text
-    assert "Route orders has 1 parked message" in text
+    assert "Route orders has 1 held item" in text
     assert NAUGHTY in text
     assert foreign == 0
 

@@ -91,7 +91,7 @@ async def test_a_route_shows_its_figures_and_today_begins_at_local_midnight(tmp_
         await send(bus, "orders", body="{")
         assert await read_row(bus, "route-orders") == {
             "Route and owner": "orders Sales IT", "State": "attention", "Today": "4", "Per min": "1", "Last 30 min": "",
-            "Errors": "50 %", "Waiting": "1", "Oldest": "1 min", "Dead": "1", "Quarantined": "1", "Parked": "0",
+            "Errors": "50 %", "Waiting": "1", "Oldest": "1 min", "Held": "2",
             "Last message": "just now",
         }  # fmt: skip
         returns = await read_row(bus, "route-returns")
@@ -163,10 +163,10 @@ async def test_problems_show_cause_start_owner_and_advice_with_the_worst_first(t
     for words in ("Target erp fails", "status 500", "since 2025-06-15 23:50:00 CEST", "1 delivery waits", "orders"):
         assert words in failing
     assert failing.endswith("Open the target esb waiting --target erp")
-    assert dead.startswith("Target erp has 2 dead letters status 422")
+    assert dead.startswith("Target erp has 2 held items status 422")
     assert "returns" in dead
     assert "orders" not in dead
-    assert quarantined.startswith("Route orders has 1 quarantined message not JSON")
+    assert quarantined.startswith("Route orders has 1 held item not JSON")
     assert paused.endswith("esb resume target archive")
 
 
@@ -184,7 +184,7 @@ async def test_a_failing_target_of_a_step_affects_its_route(tmp_path: Path) -> N
 async def test_the_page_that_a_problem_leads_to_shows_it(tmp_path: Path, component: str, path: str) -> None:
     async with open_bus(tmp_path) as bus:
         bus.harness.bus.services.health(component, "down", "it has gone wrong")
-        assert (await read_document(bus)).xpath("//article//a/@href") == [path]
+        assert (await read_document(bus)).xpath("//article//a[1]/@href") == [path]
         assert "it has gone wrong" in await bus.text(path)
 
 

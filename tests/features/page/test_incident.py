@@ -74,7 +74,7 @@ async def find_the_cause_and_pause(tab: Page) -> None:
     await take_screenshots(tab, "incident-problems")
     await tab.locator("#problems").get_by_role("link", name="orders").first.click()
     await expect(tab.get_by_role("heading", level=1)).to_have_text("orders")
-    await tab.locator(".figures").get_by_role("link", name="Dead").click()
+    await tab.locator(".figures").get_by_role("link", name="Held").click()
     await expect(tab.locator(".causes")).to_contain_text("Use version 2, which needs a currency")
     await take_screenshots(tab, "incident-cause")
     await tab.locator(".causes").get_by_role("link", name="erp", exact=True).click()

@@ -19,6 +19,7 @@ from support.users import USERS, bearer, user_section
 from esb.features.page import completion
 from esb.features.page.completion import link_error_codes
 from esb.features.page.help import list_files, read_sections, render_page
+from esb.features.page.page_part import list_menu_entries
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -86,7 +87,17 @@ async def test_the_menu_has_counts_and_only_entries_that_the_person_may_open(bus
             await read(bus, link.get("href"), user)
     assert menus["edda"] == {"Tables", "Drafts", "Help"}
     assert menus["vera"] >= {"Routes 2", "Targets 2", "Alerts", "Held 2", "Help"}
-    assert menus["paula"] - menus["vera"] == {"Playground"}
+    assert "/ui/playground" not in (await read(bus, "/ui/config", "vera")).xpath("//@href")
+
+
+@pytest.mark.slow
+async def test_the_menu_has_at_most_eleven_entries_whose_tabs_lead_to_all_other_pages(bus: PageBus) -> None:
+    menu = (await read(bus, "/", "ada")).xpath("//*[@id='site-menu']/a/@href")
+    assert len(menu) <= 11
+    reached = set(menu)
+    for address in menu:
+        reached.update((await read(bus, address, "ada")).xpath("//nav[@aria-label='Related pages']/a/@href"))
+    assert reached == {entry.address for entry in list_menu_entries()}
 
 
 @pytest.mark.parametrize("path", ["/ui/held/dead", "/ui/routes/orders", "/ui/targets/erp"])

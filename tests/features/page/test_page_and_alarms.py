@@ -92,7 +92,7 @@ async def test_a_browser_signs_in_and_sees_the_worst_problem_first(plant: Harnes
         for words in ("Target erp fails", "500", "esb waiting", "Sales IT", "phone 4711"):
             assert words in first
         assert await page.get_by_role("link", name="Runbook").first.get_attribute("href") == RUNBOOK
-        assert len(others) == 3
+        assert len(others) == 2
         assert await page.locator(".calm, .ok, a[href^=javascript]").count() == 0
         await browser.close()
 

@@ -107,7 +107,7 @@ async def test_each_arrow_has_its_own_state_and_count_also_in_the_saved_file(tmp
         assert picture.xpath("//*[starts-with(@class, 'tally')]/*[1]/text()") == [
             "memory to erp: ok, 1 message today in 1 route (orders)",
             "memory to folder archive: ok, 0 messages today in 2 routes (large, orders)",
-            "memory to folder stock: paused, 1 message today in 1 route (orders)",
+            "memory to folder stock: paused, 1 waits, 1 message today in 1 route (orders)",
         ]
         assert picture.xpath("//*[@class='tally paused']/*[@class='symbol']"), "not by colour alone"
         assert not picture.xpath("//*[local-name()='b']")

@@ -41,7 +41,7 @@ def test_top_and_report_have_the_figures_of_all_workers_and_of_a_stopped_bus(tmp
             bus.post("orders", body)
         block_until(lambda: ["erp", "ok", "2"] in [row[:3] for row in rows()])
         assert bus.json("report")["routes"][0].items() >= {"accepted": 3, "quarantined": 1}.items()
-        assert ["next:", "esb", "quarantine", "list"] in [row[:4] for row in rows()]
+        assert ["next:", "esb", "held", "list"] in [row[:4] for row in rows()]
     assert rows()[0][:2] == ["esb:", "stopped,"]
     assert bus.json("report")["targets"][0]["delivered"] == 2
 

@@ -70,6 +70,7 @@ async def test_a_corrected_row_leads_to_the_repair_of_its_orders_on_all_workers(
         await route_to(tab, "north")
         await send(misrouted, "north")
         await route_to(tab, "south")
+        await tab.get_by_role("link", name="Yes, show the earlier messages").click()
         await expect(tab.locator("#again-missing")).to_contain_text("6 at south")
         await expect(tab.locator("#period")).to_contain_text("1 earlier message differs too")
         await check_accessibility(tab)
@@ -104,7 +105,7 @@ async def test_a_later_edit_of_another_cell_does_not_shorten_the_time_of_the_wro
             await tables.harness.advance(60)
             await tables.change(code="B", **cells)
             await tables.harness.advance(60)
-        response = await tables.client.get("/ui/tables/plants.csv/messages", headers=bearer("edda"))
+        response = await tables.client.get("/ui/tables/plants.csv/messages?mistake=1", headers=bearer("edda"))
         assert html.fromstring(await response.text()).xpath("//*[@id='findings']//tbody//th/text()[1]") == [
             "order 1 ",
             "order 2 ",
@@ -178,6 +179,6 @@ async def test_a_message_leads_to_its_table_and_one_button_also_repairs_what_has
         message = await read("/ui/messages?q=4712")
         assert "/ui/tables/plants.csv/history" in message.xpath("//*[@id='tables']//a/@href")
         await tables.change(code="B", plant="Bern")
-        page = await read("/ui/tables/plants.csv/messages")
+        page = await read("/ui/tables/plants.csv/messages?mistake=1")
         (button,) = page.xpath("//main//button[contains(@class, 'primary')]")
         assert button.text_content().strip() == "Process 2 messages again"

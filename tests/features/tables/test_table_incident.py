@@ -131,9 +131,9 @@ async def test_a_wrong_plant_is_corrected_approved_sent_and_undone(browser: Brow
 
             await follow(edith, "Correct earlier messages")
             await look(edith, "after", "3 deliveries would still go out with the old values")
-            await press(edith, "Update waiting deliveries", "3")
+            await press(edith, "Process again what waits", "3")
             await call(bus, "resume", "target", "erp")
-            await press(edith, "Replay with the new rows", "2")
+            await press(edith, "Try again", "2")
             await until(lambda: len(erp.seen) >= len(DEAD + DEAD + WAITING))
             arrived = sorted((json.loads(item.body) for item in erp.seen[len(DEAD) :]), key=lambda item: item["order"])
             assert arrived == [{"order": order, "plant": 1100} for order in DEAD + WAITING]

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from lxml import html
 from support.table_bus import TableBus, open_table_bus
 from support.users import bearer
 
@@ -59,14 +60,29 @@ async def test_the_page_after_a_change_leads_to_dropped_messages(tables: TableBu
     await tables.change("partners.csv", key="b", to="", drop="closed")
     await tables.order(4712, partner="b")
     await tables.change("partners.csv", key="b", to="wms", drop="")
-    page = await read(tables, "/ui/tables/partners.csv/messages")
+    page = await read(tables, "/ui/tables/partners.csv/messages?mistake=1")
     assert "Process 1 message again" in page
     assert "order 4712" in page
 
 
+async def test_an_edit_ends_with_done_and_only_an_undo_opens_the_earlier_messages(tables: TableBus) -> None:
+    after = "/ui/tables/partners.csv/messages"
+    await tables.order(1, partner="b")
+    applied = await tables.change("partners.csv", key="b", to="erp")
+    page = html.fromstring(await read(tables, after)).find(".//main")
+    assert page.xpath(".//h1/text() | .//h2/text()") == ["Done", "Were the old rows a mistake?"]
+    assert not page.forms and not page.find_class("failing")
+    assert "Process 1 message again" in await read(tables, page.xpath("//*[@id='delivered']//@href")[0])
+
+    await tables.order(2, partner="b")
+    undone = await tables.post("/undo", table="partners.csv", change=applied["change"])
+    await tables.act("/apply", undone["draft"])
+    assert "Process 1 message again" in await read(tables, after)
+
+
 async def test_the_advice_for_one_held_message_is_in_the_singular(tables: TableBus) -> None:
     await tables.order(1, code="X")
-    assert "Correct it or the configuration, then release it." in await read(tables, "/ui/routes/orders", "ada")
+    assert "try again, or discard it." in await read(tables, "/ui/routes/orders", "ada")
 
 
 @pytest.mark.parametrize(("refusals", "end"), [(2, "The replay has sent 2"), (3, "The replay has stopped early")])
@@ -78,7 +94,7 @@ async def test_an_editor_sees_how_the_replay_of_a_change_ends(tables: TableBus, 
     after = "/ui/tables/plants.csv/messages"
     while "The replay is running" in (page := await read(tables, after)):
         assert ">Refresh<" in page
-        assert "Replay with the new rows" not in page
+        assert "Try again" not in page
         await tables.harness.advance(1)
     assert end in page
     assert ">Refresh<" not in page

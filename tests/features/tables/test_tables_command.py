@@ -57,7 +57,10 @@ def test_a_row_is_changed_reviewed_applied_and_undone(bus: CommandBus) -> None:
     assert 'to "erp" -> "wms"' in run(bus, "history partners.csv")
     assert "would be different: 0" in run(bus, f"replay partners.csv {change} --dry-run")
     assert bus.json("tables", "update", "partners.csv", change)["count"] == 0
-    run(bus, f"apply {draft_of(bus, f'undo partners.csv {change}')} --why back --yes")
+    printed = run(bus, f"apply {draft_of(bus, f'undo partners.csv {change}')} --why back --yes")
+    assert "done: new messages use the new rows" in printed and "next:" not in printed
+    hint = printed.partition("were the old rows a mistake?")[2].splitlines()[1]
+    assert bus.json(*hint.split()[1:])["compared"] == 0
     assert file.read_text() == PARTNERS
 
 

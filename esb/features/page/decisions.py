@@ -1,0 +1,78 @@
+"""The page on which a person confirms an action that ends a problem."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, TypedDict
+from uuid import uuid4
+
+from aiohttp import web
+
+from esb.admin.endpoints import list_endpoints
+from esb.admin.request_parsing import BadRequest, NotFound
+from esb.features.page.overview import read_overview
+from esb.features.page.parts import done
+from esb.features.page.remedies import DECISIONS, Decision
+from esb.features.page.rendering import url
+from esb.features.page.visit import Notice, Refused, Visit
+
+
+class _Decided(TypedDict):
+    """The responses of all decisions share this field."""
+
+    next: str
+
+
+def _find_decision(visit: Visit) -> Decision:
+    """Raises NotFound, also for the action of a feature that is not installed."""
+    decision = DECISIONS.get(visit.request.match_info["kind"])
+    if decision is None or all(endpoint.path != decision.path for endpoint in list_endpoints()):
+        raise NotFound("there is no page at this address")
+    return decision
+
+
+async def show_decision(visit: Visit) -> web.Response:
+    return await _render(visit, visit.request.query)
+
+
+async def _render(visit: Visit, typed: Mapping[str, str], **values: Any) -> web.Response:
+    kind = visit.request.match_info["kind"]
+    address = url("/ui/problems", kind, name=typed.get("name"), key=typed.get("key"))
+    overview = await read_overview(visit)
+    problems = [item for item in overview.problems if any(remedy.address == address for remedy in item.remedies)]
+    return visit.render(
+        "decision.html", kind=kind, decision=_find_decision(visit), problems=problems, typed=typed, **values
+    )
+
+
+async def decide(visit: Visit) -> web.Response:
+    """A refusal shows the form again, with what was typed."""
+    decision = _find_decision(visit)
+    form = await visit.form()
+    try:
+        fields = _read_fields(visit.request.match_info["kind"], form)
+        response = await visit.post(_Decided, decision.path, **fields)
+    except (BadRequest, Refused) as error:
+        if isinstance(error, Refused) and error.status not in (400, 404):
+            raise
+        return await _render(visit, form, notice=Notice("failing", f"Nothing was done: {error}."), http_status=400)
+    return visit.redirect("/", done(response, f"{decision.label}: done.", ""))
+
+
+def _read_fields(kind: str, form: Mapping[str, str]) -> dict[str, object]:
+    """The request for the endpoint. Raises BadRequest."""
+    decision = DECISIONS[kind]
+    name = form.get("name", "")
+    value = form.get("value", "").strip()
+    fields: dict[str, object] = {**decision.fields, "reason": form.get("reason", "").strip()}
+    if decision.name_field:
+        fields[decision.name_field] = [name] if kind == "ack" else name
+    if kind == "counter":
+        try:
+            fields["number"] = int(value)
+        except ValueError:
+            raise BadRequest("the next number must be an integer") from None
+    if kind == "source":
+        fields["id"] = uuid4().hex  # all workers and nodes must see one reset
+        fields["values"] = {form["key"]: value} if form.get("key") else {}
+    return fields

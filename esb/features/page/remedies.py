@@ -1,0 +1,144 @@
+"""The buttons that do on the page what a problem advises for a terminal. Pure functions.
+
+The component of a problem decides where it can. Plugins and older nodes give advice only as a command in a text, so
+those commands are translated. A button only opens a page, and nothing is done before the person confirms there."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from msgspec import Struct
+
+from esb.features.page.rendering import url
+
+
+class Remedy(Struct, frozen=True):
+    """A link. It is hidden from a person who may not call the method and path in `endpoint`."""
+
+    label: str
+    address: str
+    endpoint: tuple[str, str] | None = None
+
+
+class Decision(Struct, frozen=True, kw_only=True):
+    """An action that ends a problem. It posts `fields` to `path`, and the name of its subject as `name_field`."""
+
+    label: str
+    effect: str
+    path: str
+    name_field: str = ""
+    fields: Mapping[str, str] = {}
+
+
+_NEW_FOLDER: Final = "Do this only if the folder has moved for good. esb uses it as it is now, and ends a pause."
+DECISIONS: Final = {
+    "notice": Decision(
+        label="Acknowledge",
+        effect="The notice ends, and nothing is sent. If its messages need a repair, process them again first.",
+        path="/resume",
+        name_field="name",
+        fields={"scope": "notice"},
+    ),
+    "restore": Decision(
+        label="Resume the bus",
+        effect="Routes and targets continue. Deliveries that were sent after the backup may be sent a second time.",
+        path="/resume",
+        fields={"scope": "bus"},
+    ),
+    "clock": Decision(
+        label="Accept the time",
+        effect="Check the clock of the machine first. Messages then expire by the new time.",
+        path="/resume",
+        fields={"scope": "clock"},
+    ),
+    "route-folder": Decision(
+        label="Accept the folder", effect=_NEW_FOLDER, path="/resume", name_field="name", fields={"scope": "route"}
+    ),
+    "target-folder": Decision(
+        label="Accept the folder", effect=_NEW_FOLDER, path="/resume", name_field="name", fields={"scope": "target"}
+    ),
+    "drift": Decision(
+        label="Accept as normal",
+        effect="The changes in the messages of this route are not reported again.",
+        path="/quality/agree",
+        name_field="route",
+    ),
+    "ack": Decision(
+        label="Close the interchange",
+        effect="Settle it with the partner first. esb stops reporting it, and does not send it again.",
+        path="/acks/close",
+        name_field="ids",
+    ),
+    "counters": Decision(
+        label="Confirm the counters",
+        effect="All counters continue. First set each one whose next number a partner already has, under System.",
+        path="/counters/confirm",
+    ),
+    "counter": Decision(
+        label="Set the counter",
+        effect="Give a number above the last one that the partner has received.",
+        path="/counters/set",
+        name_field="name",
+    ),
+    "source": Decision(
+        label="Reset the source",
+        effect="The source reads from the new position. An earlier one can repeat messages; a later one skips some.",
+        path="/sources/reset",
+        name_field="name",
+    ),
+}
+_NAME: Final = r"([\w:.-]*\w)"
+_NOTICE: Final = re.compile(rf"esb resume notice {_NAME}")
+_REPLAY: Final = re.compile(rf"esb messages replay --group {_NAME} --(?:process-again|changed)")
+_FOLDER: Final = re.compile(rf"accept that with esb resume (route|target) {_NAME}")
+_RESET: Final = re.compile(rf"esb sources reset(?: \S+ --set {_NAME}=)?")
+_COMMAND_CLAUSE: Final = re.compile(rf"; to (?:acknowledge: {_NOTICE.pattern}|send again: {_REPLAY.pattern})")
+
+
+def list_remedies(component: str, reason: str, command: str) -> list[Remedy]:
+    """The buttons of a problem or a note: first those that look, then those that decide."""
+    return [*_translate_command(command), *_translate_advice(component, reason), *_of_component(component)]
+
+
+def without_remedies(reason: str) -> str:
+    """The reason of a notice without the clauses that its buttons replace."""
+    return _COMMAND_CLAUSE.sub("", reason)
+
+
+def _decide(kind: str, name: str = "", key: str = "") -> Remedy:
+    decision = DECISIONS[kind]
+    return Remedy(f"{decision.label}…", url("/ui/problems", kind, name=name, key=key), ("POST", decision.path))
+
+
+def _of_component(component: str) -> Iterator[Remedy]:
+    kind, _, name = component.partition(".")
+    if kind in ("restore", "clock", "counters", "drift"):
+        yield _decide(kind, name)
+    elif kind == "ack":
+        yield _decide(kind, name.partition(".")[2])
+
+
+def _translate_command(command: str) -> Iterator[Remedy]:
+    match command.split()[1:]:
+        case ["explain" | "trace", uid]:
+            yield Remedy("Open the message", url("/ui/messages", uid))
+        case ["docs", topic]:
+            yield Remedy("Read the manual", url("/ui/help", q=topic))
+        case ["held", "list", "--route" | "--target" as option, name]:
+            yield Remedy("Show the held items", url("/ui/held", **{option.removeprefix("--"): name}))
+        case ["resume", "bus"]:
+            yield _decide("restore")
+
+
+def _translate_advice(component: str, reason: str) -> Iterator[Remedy]:
+    for group in _REPLAY.findall(reason):
+        yield Remedy("Process again", url("/ui/process-again", group=group), ("GET", "/process-again"))
+    for name in _NOTICE.findall(reason):
+        yield _decide("notice", name)
+    for scope, name in _FOLDER.findall(reason):
+        yield _decide(f"{scope}-folder", name)
+    if component.startswith("route."):
+        for key in _RESET.findall(reason):
+            yield _decide("source", component.removeprefix("route."), key)
