@@ -33,6 +33,7 @@ ACTIONS: Final[Mapping[str, tuple[HeldAction, ...]]] = {
     "failed": ("try-again", "correct", "discard"),
     "invalid": ("correct", "try-again", "discard"),
     "replaced": ("discard", "correct", "send-anyway"),
+    "seems-duplicate": ("correct", "send-anyway", "discard"),
     "undecided": ("try-again", "correct", "send-anyway", "discard"),
     "unknown-outcome": ("send-anyway", "discard"),
 }

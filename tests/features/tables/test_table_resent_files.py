@@ -107,6 +107,8 @@ async def test_a_corrected_row_stays_held_and_a_release_of_duplicates_warns(tmp_
         assert "a later file seems to correct it" in str(await tables.change(code="X", plant="Xanten", size="1"))
         await tables.harness.settled()
         assert len(tables.sent()) == 3
+        letters = (await show_held(create_control_bus(tables.bus), ALL))["letters"]
+        assert {item["hold"] for item in letters} == {"seems-corrected", "seems-duplicate"}
         released = await release_held(create_control_bus(tables.bus), ALL)
         assert released["warnings"][1:] == ["items that were held as duplicates, and arrive twice: 2"]
 
