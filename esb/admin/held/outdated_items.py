@@ -63,12 +63,15 @@ def read_outdated(
     }
     guard = guard or NewerValues(config)
     found = guard.find(db, rows, replanned=replanned).values()
-    planned = {item.id: item for item in guard.find_planned(db, plans)}
-    for row, (name, outputs) in plans.items():
-        if name in planned and planned[name].is_needless:
-            planned[name] = planned[name]._replace(is_needless=name not in unfinished)
-        elif any(output.target in guard.targets for output in outputs) and has_mark(db, row, is_message=True):
-            planned[name] = Outdated.of_mark(name)
+    marked = {
+        row
+        for row, (_, outputs) in plans.items()
+        if any(output.target in guard.targets for output in outputs) and has_mark(db, row, is_message=True)
+    }
+    planned = {item.id: item for item in guard.find_planned(db, plans, marked=marked)}
+    for name in unfinished.intersection(planned):
+        if planned[name] != Outdated.of_mark(name):
+            planned[name] = planned[name]._replace(is_needless=False)
     for doubted in guard.find_unknown_order(db, [item.row for item in items if item.is_message]).values():
         if doubted.id not in planned or not planned[doubted.id].is_needless:
             planned[doubted.id] = doubted

@@ -15,6 +15,7 @@ from esb import Reply
 from esb.admin.changes.waiting_update import update_waiting
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held, waive_rule
+from esb.admin.held.outdated_watch import OutdatedWatch
 from esb.admin.operation.topics import replay_subscription
 from esb.config.route_graph import Edge
 from esb.config.ways import Link
@@ -235,6 +236,22 @@ async def test_a_repair_overwrites_a_newer_value_only_if_the_operator_insists(wa
         assert job.prices() == {"A": 1, "B": 1}
         assert await held_items.found(job.store, "dead") == await held_items.found(job.store, "quarantine") == []
         assert await job.store.read(find_broken_rules) == []
+
+
+@pytest.mark.soak(ci_step=3)
+@pytest.mark.parametrize("way", WAYS)
+async def test_a_release_sends_and_counts_only_the_row_that_equals_the_newest_value(way):
+    only_price = """{ set = { "body.id" = "0" } }, { write"""
+    async with open_job(config_text(WAYS[way]).replace("{ write", only_price)) as job:
+        await job.send("1,A,X,1", "2,B,X,1")
+        await job.send("3,A,B,2", "4,B,B,1")
+        await job.correct_codes()
+        await OutdatedWatch(job.harness.bus).check()
+        response = await job.release("quarantine")
+        assert (job.prices(), len(job.erp.bodies)) == ({"A": 2, "B": 1}, 3)
+        if way != "copy" and "topic" not in way:  # there the row itself goes on
+            assert response["released"] == 1
+            assert response.get("outdated", []) == [it.id for it in await held_items.found(job.store, "quarantine")]
 
 
 @pytest.mark.parametrize("way", ["to", "request", "call", "topic"])

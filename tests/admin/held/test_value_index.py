@@ -30,6 +30,7 @@ SQL = 'sql = "sqlite:///shop.db"\ntable = "prices"\nupsert = "sku"'
 OLD = {"sku": "A1", "shop": "north", "n": 1}
 SOUTH = {**OLD, "shop": "south"}
 OTHER = {**OLD, "sku": "B2"}
+NEW = {**OLD, "n": 2}
 
 
 def ordered(target, key):
@@ -97,17 +98,17 @@ async def open_shop(folder, target, *keys):
 
 
 RECORDS = {
-    "same query": (BY_SHOP, OLD, "outdated"),
+    "same query": (BY_SHOP, NEW, "outdated"),
     "other query": (BY_SHOP, SOUTH, "unknown"),
     "other query in another line": (ordered(BY_SHOP, "{body.shop}"), SOUTH, "newer"),
     "other query in the same line": (ordered(BY_SHOP, "{body.sku}"), SOUTH, "unknown"),
     "other header": (PUT + '\nheaders = { Tenant = "{body.shop}" }', SOUTH, "unknown"),
     "other capitals": (SQL, {**OLD, "sku": "a1"}, "unknown"),
-    "PATCH": (PATCH, OLD, "unknown"),
+    "PATCH": (PATCH, NEW, "unknown"),
     "PATCH of other fields": (PATCH, {"sku": "A1", "gross": 1}, "unknown"),
     "other columns": (SQL, {"sku": "A1", "stock": 1}, "newer"),
     "some columns": (SQL, {"sku": "A1", "n": 2}, "unknown"),
-    "one of many rows": (SQL, [OTHER, OLD], "outdated"),
+    "one of many rows": (SQL, [OTHER, NEW], "outdated"),
     "many other rows": (SQL, [OTHER], "newer"),
     "other record in the line": (ordered(SQL, "{body.shop}"), OTHER, "newer"),
     "same record in another line": (ordered(SQL, "{body.shop}"), SOUTH, "outdated"),
@@ -148,14 +149,41 @@ async def test_only_a_write_that_has_arrived_is_a_reason_to_discard(tmp_path):
         await shop.send(OLD, "400", route="asks")
         await shop.watch()
         assert await shop.verdict() == "newer"
-        await shop.send(OLD, "503")
+        await shop.send(NEW, "503")
         assert "overwrites a newer value" in await shop.verdict()
+        await shop.send(OLD)
+        assert await shop.verdict() == "newer"
+
+
+LATER_VALUES = {
+    "back again": (PUT, [NEW, OLD], True),
+    "changed since": (PUT, [OLD, NEW], False),
+    "row in another order": (SQL, [[OTHER, dict(reversed(OLD.items()))]], True),
+    "twice in a list": (SQL, [[OLD, NEW]], False),
+    "PATCH": (PATCH, [OLD], True),
+    "its ID in a header": (PUT + '\nheaders = { Key = "{message.id}" }', [OLD], True),
+}
+
+
+@pytest.mark.parametrize("case", LATER_VALUES)
+async def test_a_write_that_equals_the_newest_value_is_released_and_is_no_problem_before(tmp_path, case):
+    target, later, is_equal = LATER_VALUES[case]
+    async with open_shop(tmp_path, target, OLD_KEY) as shop:
+        await shop.send(OLD, "400")
+        for body in later:
+            await shop.send(body)
+        assert (await shop.verdict() == "newer") == is_equal
+        await shop.watch()
+        assert await shop.count("held WHERE is_outdated") == (target != PATCH)
+        await shop.prune()
+        response = await release_held(create_control_bus(shop.harness.bus), {"kind": "held", "all": True})
+        assert response["released"] == is_equal
 
 
 async def test_a_request_is_a_newer_value_also_after_pruning_and_a_rotation(tmp_path):
     async with open_shop(tmp_path, PUT, OLD_KEY) as shop:
         await shop.send(OLD, "400")
-        await shop.send(OLD, route="asks")
+        await shop.send(NEW, route="asks")
         await shop.prune()
         with closing(sqlite3.connect(next(shop.store.folder.glob("*.db")))) as db:
             assert select_value(db, "SELECT key <> ? FROM newest_value", (value_index.digest("=a1"),))
@@ -224,7 +252,7 @@ async def test_pruning_indexes_large_bodies_in_several_transactions(tmp_path, mo
     monkeypatch.setattr(value_indexing, "PAGE_BYTES", 1)
     async with open_shop(tmp_path, SQL) as shop:
         await shop.send(OLD, "400")
-        for row in (OTHER, OLD, OTHER):
+        for row in (OTHER, NEW, OTHER):
             await shop.send([row])
         await shop.prune()
         assert await shop.verdict() == "outdated"
@@ -269,7 +297,7 @@ async def test_a_value_that_is_pruned_on_a_full_disk_leaves_a_warning(tmp_path, 
 async def test_a_target_that_takes_any_order_gets_its_dead_letter_with_a_warning(tmp_path):
     async with open_shop(tmp_path, PUT + '\norder_by = "none"') as shop:
         await shop.send(OLD, "400")
-        await shop.send(OLD)
+        await shop.send(NEW)
         await shop.watch()
         response = await release_held(create_control_bus(shop.harness.bus), {"kind": "held", "all": True})
         assert response["released"] == 1

@@ -59,7 +59,7 @@ SEALED: Final[Mapping[str, Mapping[str, Sealer]]] = {
     "sent": {"record": sealed},
     "attempt": {"place": sealed, "params": sealed},
     "keyed": {"value": business_key},
-    "newest_value": {"key": indexed, "detail": indexed, "line": indexed, "fields": indexed},
+    "newest_value": {"key": indexed, "detail": indexed, "line": indexed, "fields": indexed, "content": sealed},
     "indexed_delivery": {"key": indexed},
     "file_name": {"name": sealed},
     "ledger": {"sha256": sealed, "answer_body": sealed},

@@ -27,7 +27,7 @@ from esb.engine.store.outbox.facts import IS_NO_SLIP, is_request
 from esb.engine.store.outbox.home_records import read_claims
 from esb.engine.store.outbox.outdated_marks import has_mark, was_overwritten
 from esb.engine.store.outbox.record_keys import RecordKeys, Write
-from esb.engine.store.outbox.rows import unpack_values
+from esb.engine.store.outbox.rows import HELD_STATES, unpack_values
 from esb.engine.store.outbox.transaction import Transaction, iter_deliveries
 from esb.engine.store.outbox.value_index import NEWER, ValueIndex, Verdict
 from esb.engine.store.records import StoredDelivery
@@ -51,6 +51,7 @@ _TO_JUDGE: Final = f"""{_FROM} WHERE d.id {_LISTED} AND {_KEYED}
 AND (d.line IS NULL OR d.state IN ('dead', 'parked') OR ?) ORDER BY d.id"""
 _ORDER_UNKNOWN: Final = f"""SELECT id, uid, route FROM message JOIN message_facts f USING (id)
 WHERE id {_LISTED} AND +state = 'quarantined' AND f.cause = 'order-unknown'"""
+_IS_HELD: Final = f"SELECT state IN {HELD_STATES} FROM message WHERE id = ?"
 _SOURCE: Final = f"SELECT {inherited.SOURCE} FROM message m WHERE id = ?"
 _PRUNED_SINCE: Final = f"""SELECT 1 FROM account WHERE hour >= ? AND book = 'deliveries' AND name = ?
 AND entry = '{PRUNED_PREFIX}delivered' LIMIT 1"""
@@ -143,6 +144,7 @@ class NewerValues:
         age_of = age_reader(db)
         writes: dict[int, list[Write]] = {}
         with_other_keys = set()
+        with_other_content = set()
         for stored in iter_deliveries(db, deliveries):
             own_age = age or age_of(stored.message)
             before = writes[stored.row] = self.records.of_delivery(db, stored, own_age)
@@ -153,6 +155,8 @@ class NewerValues:
                 writes[stored.row] = after or before
                 if [(it.key, it.detail) for it in before] != [(it.key, it.detail) for it in writes[stored.row]]:
                     with_other_keys.add(stored.row)
+                if [it.content for it in before] != [it.content for it in writes[stored.row]]:
+                    with_other_content.add(stored.row)
         self.index.load(db, chain.from_iterable(writes.values()))
         # New deliveries are judged in their order: a newer value behind them in the line is no obstacle.
         behind = set(writes)
@@ -164,6 +168,11 @@ class NewerValues:
             if delivery.state != "delivered" and not is_request(delivery.nr):
                 own = self.records.targets[delivery.target].widen(own)
             verdicts = self.index.judge_loaded(db, own, ignored=behind if are_new else _unless_delivered(delivery))
+            if delivery.state == "delivered" and row in with_other_content:
+                verdicts = _as_correction(verdicts)
+            if _are_equal(verdicts):
+                behind.remove(row)
+                continue
             if delivery.line is not None and not are_new:  # only a request or another line can have passed it
                 verdicts = [verdict if verdict.has_arrived else NEWER for verdict in verdicts]
             finding = _sum_up(_name(delivery), verdicts, is_held=delivery.state != "delivered")
@@ -268,12 +277,18 @@ class NewerValues:
         }
 
     def find_planned(
-        self, db: sqlite3.Connection, plans: Mapping[int, tuple[str, Sequence[Planned]]], *, part: int | None = None
+        self,
+        db: sqlite3.Connection,
+        plans: Mapping[int, tuple[str, Sequence[Planned]]],
+        *,
+        part: int | None = None,
+        marked: Collection[int] = (),
     ) -> list[Outdated]:
         """Returns the outdated ones among messages.
 
         `plans` has, by the row of each, its id and the deliveries that it would get. With `part` they are those of the
-        row with that number, in a part of many rows.
+        row with that number, in a part of many rows. The messages in the rows `marked` have the mark of
+        `outdated_marks.py`, which decides where the index does not.
         """
         age_of = age_reader(db)
         writes: dict[str, list[Write]] = {}
@@ -291,9 +306,18 @@ class NewerValues:
                 else:
                     with_others.add(uid)
         self.index.load(db, chain.from_iterable(writes.values()))
-        verdicts = {uid: self.index.judge_loaded(db, own, ignored=()) for uid, own in writes.items()}
-        findings = [_sum_up(uid, own, is_held=uid not in with_others) for uid, own in verdicts.items()]
-        return [finding for finding in findings if finding]
+        findings = []
+        for row, (uid, _) in plans.items():
+            verdicts = self.index.judge_loaded(db, writes[uid], ignored=())
+            if not select_value(db, _IS_HELD, (row,)):
+                verdicts = _as_correction(verdicts)
+            finding = _sum_up(uid, verdicts, is_held=uid not in with_others)
+            is_decided = finding.is_needless if finding else _are_equal(verdicts)
+            if row in marked and not is_decided:
+                finding = Outdated.of_mark(uid)
+            if finding:
+                findings.append(finding)
+        return findings
 
     def has_later(self, db: sqlite3.Connection, message: int) -> bool:
         """Whether a target that overwrites has a value that came in after this message.
@@ -341,15 +365,28 @@ def _unless_delivered(delivery: Any) -> tuple[int, ...]:
     return () if delivery.state == "delivered" else (delivery.id,)
 
 
+def _are_equal(verdicts: Sequence[Verdict]) -> bool:
+    return bool(verdicts) and all(verdict.is_equal for verdict in verdicts)
+
+
+def _as_correction(verdicts: Sequence[Verdict]) -> list[Verdict]:
+    """Returns the verdicts for the correction of a delivered value, which is left out even if it is equal.
+
+    Otherwise a second run would send the older values that equal those which the first run has corrected.
+    """
+    return [verdict._replace(is_equal=False) for verdict in verdicts]
+
+
 def _sum_up(name: str, verdicts: Sequence[Verdict], *, is_held: bool) -> Outdated | None:
     """Returns the finding for an item whose writes have these verdicts."""
-    certain = [verdict for verdict in verdicts if verdict.kind == "outdated"]
+    replaced = [verdict for verdict in verdicts if verdict.kind == "outdated"]
+    certain = [verdict for verdict in replaced if not verdict.is_equal]
     if certain:
-        is_needless = is_held and len(certain) == len(verdicts)
-        has_arrived = all(verdict.has_arrived for verdict in certain)
+        is_needless = is_held and len(replaced) == len(verdicts)
+        has_arrived = all(verdict.has_arrived for verdict in replaced)
         count = len(verdicts) if all(verdict.kind == "outdated" for verdict in verdicts) else 0
         return Outdated(name, newer=certain[0].newer, is_needless=is_needless, has_arrived=has_arrived, replaced=count)
-    doubts = [verdict for verdict in verdicts if verdict.kind == "unknown"]
+    doubts = [verdict for verdict in verdicts if verdict.kind == "unknown" and not verdict.is_equal]
     if not doubts:
         return None
     strongest = min(doubts, key=lambda verdict: verdict.is_weak)

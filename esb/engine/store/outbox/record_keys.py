@@ -5,10 +5,12 @@ from __future__ import annotations
 import re
 import sqlite3
 import zlib
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from decimal import Decimal
 from functools import cached_property, lru_cache
+from hashlib import blake2b
 from itertools import accumulate, takewhile
 from typing import Any, Final, NamedTuple
 
@@ -16,6 +18,7 @@ import msgspec
 
 from esb.config.model import Config, TargetSpec
 from esb.config.sections.overwrites import (
+    MESSAGE_ID,
     find_overwritten,
     has_key_in_query,
     may_name_many,
@@ -28,7 +31,7 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
 from esb.errors import EsbError
 from esb.expressions import Environment
-from esb.message.delivery_marks import DELETED_KEY, LISTED_KEY, placeholder_key
+from esb.message.delivery_marks import DELETED_KEY, LISTED_KEY, placeholder_key, planned_values
 from esb.message.joined_rows import ANY_KEY, DeliveryRows
 from esb.message.value_rules import key_of
 from esb.plugin.component import ListKey, OverwrittenKey
@@ -65,6 +68,8 @@ class Write(NamedTuple):
     """The value of the target's own `order_by`. Another detail in another line is another record."""
     former_key: str = ""
     """An order key that is not the `key`. Deliveries that cannot be read by this configuration are known by it."""
+    content: str = ""
+    """A digest of all that is written. Empty where that is not known."""
 
 
 class TargetRecords:
@@ -86,6 +91,10 @@ class TargetRecords:
         """Whether a row writes only the columns that it has."""
         self.has_record_lines = spec.overwrites is not None and self.list_key is None
         """Whether the order key of a single write is its `key`."""
+        self._passes_headers = any(
+            getattr(target.options, "pass_headers", ()) or getattr(target.options, "passes_requests", False)
+            for target in (spec, *config.find_targets(spec.members))
+        )
 
     @cached_property
     def _names(self) -> tuple[list[str], list[str]]:
@@ -129,11 +138,17 @@ class TargetRecords:
         order_key: str | None,
         *,
         is_list: bool,
+        whole: bytes | None,
         wanted: Collection[str] = (),
     ) -> list[Write]:
-        """Returns the writes of a body. If they cannot be read, its order key stands for them."""
+        """Returns the writes of a body. If they cannot be read, its order key stands for them.
+
+        `whole` is the body if it is in memory. A file is not read only to compare it.
+        """
         unread = Write(self._spec.name, order_key or ANY_KEY, age)
         writes = None
+        if is_list or self._passes_headers:  # the body is not all that is written
+            whole = None
         if self._is_readable:
             line = (order_key or "") if self._spec.overwrites is None else ""
             blank = Write(
@@ -142,6 +157,7 @@ class TargetRecords:
                 age=age,
                 line="" if line == ANY_KEY else line,
                 former_key="" if unread.key == ANY_KEY else unread.key,
+                content="" if whole is None else _digest_content(self._spell_values(values), whole),
             )
             with suppress(EsbError, OSError):
                 if callable(self._key):
@@ -153,6 +169,13 @@ class TargetRecords:
         if self._spec.is_unordered:  # the order does not matter, so a mere doubt holds nothing
             return [write._replace(line=write.detail) for write in writes if self.is_certain]
         return writes if self.is_certain else [write._replace(detail="") for write in writes]
+
+    def _spell_values(self, values: Mapping[str, str]) -> str:
+        """Returns the placeholders of a write as one text. In a request, the ID of the message is no value."""
+        written = sorted(planned_values(values).items())
+        if "http" in self._spec.traits:
+            written = [(name, value) for name, value in written if name.rpartition(":")[2] != MESSAGE_ID]
+        return repr(written)
 
     def widen(self, writes: list[Write]) -> list[Write]:
         """Returns the writes of a held item, where a PATCH may meet any later one of its record.
@@ -192,7 +215,8 @@ class TargetRecords:
         if of_list and (is_list or not of_list.fields):
             # Each later list outdates all rows of its scopes, also those that it lacks. Its own rows do not.
             scopes = of_list.read_scopes(pieces)
-            return [Write(blank.target, f"={scope}", blank.age[:1], detail=WHOLE_LIST) for scope in scopes]
+            of_any_scope = Write(blank.target, ANY_KEY, blank.age[:1], detail=WHOLE_LIST, content=blank.content)
+            return [of_any_scope._replace(key=f"={scope}") for scope in scopes]
         body = b"".join(pieces)
         if not body:
             return None
@@ -202,9 +226,13 @@ class TargetRecords:
         rows = [(key(row), row, age) for row, age in _list_rows(body, joined, blank.age)]
         if wanted and not of_list:  # the scope of any row may be wanted
             rows = [(own, row, age) for own, row, age in rows if f"={own}" in wanted]
-        return [self._of_row(blank, *row) for row in rows]
+        placeholders = self._spell_values(values)
+        writes = [self._of_row(blank, placeholders, *row) for row in rows]
+        # The index cannot tell which of two rows with one key and one age is the last.
+        counts = Counter((write.key, write.age) for write in writes)
+        return [write if counts[write.key, write.age] == 1 else write._replace(content="") for write in writes]
 
-    def _of_row(self, blank: Write, key: str | None, row: bytes, age: Age) -> Write:
+    def _of_row(self, blank: Write, placeholders: str, key: str | None, row: bytes, age: Age) -> Write:
         scopes = self.list_key.read_scopes([row]) if self.list_key else ()
         scope = f"={min(scopes)}" if scopes else ANY_KEY
         if key is None or f"={key}" == ANY_KEY:
@@ -220,6 +248,7 @@ class TargetRecords:
             columns=columns,
             line=blank.line,
             former_key=blank.former_key,
+            content=_digest_content(placeholders, repr(sorted(cells.items())).encode()),
         )
 
     @cached_property
@@ -258,7 +287,9 @@ class RecordKeys:
         """Returns the writes of a planned delivery. With `is_list` its rows are part of a whole list."""
         if target not in self.targets:
             return []
-        return self.targets[target].list_writes(values, [body], age, order_key, is_list=is_list or LISTED_KEY in values)
+        is_list = is_list or LISTED_KEY in values
+        whole = body or None  # a preview leaves large bodies out
+        return self.targets[target].list_writes(values, [body], age, order_key, is_list=is_list, whole=whole)
 
     def of_delivery(
         self, db: sqlite3.Connection, delivery: StoredDelivery, age: Age, wanted: Collection[str] = ()
@@ -269,10 +300,20 @@ class RecordKeys:
             return []
         is_list = LISTED_KEY in delivery.values
         writes = records.list_writes(
-            delivery.values, _read_body(db, delivery), age, delivery.order_key, is_list=is_list, wanted=wanted
+            delivery.values,
+            _read_body(db, delivery),
+            age,
+            delivery.order_key,
+            is_list=is_list,
+            whole=delivery.content,
+            wanted=wanted,
         )
         left_out = _read_left_out(db, delivery, records.list_key)
         return [write for write in writes if write.key not in left_out]
+
+
+def _digest_content(placeholders: str, body: bytes) -> str:
+    return blake2b(placeholders.encode() + body, digest_size=12).hexdigest()
 
 
 def _read_body(db: sqlite3.Connection, delivery: StoredDelivery) -> Iterable[bytes]:

@@ -18,6 +18,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import lru_cache
 from hashlib import blake2b
 from itertools import takewhile
+from operator import itemgetter
 from typing import Final, Literal, NamedTuple
 from urllib.parse import unquote
 from zlib import crc32
@@ -48,7 +49,7 @@ AND {opened("d.order_key")} <> '{ANY_KEY}')"""
 IS_INDEXED: Final = """EXISTS (SELECT 1 FROM indexed_delivery i WHERE i.delivery = d.id AND i.way <> 'pending'
 AND (i.stamp = :stamp OR NOT EXISTS (SELECT 1 FROM body WHERE id = coalesce(d.edited, d.body))))"""
 IS_PENDING: Final = "d.id IN (SELECT delivery FROM indexed_delivery WHERE way = 'pending')"
-ENTRY_CELLS: Final = "age, delivery, name, detail, line, fields, route"
+ENTRY_CELLS: Final = "age, delivery, name, detail, line, fields, route, content"
 
 _WORD: Final = re.compile(r"\w+")
 _KEYS: Final = "(SELECT value FROM json_each(:keys))"
@@ -83,6 +84,8 @@ class Verdict(NamedTuple):
     """Whether the target has the newer value. One that still waits may fail."""
     is_weak: bool = False
     """Nothing links the later write to this one: its key is forgotten, or is unknown and in another line."""
+    is_equal: bool = False
+    """The newest of the later writes has the same content. So this one is not needed, but overwrites nothing."""
 
 
 NEWER: Final = Verdict("newer")
@@ -99,6 +102,7 @@ class Entry(NamedTuple):
     fields: str
     route: str
     """Empty in the entry that stands for forgotten keys."""
+    content: str = ""
     has_ended: bool = True
 
     @property
@@ -168,12 +172,15 @@ def read_entries(
                 line=digest(write.line),
                 fields=_join_columns(write.columns),
                 route=delivery.route,
+                content=write.content,
                 has_ended=has_ended,
             )
             if write.key != NO_KEY:
                 yield write.key, entry
             if write.scope != ANY_KEY and write.scope not in of_scopes:  # an older list would delete this row
-                of_scopes[write.scope] = entry._replace(age=pack_age(write.age[:1]), detail="", line="", fields="")
+                of_scopes[write.scope] = entry._replace(
+                    age=pack_age(write.age[:1]), detail="", line="", fields="", content=""
+                )
         yield from of_scopes.items()
 
 
@@ -234,6 +241,28 @@ class _TargetValues:
         self._last = 0
 
     def judge(self, db: sqlite3.Connection, write: Write, ignored: Collection[int]) -> Verdict:
+        verdict = self._judge_by_age(db, write, ignored)
+        if verdict is not NEWER and self._equals_newest(db, write, ignored):
+            return verdict._replace(is_equal=True)
+        return verdict
+
+    def _equals_newest(self, db: sqlite3.Connection, write: Write, ignored: Collection[int]) -> bool:
+        """Whether the record has this content, or will have it. Behind an unsure value the next one counts too."""
+        if not write.content:
+            return False
+        is_equal = False
+        for key, entry in sorted(self._list_later(write), key=itemgetter(1), reverse=True):
+            if entry.delivery in ignored or _compare(write, key, entry) == "none":
+                continue
+            fate = _read_fate(db, entry)
+            if fate == "unsent":
+                continue
+            is_equal = entry.content == write.content
+            if not is_equal or fate != "unsure":
+                break
+        return is_equal
+
+    def _judge_by_age(self, db: sqlite3.Connection, write: Write, ignored: Collection[int]) -> Verdict:
         """Returns "outdated" if later writes leave nothing of this one, and "newer" if none can have met it."""
         verdict = NEWER
         left = write.columns
@@ -242,7 +271,7 @@ class _TargetValues:
             effect = "none" if entry.delivery in ignored else _compare(write, key, entry)
             if effect == "none":
                 continue
-            fate = "arrived" if entry.has_ended else select_value(db, _FATE, (entry.delivery,)) or "unsent"
+            fate = _read_fate(db, entry)
             if fate == "unsent":
                 continue
             doubt = _UNKNOWN_KEYS if key == ANY_KEY else f"{entry.name} came later, and may be for the same record"
@@ -306,7 +335,7 @@ class _TargetValues:
         if others:
             self.read_rows.update(dict(others))
             for _, entry in read_entries(db, self._records, dict(others[:1])):
-                self._note(key, entry._replace(detail="", fields="", has_ended=True))
+                self._note(key, entry._replace(detail="", fields="", content="", has_ended=True))
 
     def _read_unindexed(self, db: sqlite3.Connection, since: int, keys: set[str]) -> None:
         last_message = select_value(db, "SELECT coalesce(max(id), 0) FROM message")
@@ -358,6 +387,10 @@ class _TargetValues:
             entries[at - 1] = entry
         else:
             entries.insert(at, entry)
+
+
+def _read_fate(db: sqlite3.Connection, entry: Entry) -> str:
+    return "arrived" if entry.has_ended else select_value(db, _FATE, (entry.delivery,)) or "unsent"
 
 
 def _compare(write: Write, key: str, later: Entry) -> Literal["all", "columns", "maybe", "none"]:

@@ -63,7 +63,8 @@ AND d.message >= :since AND d.target = :target AND d.state = 'delivered' ORDER B
 _STILL_PENDING: Final = f"SELECT delivery FROM indexed_delivery WHERE delivery IN {_ROWS} AND +way = 'pending'"
 _NOTE_SAVED: Final = """INSERT OR REPLACE INTO indexed_delivery (delivery, stamp, way)
 SELECT value, ?, 'values' FROM json_each(?)"""
-_DELETE_REPLACED: Final = """DELETE FROM newest_value WHERE id IN (SELECT iif(old.age <= new.age, old.id, new.id)
+_DELETE_REPLACED: Final = """DELETE FROM newest_value WHERE id IN (
+SELECT iif((old.age, old.delivery) <= (new.age, new.delivery), old.id, new.id)
 FROM newest_value new CROSS JOIN newest_value old USING (target, key, detail, line, fields, route)
 WHERE new.id > ? AND old.id < new.id)"""
 _OF_MESSAGES: Final = f"delivery IN (SELECT id FROM delivery WHERE message IN {_ROWS})"
@@ -183,7 +184,7 @@ def _read_newest(
     """Returns the newest entries of these deliveries. One that only may have arrived proves nothing."""
     newest: dict[tuple[str, ...], tuple[str, Entry]] = {}
     for key, read in read_entries(db, records, states, wanted):
-        entry = read if read.has_ended else read._replace(detail="")
+        entry = read if read.has_ended else read._replace(detail="", content="")
         form = (key, *entry.form)
         newest[form] = max(newest.get(form, (key, entry)), (key, entry))
     return list(newest.values())

@@ -75,6 +75,8 @@ _FORMAT_23: dict[str, str] = {
     "partner": "partners.sql",
 }
 """The scripts of format 23, each by the name of its first table."""
+_ADD_CONTENT = "ALTER TABLE newest_value ADD COLUMN content TEXT NOT NULL DEFAULT '';"
+_WITHOUT_CONTENT = "CREATE TEMP VIEW newest_value AS SELECT *, '' AS content FROM main.newest_value;"
 
 
 def _make_format_23(db: sqlite3.Connection, cipher: Cipher) -> None:
@@ -166,7 +168,7 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection, Cipher], None], ...] = (
     _dirty_fewer_pages,
     _read_sql("turns.sql"),
     _make_format_23,
-    "",  # Format 24 changes no table. Earlier releases ignore the register, and would cross the positions of sources.
+    _ADD_CONTENT,  # Earlier releases also ignore the register, and would cross the positions of sources.
 )
 """MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
 
@@ -242,7 +244,10 @@ def add_stand_ins(db: sqlite3.Connection) -> None:
     """Lets a reading connection run today's queries on a store of an older version. The file is not changed."""
     _add_functions(db, cipher_of(db))
     present = {name for (name,) in db.execute("SELECT name FROM sqlite_schema")}
-    if script := "".join(stand_in for name, stand_in in _STAND_INS.items() if name not in present):
+    script = "".join(stand_in for name, stand_in in _STAND_INS.items() if name not in present)
+    if not db.execute("SELECT 1 FROM pragma_table_info('newest_value') WHERE name = 'content'").fetchall():
+        script += _WITHOUT_CONTENT if "newest_value" in present else _ADD_CONTENT
+    if script:
         db.executescript(f"PRAGMA query_only = 0; PRAGMA temp_store = MEMORY;\n{script}PRAGMA query_only = 1;")
     uid_index.add_stand_ins(db)  # last: a change of `temp_store` deletes all temporary tables
 
