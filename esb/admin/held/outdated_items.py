@@ -72,7 +72,8 @@ def read_outdated(
     for name in unfinished.intersection(planned):
         if planned[name] != Outdated.of_mark(name):
             planned[name] = planned[name]._replace(is_needless=False)
-    for doubted in guard.find_unknown_order(db, [item.row for item in items if item.is_message]).values():
+    messages = [item.row for item in items if item.is_message]
+    for doubted in (guard.find_unknown_order(db, messages) | guard.find_uncorrected(db, messages)).values():
         if doubted.id not in planned or not planned[doubted.id].is_needless:
             planned[doubted.id] = doubted
     return [*found, *planned.values()]

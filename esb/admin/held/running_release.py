@@ -25,7 +25,7 @@ from esb.admin.store.dead_letters import in_whole_batches
 from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.admin.store.released_items import DroppedItem, Watched
 from esb.engine.store.journal_chain import OperatorAction
-from esb.engine.store.outbox.newer_values import HOME_CUT_OFF, NewerValues, Outdated, sort_by_age
+from esb.engine.store.outbox.newer_values import HOME_CUT_OFF, UNCORRECTED, NewerValues, Outdated, sort_by_age
 from esb.engine.store.outbox.outdated_sagas import find_outdated_saga
 from esb.engine.store.outbox.reentry import Item, PlanAgain, Release, Replay, reenter
 
@@ -108,7 +108,7 @@ class RunningRelease:
         self._passed += [
             it
             for it in found.values()
-            if it.is_needless or it.is_weak or it.doubt == HOME_CUT_OFF or not self._keeps_newer
+            if it.is_needless or it.is_weak or it.doubt in (HOME_CUT_OFF, UNCORRECTED) or not self._keeps_newer
         ]
         self._guard.left_alone += needless if self._keeps_newer else ()
         return [item.row for item in messages if not (self._keeps_newer and item.id in needless)]

@@ -24,7 +24,8 @@ from support.released_orders import (
 from support.small_configs import found
 
 from esb.admin.control_bus import create_control_bus
-from esb.admin.held.dead_letter_commands import discard_held
+from esb.admin.held.dead_letter_commands import discard_held, release_held
+from esb.engine.store.journal_chain import OperatorAction
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow
@@ -143,6 +144,55 @@ async def test_a_correction_that_cannot_reach_passed_work_gets_a_warning(text: s
         (warning,) = (await release(bus, uid))["warnings"]
         assert warning.startswith(f"the correction of {uid} does not reach what route:a has split")
         assert counts(bus) == [1, 1, 0]
+
+
+def with_strict(text: str) -> str:
+    return text.replace("[route.r]\n", "[route.r]\nstrict = true\n")
+
+
+@each_way
+@pytest.mark.parametrize("insists", [False, True])
+async def test_strict_holds_passed_work_until_it_is_corrected_too(text: str, insists: bool) -> None:
+    async with open_harness(with_strict(text)) as bus:
+        uid = await refused(bus, WITH_LINES)
+        (part,) = [item.id for item in await held_items.found(bus.bus.store, "quarantine") if item.id != uid]
+        await correct(bus, uid, lines=[{"ref": "A-2"}])
+        for name in (None, part):
+            response = await release(bus, name)
+            assert response["outdated"] == [part]
+            assert response["warnings"][0].startswith(f"{part} lacks the correction of {uid}")
+        assert counts(bus) == [1, 1, 0]
+        if not insists:
+            body = (await held_items.show(bus.bus.store, part)).original.data
+            await held_items.edit(bus.bus.store, part, body + b" ", OperatorAction(what="edit"))
+        await release_held(create_control_bus(bus.bus), {"kind": "held", "ids": [part], "keep_newer": not insists})
+        await bus.settled()
+        assert counts(bus, "confirm") == [2]
+
+
+async def test_strict_holds_the_dead_letter_of_a_group_whose_second_caller_was_corrected() -> None:
+    pair = GROUP_OF_ONE.replace('"1"', '"2"')
+    called = '[route.a]\nfrom = { route = true, reply = "from:confirm" }\nto = ["confirm"]\n'
+    called += f'do = [{{ read = "json" }}, {pair}]'
+    async with open_harness(with_strict(config_text(call("a"))) + called) as bus:
+        bus.targets["confirm"].answer("422")
+        for _ in range(2):
+            uid = (await bus.send("r", json.dumps(ORDER))).id
+        await bus.advance(660)
+        await correct(bus, uid, note="second")
+        response = await release_held(create_control_bus(bus.bus), {"kind": "dead", "all": True})
+        assert (response["released"], len(response["outdated"])) == (0, 1)
+
+
+@each_way
+async def test_strict_releases_work_that_was_passed_on_after_the_correction(text: str) -> None:
+    async with open_harness(with_strict(text).replace(call("a"), f"{CONFIRM}, {call('a')}")) as bus:
+        uid = await refused(bus, WITH_LINES)
+        await correct(bus, uid, note="second", lines=[ORDER])
+        bus.targets["confirm"].forget()
+        bus.targets["confirm"].answer(reply(), "422", reply())
+        await release(bus, uid)
+        assert (await release(bus, None))["released"] == 2
 
 
 async def test_a_caller_and_a_part_with_the_same_correction_need_no_choice() -> None:

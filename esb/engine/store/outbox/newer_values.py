@@ -23,8 +23,9 @@ from esb.engine.store.old_records import HOURLY_HOURS
 from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.accounting import PRUNED_PREFIX, hour_of
 from esb.engine.store.outbox.ages import Age, age_reader, original_of, read_originals
-from esb.engine.store.outbox.facts import IS_NO_SLIP, is_request
+from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_TO_RECIPIENT, is_request
 from esb.engine.store.outbox.home_records import read_claims
+from esb.engine.store.outbox.missed_corrections import MissedCorrections
 from esb.engine.store.outbox.outdated_marks import has_mark, was_overwritten
 from esb.engine.store.outbox.record_keys import RecordKeys, Write
 from esb.engine.store.outbox.rows import HELD_STATES, unpack_values
@@ -39,6 +40,7 @@ from esb.message.joined_rows import ANY_KEY
 
 HOME_MOVED: Final = "the home of its route has moved to another node"
 HOME_CUT_OFF: Final = "its home has accepted other messages while it waited at the broker"
+UNCORRECTED: Final = "its caller was corrected later"
 ANY_ORDER: Final = 'the target has order_by = "none"'
 
 _CELLS: Final = Columns(
@@ -51,6 +53,8 @@ _TO_JUDGE: Final = f"""{_FROM} WHERE d.id {_LISTED} AND {_KEYED}
 AND (d.line IS NULL OR d.state IN ('dead', 'parked') OR ?) ORDER BY d.id"""
 _ORDER_UNKNOWN: Final = f"""SELECT id, uid, route FROM message JOIN message_facts f USING (id)
 WHERE id {_LISTED} AND +state = 'quarantined' AND f.cause = 'order-unknown'"""
+_UNEDITED: Final = f"""{_FROM} WHERE d.id {_LISTED} AND +d.state IN ('dead', 'parked') AND d.edited IS NULL
+AND d.{IS_TO_RECIPIENT}"""
 _IS_HELD: Final = f"SELECT state IN {HELD_STATES} FROM message WHERE id = ?"
 _SOURCE: Final = f"SELECT {inherited.SOURCE} FROM message m WHERE id = ?"
 _PRUNED_SINCE: Final = f"""SELECT 1 FROM account WHERE hour >= ? AND book = 'deliveries' AND name = ?
@@ -85,6 +89,8 @@ class Outdated(NamedTuple):
 
     @property
     def warning(self) -> str:
+        if self.doubt == UNCORRECTED:
+            return f"{self.id} lacks the correction of {self.newer}, its caller: correct it too"
         if self.doubt:
             return f"sending {self.id} may overwrite a newer value: {self.doubt}"
         advice = f"; to keep the newer value, discard {self.id}" if self.is_needless and self.has_arrived else ""
@@ -108,6 +114,7 @@ class NewerValues:
         """The targets that overwrite."""
         self.exact_targets = [name for name, records in self.records.targets.items() if records.replaces]
         """The targets where a key names a record, and a later value replaces an earlier one."""
+        self._is_strict_anywhere = any(map(config.is_strict, config.routes))
         self.left_alone: list[str] = []
         """The ids of the items that `reenter` has not sent."""
 
@@ -188,8 +195,28 @@ class NewerValues:
                 outdated[row] = self._weigh(db, delivery, outdated[row], is_new=are_new)
             if row not in outdated or outdated[row].is_weak:
                 behind.remove(row)
-        left_behind = {} if are_new else self.find_left_behind(db, rows)
-        return left_behind | {row: it for row, it in outdated.items() if not (it.is_weak and row in left_behind)}
+        doubted = {} if are_new else self.find_left_behind(db, rows) | self._find_uncorrected_deliveries(db, rows)
+        return doubted | {row: it for row, it in outdated.items() if not (it.is_weak and row in doubted)}
+
+    def _find_uncorrected_deliveries(self, db: sqlite3.Connection, rows: Sequence[int]) -> dict[int, Outdated]:
+        if not self._is_strict_anywhere:
+            return {}
+        held = list(map(_CELLS.read, db.execute(_UNEDITED, (json.dumps(rows),))))
+        found = self.find_uncorrected(db, [delivery.message for delivery in held])
+        return {it.id: found[it.message]._replace(id=_name(it)) for it in held if it.message in found}
+
+    def find_uncorrected(self, db: sqlite3.Connection, messages: Sequence[int]) -> dict[int, Outdated]:
+        """Returns, by row, the messages that `strict` holds because their caller has a newer content."""
+        if not self._is_strict_anywhere:
+            return {}
+        corrections = MissedCorrections(db, self.records.config)
+        found = {}
+        for row in messages:
+            caller = corrections.find_caller(row)
+            if caller:
+                uid = select_value(db, "SELECT uid FROM message WHERE id = ?", (row,))
+                found[row] = Outdated(id=uid, newer=caller, doubt=UNCORRECTED)
+        return found
 
     def _weigh(self, db: sqlite3.Connection, delivery: Any, finding: Outdated, *, is_new: bool) -> Outdated:
         """Returns the finding with `is_weak`, where holding a right value would cost more than a warning.

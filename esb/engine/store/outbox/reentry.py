@@ -18,7 +18,7 @@ from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import idempotency, joined_counts, ordering, transitions
 from esb.engine.store.outbox.facts import is_request
-from esb.engine.store.outbox.newer_values import NewerValues, Planned
+from esb.engine.store.outbox.newer_values import NewerValues, Outdated, Planned
 from esb.engine.store.outbox.outdated_marks import set_mark
 from esb.engine.store.outbox.outdated_sagas import find_outdated_saga
 from esb.engine.store.outbox.rows import (
@@ -195,20 +195,16 @@ def reenter(
 
     With a `guard` no held item overwrites a newer value, and nothing a later list. Without one the operator insists.
     """
-    guard = guard if guard and guard.targets else None
     outdated = _find_outdated(transaction.db, items, guard) if guard else set()
-    messages = [item.row for item in items if isinstance(item, PlanAgain) and item.waived is None]
-    doubted = guard.find_unknown_order(transaction.db, messages) if guard else {}
+    obstacles = _find_obstacles(transaction.db, items, guard) if guard else {}
     release = 0
-    if guard and any(isinstance(item, PlanAgain | Add) for item in items):
+    if guard and guard.targets and any(isinstance(item, PlanAgain | Add) for item in items):
         release = transaction.numbers.next_delivery()
     results: list[str] = []
     position = act.ahead + 1
     for item in items:
         if isinstance(item, PlanAgain):
-            obstacle = doubted.get(item.row)
-            if guard and obstacle is None and item.waived is None:
-                obstacle = find_outdated_saga(transaction.db, guard, item.row)
+            obstacle = obstacles.get(item.row)
             if guard and obstacle:
                 guard.left_alone.append(obstacle.id)
                 ids = ""
@@ -228,9 +224,20 @@ def reenter(
         results.append(ids)
         if ids:
             position += 1
-    if guard:
+    if guard and guard.targets:
         guard.hold_outdated(transaction, due=[])
     return results
+
+
+def _find_obstacles(db: sqlite3.Connection, items: Sequence[Item], guard: NewerValues) -> dict[int, Outdated]:
+    """Returns the findings for the messages that must stay held, by row."""
+    messages = [item for item in items if isinstance(item, PlanAgain)]
+    obstacles = guard.find_uncorrected(db, [item.row for item in messages])
+    if not guard.targets:
+        return obstacles
+    rows = [item.row for item in messages if item.waived is None]
+    sagas = {row: find_outdated_saga(db, guard, row) for row in rows}
+    return obstacles | {row: saga for row, saga in sagas.items() if saga} | guard.find_unknown_order(db, rows)
 
 
 def _find_outdated(db: sqlite3.Connection, items: Sequence[Item], guard: NewerValues) -> set[int]:

@@ -1,0 +1,61 @@
+"""Finds the parts, groups and handovers of a called route that were made before their caller was corrected.
+
+A correction reaches only the called message. Bodies are numbered in their order, so their rows tell which is older.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Any, Final
+
+from esb.config.model import Config
+from esb.engine.store.records import SUCCESSOR_ORIGINS
+from esb.engine.store.sqlite.selects import Columns
+
+_CELLS: Final = Columns("id, uid, made, parent, route, coalesce(body, 0) AS original, coalesce(edited, 0) AS edit")
+_MESSAGE: Final = f"SELECT {_CELLS} FROM message WHERE id = ?"
+_MEMBERS: Final = f"""SELECT {_CELLS} FROM message JOIN message_facts f USING (id)
+WHERE id BETWEEN :first AND :group AND made <> 'source' AND (id = :first OR f.gathered_into = :uid)"""
+
+
+class MissedCorrections:
+    """Answers for one state of the store. Only `strict` holds such work, because it may not need the correction."""
+
+    def __init__(self, db: sqlite3.Connection, config: Config) -> None:
+        self._db = db
+        self._config = config
+        self._of_groups: dict[int, Any] = {}
+
+    def find_caller(self, row: int) -> str:
+        """Returns the id of the caller whose correction this message lacks, or ""."""
+        message = self._read(row)
+        caller = self._follow(message, passed_body=None)
+        if caller is None:
+            return ""
+        is_strict = self._config.is_strict(caller.route) or self._config.is_strict(message.route)
+        return str(caller.uid) if is_strict else ""
+
+    def _follow(self, message: Any, passed_body: int | None) -> Any:
+        """Returns the corrected caller above a message. `passed_body` is the row of the body that it has passed on."""
+        if message is None:
+            return None
+        if message.made == "call":
+            caller = self._read(message.parent)
+            if caller and passed_body and max(caller.edit, message.edit) > passed_body:
+                return caller
+            return self._follow(caller, passed_body)
+        if message.edit or message.made not in SUCCESSOR_ORIGINS:
+            return None
+        if message.made == "gathered":
+            return self._follow_members(message)
+        return self._follow(self._read(message.parent), message.original)
+
+    def _follow_members(self, group: Any) -> Any:
+        if group.id not in self._of_groups:
+            rows = self._db.execute(_MEMBERS, {"first": group.parent, "group": group.id, "uid": group.uid}).fetchall()
+            callers = (self._follow(member, member.edit or member.original) for member in map(_CELLS.read, rows))
+            self._of_groups[group.id] = next(filter(None, callers), None)
+        return self._of_groups[group.id]
+
+    def _read(self, row: int | None) -> Any:
+        return _CELLS.read(self._db.execute(_MESSAGE, (row,)).fetchone())
