@@ -170,6 +170,8 @@ def _from_incident(
     hit = routes.get(f"route.{route}" if route_of(component) else component, ())
     if kind in ("target", "ack"):
         page = ("Open the target", url("/ui/targets", component.removeprefix("target.")))
+    elif kind == "replay":
+        page = ("Finish or stop it", url("/ui/replays", name))
     elif kind == "deployment":
         page = ("Open the table", url("/ui/tables", name, "history"))
     else:

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     import click
 
     from esb.admin.endpoints import Endpoint
+    from esb.admin.monitoring.status_part import StatusPart
     from esb.cli.cli_part import CliPart
     from esb.features.page.page_part import PagePart
 
@@ -29,6 +30,14 @@ def esb_pages() -> PagePart:
     from esb.features.replay.pages import PAGE_PART
 
     return PAGE_PART
+
+
+@hook
+def esb_status() -> StatusPart:
+    from esb.admin.monitoring.status_part import StatusPart
+    from esb.features.replay.unfinished import list_problems
+
+    return StatusPart(problems=list_problems)
 
 
 @hook

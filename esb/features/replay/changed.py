@@ -192,6 +192,7 @@ async def resend_found(control: ControlBus, request: ResendChanged, change: Chan
     if not ids:
         return {"name": request["name"], "selected": 0, "next": "esb replays list", "warnings": []}
     fields: Any = {name: value for name, value in request.items() if name != "table"}
+    fields["lookup"] = request.get("table")
     return await start_replay(control, fields | _AS_REPLAY | {"ids": ids, "all": True})
 
 

@@ -87,7 +87,7 @@ def show_replay(name: str, file: Path | None, as_json: bool) -> None:
 @config_option
 @json_option
 def stop_replay(name: str, file: Path | None, as_json: bool) -> None:
-    """Stop a replay. Items that were sent are still delivered; the others stay as they are."""
+    """Stop a running or interrupted replay. Items that were sent are still delivered; the others stay as they are."""
     response = _stop(file, name)
     print_with_next(
         response, as_json, lambda found: print_line("stopped" if found["stopped"] else "it had ended before")
@@ -132,7 +132,8 @@ def _print_list(response: ReplayList) -> None:
 
 
 def _print_replay(run: ReplayJson) -> None:
-    print_line(f"{run['name']}  {run['phase']}  {printable(run['command'])} --rate {run['rate']}")
+    rate = "" if "lookup" in run["selection"] else f" --rate {run['rate']}"
+    print_line(f"{run['name']}  {run['phase']}  {printable(run['command'])}{rate}")
     print_line(f"{run['selected']} selected, {run['succeeded']} arrived, {run['left']} left")
     print_progress(run)
 

@@ -33,6 +33,7 @@ from esb.admin.request_parsing import (
     parse_action,
     parse_integer,
     parse_limit,
+    parse_past_time,
     parse_required_selection,
     selection_command,
 )
@@ -47,7 +48,7 @@ from esb.features.replay import records
 from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT
 from esb.features.replay.job import BATCH_ITEMS, Pace, ReplayJob, ReplayWork, Resending, open_planning, read_halts
 from esb.features.replay.recorded_command import read_command
-from esb.features.replay.records import ReplayRun
+from esb.features.replay.records import MAX_RECORDED_IDS, ReplayRun
 from esb.features.replay.requests import PreviewRequest, StartReplayRequest, StopReplayRequest
 from esb.features.replay.trials import (
     TrialJson,
@@ -59,6 +60,7 @@ from esb.features.replay.trials import (
     select_items,
     trial_json,
 )
+from esb.features.replay.unfinished import is_unfinished
 from esb.message.delivery_marks import planned_values
 from esb.plugin.option_types import Duration, Rate
 
@@ -67,8 +69,6 @@ MAX_TRIED: Final = 200
 """Items of one store that a dry run plans; the replay plans each of the others before it sends it."""
 MAX_OUTPUTS: Final = 3
 """Outputs of one item that a dry run shows."""
-MAX_RECORDED_IDS: Final = 50
-"""Ids of a selection that the record of a replay keeps: as many as can be ticked on a page."""
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9-]{0,63}")
 
 
@@ -127,6 +127,7 @@ class ReplayJson(TypedDict):
     name: Identity[str]
     kind: str
     selection: dict[str, object]
+    period: dict[str, object]
     through: str
     rate: str
     actor: str
@@ -146,6 +147,7 @@ class ReplayJson(TypedDict):
     failed: list[FailedItem]
     open: list[OpenItem]
     left: int
+    unfinished: Annotated[bool, any]
     command: Annotated[str, partial(min, key=lambda command: "KEY" in command.split())]
 
 
@@ -257,6 +259,8 @@ async def start_replay(control: ControlBus, request: StartReplayRequest) -> Repl
     unguarded = await warn_of_ways(control, items)
     if items:
         await begin_job(control, run, pace, Resending(control, run, items, keeps_newer(request)))
+    else:
+        await control.access.commit(partial(records.take_over, run=run))
     return {
         "name": name,
         "next": command,
@@ -293,6 +297,7 @@ def new_run(control: ControlBus, request: StartReplayRequest, selected: int, con
         last=now,
         bus_started=bus.started,
         selected=selected,
+        period=_recorded_period(request, now),
     )
 
 
@@ -326,8 +331,19 @@ def _recorded_selection(request: Mapping[str, Any]) -> dict[str, Any]:
         for name in (*SELECTION_OPTIONS, ONLY_ROUTES, "changed", "process_again", "row_key_at", "causes", "declined")
         if request.get(name)
     }
+    if request.get("lookup") and request.get("change"):
+        selection.update(lookup=request["lookup"], change=request["change"])
     ids = request.get("ids") or ()
     return selection | ({"ids": list(ids[:MAX_RECORDED_IDS])} if ids and not request.get("all") else {})
+
+
+def _recorded_period(request: Mapping[str, Any], now: float) -> dict[str, str]:
+    period = {}
+    for name in ("since", "until"):
+        moment = parse_past_time(request.get(name) or None, now=now // 1)  # whole seconds, on which workers agree
+        if moment is not None:
+            period[name] = format_time(moment)
+    return period
 
 
 def _share(bus: Bus, own: int, total: int | None) -> float:
@@ -369,6 +385,7 @@ async def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> 
         "name": run.name,
         "kind": run.kind,
         "selection": selection,
+        "period": dict(run.period),
         "through": run.through,
         "rate": run.rate,
         "actor": run.actor,
@@ -387,6 +404,7 @@ async def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> 
         "too_late": run.too_late,
         "failed": [{"id": item.id, "reason": redactor.redact_text(item.reason)} for item in run.failed],
         "open": [{"id": item.id, "target": item.target} for item in run.open],
-        "left": run.selected - run.replayed - run.had - run.skipped,
+        "left": run.left,
+        "unfinished": await is_unfinished(control, run),
         "command": await control.query(read_command, run, redactor),
     }

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Mapping
-from typing import Final
+from typing import Any, Final
 
 from aiohttp import web
 
@@ -113,8 +113,22 @@ async def list_replays(visit: Visit) -> web.Response:
 
 async def show_replay(visit: Visit) -> web.Response:
     run = await visit.get(ReplayJson, "/replays/{name}", name=visit.request.match_info["name"])
-    selection = HeldSelection(run["kind"], run["selection"]) if run["kind"] in TITLES else None
-    return visit.render("replay/progress.html", run=run, selection=selection)
+    is_of_list = run["kind"] in TITLES and "lookup" not in run["selection"]
+    selection = HeldSelection(run["kind"], run["selection"]) if is_of_list else None
+    return visit.render("replay/progress.html", run=run, selection=selection, rest=_find_rest(run))
+
+
+def _find_rest(run: ReplayJson) -> str:
+    """The address of the preview for the messages that a replay has left; "" if no page selects them."""
+    selection: Mapping[str, Any] = run["selection"]
+    times = run.get("period", {})
+    if "lookup" in selection:
+        earlier = "1" if run["kind"] == "delivered" else ""
+        return url("/ui/tables", selection["lookup"], "messages", change=selection["change"], earlier=earlier, **times)
+    ids = selection.get("ids", [""])
+    if "process_again" not in selection or selection.keys() & {"group", "table"} or len(ids) > 1:
+        return ""
+    return url(again_pages.ADDRESS, id=ids[0], route=selection.get("route"), target=selection.get("target"), **times)
 
 
 async def stop(visit: Visit) -> web.Response:

@@ -30,6 +30,10 @@ def locate_key(db: sqlite3.Connection, ids: Sequence[str], key: str) -> tuple[st
 def read_command(db: sqlite3.Connection, run: ReplayRun, redactor: Redactor) -> str:
     """A key that is not in this store is shown as `KEY`."""
     selection = {"kind": run.kind, **run.selection}
+    if "lookup" in selection and "process_again" not in selection:
+        times = [word for name in ("since", "until") if name in selection for word in (f"--{name}", selection[name])]
+        options = ["--delivered", *times] if run.kind == "delivered" else []
+        return shlex.join(["esb", "tables", "replay", selection["lookup"], selection["change"], *options])
     if "row_key_at" in selection:
         uid, position = selection["row_key_at"]
         selection["ids"] = ["KEY"]

@@ -30,6 +30,8 @@ stores the first one wins."""
 
 MAX_RECORDS: Final = 100
 """Replays that a store remembers."""
+MAX_RECORDED_IDS: Final = 50
+"""Ids of a selection that the record of a replay keeps: as many as can be ticked on a page."""
 
 _OWNER = "replays"
 _STATE = f"SELECT d.state, NOT {IS_LAST_ROUND} FROM delivery d WHERE d.id = ?"
@@ -72,6 +74,52 @@ class ReplayRun(Struct, frozen=True, kw_only=True):
     """Deliveries with a later message of their key: those that were sent, and those that `strict` has left out."""
     failed: tuple[Setback, ...] = ()
     open: tuple[Setback, ...] = ()
+    period: Mapping[str, str] = {}
+    """`since` and `until` of the selection as times in UTC, because `3d` means another time tomorrow."""
+    is_owed: bool = False
+    """No later replay has taken its items over. An earlier release has not noted that, so its replays owe nothing."""
+    continues: bool = False
+    """It has taken over the items of an interrupted replay."""
+
+    @property
+    def left(self) -> int:
+        return self.selected - self.replayed - self.had - self.skipped
+
+    @property
+    def sends_only_changes(self) -> bool:
+        return "changed" in self.selection or "process_again" in self.selection
+
+    def is_interrupted(self, bus_started: float | None) -> bool:
+        """Whether it has ended before it has counted or sent its items, and still owes them."""
+        if not self.is_owed or (self.selected and not self.left):
+            return False
+        if self.phase == "running":
+            return self.bus_started != bus_started
+        return self.phase in ("halted", "interrupted") or (self.continues and self.phase in ("failed", "slow"))
+
+    def covers(self, earlier: ReplayRun) -> bool:
+        """Whether it repeats the earlier replay, or selects more."""
+        if self.kind != earlier.kind and (self.kind != "held" or earlier.kind == "delivered"):
+            return False
+        if "process_again" in earlier.selection and "process_again" not in self.selection:
+            return False
+        return all(self._covers_field(name, earlier) for name in self.selection)
+
+    def _covers_field(self, name: str, earlier: ReplayRun) -> bool:
+        own = self.selection[name]
+        other = earlier.selection.get(name)
+        if name in ("changed", "process_again"):
+            return earlier.sends_only_changes
+        follows_from = {"declined": "causes", "ids": "change"}
+        if own == other or follows_from.get(name) in self.selection:
+            return True
+        if other is None:
+            return False
+        if name == "since":
+            return self.period[name] <= earlier.period[name]
+        if name == "until":
+            return self.period[name] >= earlier.period[name]
+        return isinstance(other, list) and set(own) >= set(other)
 
     @property
     def action(self) -> OperatorAction:
@@ -98,14 +146,24 @@ def begin_run(transaction: Transaction, run: ReplayRun) -> bool:
     """Records a new replay and forgets the oldest that have ended. False when its name is known: nothing changes."""
     if read_run(transaction.db, run.name) is not None:
         return False
+    continues = take_over(transaction, run)
     for old in read_runs(transaction.db)[MAX_RECORDS - 1 :]:
-        if old.phase != "running" or old.bus_started != run.bus_started:
+        is_running = old.phase == "running" and old.bus_started == run.bus_started
+        if not is_running and not old.is_interrupted(run.bus_started):
             cursor_table.delete(transaction.db, _OWNER, old.name)
-    _save(transaction, run)
+    _save(transaction, replace(run, is_owed=True, continues=continues))
     items = "process again" if "process_again" in run.selection else f"{run.selected} {run.kind}"
     why = f"{items} at {run.rate}: {run.action.why}"
     log_action(transaction, replace(run.action, what="start replay", why=why), f"replay {run.name}")
     return True
+
+
+def take_over(transaction: Transaction, run: ReplayRun) -> bool:
+    """Lets a new replay stand for the interrupted ones that it covers. False if there is none."""
+    covered = [old for old in read_runs(transaction.db) if old.is_interrupted(run.bus_started) and run.covers(old)]
+    for old in covered:
+        _save(transaction, replace(old, is_owed=False))
+    return bool(covered)
 
 
 def send_step(
@@ -171,9 +229,12 @@ def end_run(transaction: Transaction, name: str, phase: Phase, note: str = "") -
 
 
 def stop_run(transaction: Transaction, name: str, act: OperatorAction) -> bool:
-    """Ends a replay for a person. False when it has ended before."""
-    if not end_run(transaction, name, "stopped", f"stopped by {act.actor}" if act.actor else ""):
+    """Ends a replay for a person, also an interrupted one. False when it has ended before."""
+    run = read_run(transaction.db, name)
+    if run is None or not (run.phase == "running" or run.is_interrupted(bus_started=None)):
         return False
+    phase = run.phase if run.failed or run.open else "stopped"
+    _save(transaction, replace(run, phase=phase, is_owed=False, note=f"stopped by {act.actor}" if act.actor else ""))
     log_action(transaction, act, f"replay {name}")
     return True
 

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Collection
 from functools import partial
 from operator import attrgetter
-from typing import Final
+from typing import Any, Final
 
 from esb.admin.changes.waiting_report import PARKED, REPLACED, UpdateReport, describe_report
 from esb.admin.changes.waiting_update import compare_all, update_all
@@ -217,9 +217,8 @@ async def replay_affected(control: ControlBus, request: ChangeAction) -> Finishe
     for kind, ids in found.items():
         name = replay_prefix(request["change"]) + secrets.token_hex(4)
         reason = request.get("reason") or f"{table.name} was changed"
-        started = await start_replay(
-            control, {"name": name, "kind": kind, "ids": ids, "actor": actor_of(request), "reason": reason}
-        )
+        fields: Any = {"name": name, "kind": kind, "ids": ids, "actor": actor_of(request), "reason": reason}
+        started = await start_replay(control, fields | {"lookup": table.name, "change": request["change"]})
         count += started["selected"]
         notes.add(f"replay {name} sends {counted(started['selected'], 'item')} again, and stops if one fails")
     return {"count": count, "notes": sorted(notes)}

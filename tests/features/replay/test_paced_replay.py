@@ -17,6 +17,7 @@ from support.merging import merged
 from esb.admin.changes.applying import PlanOutdated
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import discard_held, edit_held, list_held, release_held
+from esb.admin.monitoring.health import list_problems
 from esb.admin.monitoring.journal import list_actions
 from esb.admin.monitoring.status import check_accounting
 from esb.admin.operation.pauses import pause
@@ -24,6 +25,7 @@ from esb.admin.store import message_queries
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.features.replay.again.handlers import process_again
 from esb.features.replay.handlers import preview_replay, show_replay, start_replay, stop_replay
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, write_config
@@ -68,6 +70,9 @@ class Operator:
 
     async def end(self, name: str = "one") -> Any:
         return await self.advance_until(lambda run: run["phase"] != "running", name)
+
+    async def list_unfinished(self) -> list[str]:
+        return [it["reason"] for it in await list_problems(self.control) if it["component"].startswith("replay.")]
 
     @property
     def arrived(self) -> list[int]:
@@ -174,9 +179,38 @@ async def test_after_a_stop_of_the_bus_the_rest_is_still_held_and_goes_out_once(
     async with operate(tmp_path, VirtualClock(first.harness.clock.now() + 1)) as second:
         run = await second.end()
         assert (run["phase"], run["replayed"], run["left"]) == ("interrupted", 1, 2)
+        assert "replay --all --through now" in (await second.list_unfinished())[0]
         assert await second.start("two") == 2
+        assert await second.list_unfinished() == []
         await second.end("two")
         assert (first.arrived, second.arrived) == ([0], [1, 2])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_stopped", [False, True])
+async def test_an_interrupted_repair_is_a_problem_until_it_is_repeated_or_stopped(
+    tmp_path: Path, is_stopped: bool
+) -> None:
+    async with operate(tmp_path) as operator:
+        sent = [await operator.harness.send("orders", json.dumps({"id": number})) for number in range(3)]
+        await operator.harness.settled()
+        await operator.harness.apply_config(MENDED)
+        request = {"route": "orders", "wait": "1000d"}
+        await process_again(operator.control, {**request, "name": "one", "rate": "1/m"})
+        await operator.advance_until(lambda run: run["succeeded"] == 1)
+        await operator.harness.apply_config(MENDED.replace("kg", "g"))
+        await operator.harness.advance(60)
+        assert (await operator.end())["unfinished"]
+        await process_again(operator.control, {**request, "name": "narrower", "ids": [sent[0].id]})
+        await operator.end("narrower")
+        [reason] = await operator.list_unfinished()
+        assert "esb messages replay --route orders --through now --process-again" in reason
+        if is_stopped:
+            assert (await stop_replay(operator.control, {"name": "one"}))["stopped"] == 1
+        else:
+            await process_again(operator.control, {**request, "name": "two"})
+            await operator.end("two")
+        assert await operator.list_unfinished() == []
 
 
 async def test_a_failure_and_a_pause_each_end_a_replay_with_the_reason(tmp_path: Path) -> None:
@@ -190,6 +224,9 @@ async def test_a_failure_and_a_pause_each_end_a_replay_with_the_reason(tmp_path:
         await operator.start("two")
         run = await operator.end("two")
         assert (run["phase"], run["replayed"], run["note"]) == ("halted", 0, "erp accepts nothing now, paused: upgrade")
+        assert len(await operator.list_unfinished()) == 1
+        await discard_held(operator.control, {"kind": "dead", "all": True, "reason": "sent by hand"})
+        assert await operator.list_unfinished() == []
 
 
 async def test_quarantined_messages_that_still_fail_stay_and_the_others_go_out(tmp_path: Path) -> None:

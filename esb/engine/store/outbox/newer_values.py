@@ -55,7 +55,7 @@ _ORDER_UNKNOWN: Final = f"""SELECT id, uid, route FROM message JOIN message_fact
 WHERE id {_LISTED} AND +state = 'quarantined' AND f.cause = 'order-unknown'"""
 _UNEDITED: Final = f"""{_FROM} WHERE d.id {_LISTED} AND +d.state IN ('dead', 'parked') AND d.edited IS NULL
 AND d.{IS_TO_RECIPIENT}"""
-_IS_HELD: Final = f"SELECT state IN {HELD_STATES} FROM message WHERE id = ?"
+_IS_UNSENT: Final = f"SELECT state IN {HELD_STATES} OR state = 'dropped' FROM message WHERE id = ?"
 _SOURCE: Final = f"SELECT {inherited.SOURCE} FROM message m WHERE id = ?"
 _PRUNED_SINCE: Final = f"""SELECT 1 FROM account WHERE hour >= ? AND book = 'deliveries' AND name = ?
 AND entry = '{PRUNED_PREFIX}delivered' LIMIT 1"""
@@ -336,7 +336,7 @@ class NewerValues:
         findings = []
         for row, (uid, _) in plans.items():
             verdicts = self.index.judge_loaded(db, writes[uid], ignored=())
-            if not select_value(db, _IS_HELD, (row,)):
+            if not select_value(db, _IS_UNSENT, (row,)):
                 verdicts = _as_correction(verdicts)
             finding = _sum_up(uid, verdicts, is_held=uid not in with_others)
             is_decided = finding.is_needless if finding else _are_equal(verdicts)

@@ -37,7 +37,7 @@ from esb.redaction import printable
 
 if TYPE_CHECKING:
     from esb.admin.messages.message_view import MessageList
-    from esb.features.replay.handlers import ReplayJson, ReplayStarted
+    from esb.features.replay.handlers import ReplayJson, ReplayList, ReplayStarted
 
 MAX_SHOWN: Final = 20
 MAX_IN_JSON: Final = 10_000
@@ -75,6 +75,8 @@ def run_again(
         _print_preview(preview, is_listed=wrong is not None, has_examples=bool(choices) and not (asks or declines))
     response: dict[str, Any] = {**preview, "next": command if options.diff and preview["ready"] else "esb status"}
     run = _send(config, selection, preview, options) if preview["ready"] and not options.diff else None
+    if run is None and not options.diff:
+        _close_interrupted(config, selection, preview)
     if wrong is not None:
         _write_list(wrong, _read_preview(config, {**fields, "only": "wrong"}, None))
     print_with_next({**response, "replay": run}, as_json, _print_run)
@@ -152,6 +154,15 @@ def _send(config: BusConfig, selection: Mapping[str, Any], preview: AgainPreview
     }
     started: ReplayStarted = call_api(config, "POST", "/process-again", fields, local=False)
     return follow_replay(config, started["name"])
+
+
+def _close_interrupted(config: BusConfig, selection: Mapping[str, Any], preview: AgainPreview) -> None:
+    """Starts a run without work if an interrupted one is in the status, because only a run can take its place."""
+    listed: ReplayList = call_api(config, "GET", "/replays", local=False)
+    if any(run.get("unfinished") for run in listed["replays"]) and not gaps_of(preview).get("absent"):
+        name = secrets.token_hex(6)
+        fields = {**selection, "name": name, "last": preview["last"], "configuration": preview["configuration"]}
+        call_api(config, "POST", "/process-again", fields, local=False)
 
 
 def _write_list(path: Path, preview: AgainPreview) -> None:

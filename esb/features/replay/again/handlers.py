@@ -66,7 +66,7 @@ async def start_again(control: ControlBus, request: ResendChanged, open_change: 
     if fields.get("row_key"):
         fields["row_key_at"] = await control.query(locate_key, fields.get("ids") or (), fields["row_key"])
     if change is not None:
-        del fields["table"]  # in the record of a replay this would be a configuration
+        fields["lookup"] = fields.pop("table")  # in the record of a replay, `table` is a configuration
 
     @asynccontextmanager
     async def open_search() -> AsyncIterator[tuple[Search, Choice]]:
