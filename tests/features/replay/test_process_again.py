@@ -192,8 +192,9 @@ async def test_a_dropped_message_that_is_outdated_at_one_target_does_not_stop_th
     config = CONFIG.replace('memory = "wms"', PUT).replace('["erp"]', '["erp", "wms"]')
     async with open_plant(tmp_path, with_step('{ keep = "body.id > 2", reason = "test" }', config)) as plant:
         await plant.order(1, 2)
-        await plant.apply(config)
-        await plant.order(1)
+        await plant.apply(config.replace('id = "body.id"', 'id = "body.id"\nnote = "default(body.note, 0)"'))
+        await plant.harness.send("orders", '{"id": 1, "note": 1}')
+        await plant.harness.settled()
         await process(plant, runs=1)
         assert await plant.taken("erp", "id") == [1, 1, 2]
         assert await plant.taken("wms", "id") == [1, 2]
