@@ -16,7 +16,7 @@ Moment = str | float
 _TIME_UNITS: Final = (("d", 86400), ("h", 3600), ("min", 60), ("s", 1))
 _SHELL_ADVICE: Final = re.compile(
     r"""[.;:]\ [^.;:]*?
-    (?:\besb\ (?:held|dead|parked|quarantine|trace)\ |--(?:overwrite|keep-answers|send-changed|from-start)\b)
+    (?:\besb\ (?:held|dead|parked|quarantine|trace)\b|--(?:overwrite|keep-answers|send-changed|from-start|target)\b)
     [^;]*""",
     re.VERBOSE,
 )

@@ -92,7 +92,8 @@ async def needs_consent(visit: Visit, selection: HeldSelection, *, as_stored: bo
     """Whether a replay of these items would pass a doubt, as Send anyway does. A newer value is guarded in any case."""
     found = await visit.get(HeldList, "/held/{kind}", **selection.parameters, limit=MAX_SHOWN, answers="1")
     members: list[GroupJson | HeldRow] = [*found["groups"], *found["deliveries"], *found["messages"]]
-    if as_stored and any(item.get("hold") == "doubted" and item["target"] for item in members):
+    doubted = [item for item in members if item.get("hold") == "doubted" and item["target"]]
+    if any(as_stored or item.get("edited") for item in doubted):
         return True
     holds = {item.get("hold", "") for item in members} - OVERWRITING_HOLDS
     return any("try-again" not in list_actions(hold) for hold in holds)

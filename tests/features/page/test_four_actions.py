@@ -123,6 +123,15 @@ async def test_send_anyway_passes_a_doubt_and_journals_the_reason(browser: Brows
             assert f"checked the {name}" in await bus.text("/ui/audit")
 
 
+async def test_a_file_with_too_many_bad_rows_is_sent_anyway(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG.replace('split = "rows"', 'split = "rows", max_bad = 0'), FILES) as bus:
+        file = await send(bus, "rows", "sku,n\nA,5\nB,x\n")
+        assert 'name="rule" value="max_bad"' in await bus.text("/ui/held")
+        await bus.client.post("/ui/held/held/send-anyway", data={"ids": file, "rule": "max_bad", "reason": "urgent"})
+        await bus.harness.settled()
+        assert len(bus.harness.targets["erp"].bodies) == 1
+
+
 async def test_a_body_that_is_no_text_is_corrected_as_a_file_by_those_who_may(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG + USERS, FILES) as bus:
         bus.harness.targets["erp"].answer("422")

@@ -45,7 +45,8 @@ async def test_a_release_on_the_page_asks_for_a_changed_write(tmp_path: Path, ch
         refused = await (await bus.client.post("/ui/held/quarantine/release", data=form)).text()
         assert "0 sent, 1 not" in refused
         await bus.client.post(
-            "/ui/held/quarantine/release", data={**form, "choice": choice, "writes": create.received[0].id}
+            "/ui/held/quarantine/send-anyway",
+            data={**form, "reason": "agreed", "choice": choice, "writes": create.received[0].id},
         )
         await bus.harness.settled()
         assert (len(create.received), len(bus.harness.targets["out"].received)) == (writes, 1)
