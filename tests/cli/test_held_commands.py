@@ -98,7 +98,7 @@ def test_one_command_finds_and_repairs_all_kinds(tmp_path: Path, workers: str) -
         assert sorted(shown) == sorted([*dead, *invalid, parked])
         assert shop.call("held", "export", invalid[0]).stdout == '{"total": 7}'
         waived = shop.call("held", "waive", invalid[1], "--rule", "body.total", "--why", "agreed")
-        assert (waived.exit_code, waived.stdout[:8], waived.stderr) == (1, "1 waived", "1 dead again\n")
+        assert (waived.exit_code, waived.stdout[:8], waived.stderr) == (1, "1 waived", "1 held again\n")
         block_until(lambda: count_kinds()["dead"] == 3)
 
     assert shop.call("held", "--route", "picky", "discard", "--all", "--why", "test").exit_code == 2
@@ -126,10 +126,11 @@ def test_a_dead_delivery_is_shown_with_all_that_is_known_of_it(shop: Shop) -> No
     text = shop.call("dead", "show", name)
     for words in (
         '{"total": 2}', '{"total":4}', "step: deliver, class: permanent, D471 at target.strict", shown["table"][:12],
-        "  1. ", f"next: the target rejected it: fix the configuration, then esb held replay {name} --through now --diff; "
-        f"or correct the message: esb held edit {name} FILE, then esb held release {name}",
+        "  1. ", f"next: correct it: esb held edit {name} FILE; or fix the configuration, then esb held replay",
     ):  # fmt: skip
         assert words in text.output
+    preview = shlex.split(shown["next"].split(";")[1].partition("esb ")[2])
+    assert [item["id"] for item in shop.json(*preview)["deliveries"]] == [name]
 
 
 def test_an_edit_is_noted_and_keeps_the_original(shop: Shop, tmp_path: Path) -> None:
@@ -157,7 +158,7 @@ def test_a_quarantined_message_shows_what_it_was_at_the_step_that_failed_r20(sho
     assert shown["original"]["text"] == '{"total": 7}'
     assert json.loads(shown["failing"]["text"]) == {"total": 14}
     assert shown["errors"][0]["place"] == "body.total"
-    assert shown["next"].startswith(f"esb held edit {name} FILE")
+    assert shown["next"].startswith(f"correct it: esb held edit {name} FILE")
     broken = shop.send("checked", "{")
     (shown,) = shop.json("quarantine", "show", broken)["letters"]
     assert (shown["step"], shown["class"], shown["failing"]["text"]) == ("read", "decode", "{")
@@ -305,7 +306,7 @@ def test_the_suggested_commands_for_bad_data_waive_or_release_it(shop: Shop, tmp
     name = shop.send("checked", '{"total": 7}')
     output = shop.call("quarantine", "show", name)
     assert output.stderr.endswith(
-        f"; or accept it as it is: esb held waive {name} --rule body.total --why REASON (each with {shop.option})\n"
+        f"; or send it anyway: esb held waive {name} --rule body.total --why REASON (each with {shop.option})\n"
     )
     (tmp_path / "mended.json").write_text('{"total": 5}')
     assert shop.call("quarantine", "edit", name, str(tmp_path / "mended.json"), "--why", "a slip").exit_code == 0

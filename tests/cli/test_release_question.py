@@ -84,7 +84,7 @@ def test_a_message_that_is_quarantined_again_is_not_called_released(monkeypatch:
     result = CliRunner().invoke(esb, ["held", "release", "m"])
     assert result.exit_code == 1
     assert "! m: it has kept an answer" in result.output
-    assert "1 quarantined again" in result.output
+    assert "1 held again" in result.output
     assert "released" not in result.output
 
 
@@ -102,7 +102,7 @@ def test_only_esb_held_fails_for_an_item_that_is_held_again(monkeypatch, command
     for module in (release, dead_letters):
         monkeypatch.setattr(module, "call_api", lambda *given: response)
     result = CliRunner().invoke(esb, [*command.split(), "m"])
-    assert (result.exit_code, "1 dead again" in result.stderr) == (code, True)
+    assert (result.exit_code, f"1 {'held' if code else 'dead'} again" in result.stderr) == (code, True)
 
 
 OUTDATED = {"released": 0, "outdated": ["m"], "next": "esb status"}
@@ -115,7 +115,7 @@ def test_the_flag_overwrite_insists_and_the_last_line_counts_all_that_stay(monke
 
     monkeypatch.setattr(release, "call_api", call_api)
     result = CliRunner().invoke(esb, ["held", "release", "--all"])
-    assert (result.exit_code, result.stderr[:26]) == (1, "1 dead again; 1 left alone")
+    assert (result.exit_code, result.stderr[:26]) == (1, "1 held again; 1 left alone")
     assert CliRunner().invoke(esb, ["held", "release", "--all", "--overwrite"]).exit_code == 0
 
 

@@ -23,10 +23,10 @@ ACTIONS: Final[Mapping[str, tuple[HeldAction, ...]]] = {
     "rejected": ("correct", "try-again", "discard"),
     "resembled": ("correct", "try-again", "discard"),
     "seems-corrected": ("send-anyway", "correct", "discard"),
-    "unconfirmed": ("send-anyway", "discard"),
+    "unconfirmed": ("discard", "send-anyway"),
     "undeleted": ("try-again", "discard"),
     "unstored": ("discard",),
-    "whole-list": ("try-again", "discard"),
+    "whole-list": ("discard", "try-again"),
     # Other facts.
     "broken-rule": ("correct", "try-again", "send-anyway", "discard"),
     "changed-write": ("send-anyway", "correct", "discard"),

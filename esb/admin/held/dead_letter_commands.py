@@ -18,7 +18,7 @@ from esb.admin.api.merge_rules import Cursors, NewestFirst, OldestFirst, SortedB
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.actions import OVERWRITING_HOLDS
 from esb.admin.held.body_editing import apply_edit, fingerprint
-from esb.admin.held.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails, HeldDetails
+from esb.admin.held.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails, HeldDetails, describe_next_step
 from esb.admin.held.failing_step import replay_to_failure
 from esb.admin.held.key_conflicts import describe_conflict
 from esb.admin.held.outdated_items import LIST_DEPTH, find_outdated
@@ -217,6 +217,8 @@ async def show_held(control: ControlBus, request: HeldDetailsRequest) -> HeldPag
             details["hold"] = "changed-write"
         if preview["changed"]:
             details["waivable"] = ""  # a waiver cannot make the choice
+    for details in items:
+        details["next"] = describe_next_step(details)
     is_last = selection.ids or len(rows) < limit
     cursor = None if is_last else format_cursor(node, dead_letter_queries.last_rows(rows, after))
     return {"letters": items, "after": cursor, "next": items[0]["next"] if items else "esb held list"}

@@ -12,7 +12,7 @@ from esb.admin.access.redactor import Redactor
 from esb.admin.held.actions import list_actions, name_hold
 from esb.admin.held.release_preview import ReleasePreview
 from esb.admin.held.row_editing import CsvForm
-from esb.admin.messages.next_steps import dead_letter_next_step, error_class_of
+from esb.admin.messages.next_steps import HeldFacts, error_class_of, held_next_step
 from esb.admin.serializers import (
     AttemptJson,
     BodyJson,
@@ -53,7 +53,7 @@ NamedEncoding = Callable[[str, str], str]
 ErrorClass = TypedDict("ErrorClass", {"class": str})
 
 
-class FailureJson(ErrorClass, WithNext):
+class FailureJson(ErrorClass):
     kind: str
     step: str
     code: str
@@ -94,7 +94,8 @@ class ConflictJson(TypedDict):
     differences: list[str]
 
 
-class HeldDetails(HeldItemJson, FailureJson, VersionsJson, EditNote):
+class HeldDetails(HeldItemJson, FailureJson, VersionsJson, EditNote, WithNext):
+    is_edit_untried: bool
     encoding: str
     csv: CsvForm | None
     warning: str
@@ -128,18 +129,19 @@ class DeadLetterDetails(Struct, frozen=True):
         edit = None if record.edited is None else await self._read_last_edit(item)
         content = await self._read_versions(record, edit)
         redactor = (await redactor.with_stored(self.access, record.journey, content.original)).with_body(content.edited)
-        edited = edit is not None and edit.at > _last_failure_time(record)
         return {
             **dead_letter_json(record.letter, redactor),
-            **self._describe_failure(record, redactor, edited=edited),
+            **self._describe_failure(record, redactor),
             **await _redact_versions(content, record, cut, redactor),
             **_describe_edit(edit),
+            "is_edit_untried": edit is not None and edit.at > _last_failure_time(record),
             "encoding": self.named_encoding(item.route, item.target),
             "csv": None if item.target else self.csv_form(item.route),
             "warning": "",
             "corrected": "",
             "conflict": None,
             "release": None,
+            "next": "",
         }
 
     async def read_hold(self, name: str, outdated: Outdated | None = None) -> HoldJson:
@@ -203,7 +205,7 @@ class DeadLetterDetails(Struct, frozen=True):
             return None if body is None else await self.access.read_body(body.data, body.file)
         return None
 
-    def _describe_failure(self, record: DeadLetterRecord, redactor: Redactor, *, edited: bool) -> FailureJson:
+    def _describe_failure(self, record: DeadLetterRecord, redactor: Redactor) -> FailureJson:
         letter, journey = record.letter, record.journey
         values = planned_values(record.values)
         rules = [rule_name(error["message"], error.get("place", "")) for error in record.errors]
@@ -225,7 +227,6 @@ class DeadLetterDetails(Struct, frozen=True):
             "values": redactor.with_placeholders(values).redact_fields(values),
             "history": [attempt_json(item, redactor) for item in record.attempts or record.call_attempts],
             "failed_calls": list(record.failed_calls),
-            "next": dead_letter_next_step(record, edited=edited),
         }
 
 
@@ -248,6 +249,21 @@ def _describe_hold(record: DeadLetterRecord, outdated: Outdated | None, route: R
         uncertain = "outdated" if "try-again" in list_actions(hold) else "order-unknown"
         hold = "replaced" if is_certain else uncertain
     return {"hold": hold, "waivable": rule}
+
+
+def describe_next_step(details: HeldDetails) -> str:
+    """The next step for an item whose hold is known."""
+    facts = HeldFacts(
+        id=details["id"],
+        hold=details.get("hold", ""),
+        route=details["route"],
+        target=details["target"],
+        group=details["group"],
+        error_class=details["class"],
+        rule=details.get("waivable", ""),
+        is_corrected=details["is_edit_untried"],
+    )
+    return held_next_step(facts)
 
 
 def _last_failure_time(record: DeadLetterRecord) -> float:

@@ -1,14 +1,18 @@
-"""The next step for a person about a message or a delivery: one sentence with the commands to type. Pure functions."""
+"""The next step for a person about a message or a delivery: one sentence with the commands to type. Pure functions.
+
+`esb.admin.held.actions` decides which actions are offered, and in which order. This module only words them.
+"""
 
 from __future__ import annotations
 
 import shlex
 
+from msgspec import Struct
+
+from esb.admin.held.actions import OVERWRITING_HOLDS, HeldAction, list_actions, name_hold
 from esb.admin.store.dead_letter_queries import DeadLetterRecord
-from esb.config.contracts.waivers import FINDING_CODES, broken_rules
-from esb.engine.store.journeys import Journey
+from esb.engine.store.journeys import DeliveryRow, Journey
 from esb.engine.store.outbox.rows import HELD_STATES
-from esb.message.causes import Cause
 
 _CLASS_OF_CODE = {
     "M21": "decode",
@@ -22,6 +26,53 @@ _CLASS_OF_CODE = {
     "M295": "poison",
 }
 """The error class of a message whose planning failed, by the beginning of its code."""
+
+_REMEDIES = {
+    "no-case": "add a case to route {route}",
+    "no-target": "add the target {target} again",
+    "resembled": "compare it with the later file; if its rows have not arrived, remove the cause",
+    "undecided": "remove the cause that its reason names",
+    "undeleted": "remove what refers to the row",
+    "whole-list": "if the fault is in the table, fix that",
+    "auth": "correct the login of {target} (esb probe {target} tests it)",
+    "fault": "fix the plugin (the log has its traceback)",
+    "throttled": "wait until {target} works again (esb probe {target} tests it)",
+    "timeout": "fix the step's plugin or the configuration",
+    "transient": "wait until {target} works again (esb probe {target} tests it)",
+    "unknown": "check that {target} has not received it",
+    "failed": "remove the cause",
+}
+"""The step before another try, by the hold or by the error class."""
+_INTRODUCTIONS = {
+    ("send-anyway", "changed-write"): "choose between the old and the changed requests (esb docs M356):",
+    ("send-anyway", "order-unknown"): "if the target has no newer value:",
+    ("send-anyway", "outdated"): "if the target has no newer value:",
+    ("send-anyway", "replaced"): "to overwrite the newer value:",
+    ("send-anyway", "seems-corrected"): "compare it with the other file; if its rows have not arrived:",
+    ("send-anyway", "unconfirmed"): "to delete the rows that the list lacks:",
+    ("send-anyway", "unknown-outcome"): "if {target} has not received it:",
+    ("discard", "unconfirmed"): "to keep the rows of the table:",
+    ("discard", "undeleted"): "to keep the row, send it in the next list, then",
+    ("discard", "unknown-outcome"): "if it has:",
+    ("discard", "unstored"): "check whether {target} has received it, then",
+    ("discard", "whole-list"): "send the corrected list, then",
+}
+"""The words before a command, where the name of the action says too little."""
+_REPLANNED_HOLDS = ("doubted", "outdated", "rejected")
+"""A release would send the stored output of such a delivery, so another try needs a replay."""
+
+
+class HeldFacts(Struct, frozen=True, kw_only=True):
+    """A message has no `target`. `rule` can be waived. `is_corrected` means that it was edited since it failed."""
+
+    id: str
+    hold: str
+    route: str
+    target: str = ""
+    group: str = ""
+    error_class: str = ""
+    rule: str = ""
+    is_corrected: bool = False
 
 
 def error_class_of(record: DeadLetterRecord) -> str:
@@ -41,83 +92,68 @@ def class_of_code(code: str) -> str:
     return _CLASS_OF_CODE.get(code) or _CLASS_OF_CODE.get(code[:3]) or ("invalid" if code else "")
 
 
-def dead_letter_next_step(record: DeadLetterRecord, *, edited: bool = False) -> str:
-    """The next step for one dead letter. `edited` says that a person has edited it since it failed."""
-    letter = record.letter
-    if edited:
-        return f"esb held release {letter.id}"
-    if letter.kind == "delivery":
-        return delivery_next_step(letter.id, letter.state, letter.target, error_class_of(record), letter.cause)
-    text = message_next_step(letter.id, letter.state, letter.route, error_class_of(record), letter.cause)
-    rules = broken_rules({"errors": [item for item in record.errors if item.get("code") in FINDING_CODES]})
-    if letter.state != "quarantined" or not rules:
-        return text
-    return f"{text}; or accept it as it is: esb held waive {letter.id} --rule {shlex.quote(rules[0])} --why REASON"
-
-
 def journey_next_step(journey: Journey) -> str:
-    """The next step for a message and its deliveries: about the first delivery that needs attention, else about the
-    message."""
+    """The next step for a message and its deliveries: about the first held delivery, else about the message."""
     for row in journey.deliveries:
         if row.state in ("dead", "parked"):
-            kind = row.attempt_rows[-1].kind if row.attempt_rows else ""
-            return delivery_next_step(row.id, row.state, row.target, kind, row.cause)
+            return delivery_next_step(row)
     message = journey.message
-    return message_next_step(message.uid, message.state, message.route, "", message.cause)
+    return f"esb held show {message.uid}" if message.state in HELD_STATES else "esb status"
 
 
-def delivery_next_step(name: str, state: str, target: str, kind: str, cause: Cause) -> str:
-    """The next step for a delivery that failed with this error class and cause."""
-    if state not in ("dead", "parked"):
-        return f"esb messages show {name}"
-    release, discard = f"esb held release {name}", f"esb held discard {name} --why REASON"
-    match kind:
-        case _ if cause == "unconfirmed":
-            return f"to keep the rows of the table, {discard}; to delete those that the list lacks, {release}"
-        case _ if cause == "doubted":
-            return f"to send it as it is, {release}; else {discard}"
-        case _ if cause == "unstored":
-            return f"check whether {target} has received it, then {discard}"
-        case _ if cause == "undeleted":
-            return f"remove what refers to the row, then {release}; to keep the row, send it in the next list"
-        case _ if cause == "whole-list":
-            return f"send the corrected list, then {discard}; if the fault is in the table, fix that, then {release}"
-        case "permanent" if state == "dead":
-            replay = f"fix the configuration, then esb held replay {name} --through now --diff"
-            return (
-                f"the target rejected it: {replay}; or correct the message: esb held edit {name} FILE, then {release}"
-            )
-        case "permanent":
-            return f"the target rejected it: correct it with esb held edit {name} FILE, then {release}"
-        case "auth":
-            return f"correct the login of {target}; esb probe {target} tests it; then {release}"
-        case "transient" | "throttled":
-            return f"{release} when {target} works again; esb probe {target} tests it"
-        case "unknown":
-            return f"check whether {target} has received {name}; if not, {release}; if it has, {discard}"
-        case "fault":
-            return f"fix the plugin of {target} (the log has its traceback; esb plugin list names it), then {release}"
-        case "poison":
-            return (
-                f"check its content: the process died several times while it was delivered; then {release}, "
-                f"or discard it"
-            )
-        case _:
-            return release
+def delivery_next_step(row: DeliveryRow) -> str:
+    """The next step for a held delivery."""
+    error_class = row.attempt_rows[-1].kind if row.attempt_rows else ""
+    hold = name_hold(row.cause, row.state, error_class)
+    return held_next_step(HeldFacts(id=row.id, hold=hold, route=row.route, target=row.target, error_class=error_class))
 
 
-def message_next_step(uid: str, state: str, route: str, kind: str, cause: Cause) -> str:
-    """The next step for a message whose planning ended with this error class and cause."""
-    if state not in HELD_STATES:
-        return "esb status"
-    if state == "unmatched" and cause == "no-case":
-        return f"add a case to route {route}, then esb held release {uid}"
-    if cause in ("seems-corrected", "resembled"):
-        return f"compare it with the later file; if its rows have not arrived, esb held release {uid}"
-    if state == "unmatched":
-        return f"decide by its reason: esb held release {uid}, or esb held discard {uid} --why REASON"
-    if cause == "order-unknown":
-        return f"compare it with the target, then esb held discard {uid} --why REASON, or release it"
-    if kind in ("fault", "timeout", "poison"):
-        return f"fix the step's plugin or the configuration, then esb held release {uid}"
-    return f"esb held edit {uid} FILE, or fix the configuration; then esb held release {uid}"
+def held_next_step(item: HeldFacts) -> str:
+    """The actions that can work, the advised one first. A discard is left out behind two better ones."""
+    actions = list_actions(item.hold)
+    if item.is_corrected and "try-again" in actions and item.hold not in OVERWRITING_HOLDS:
+        return f"esb held release {item.id}"
+    offered = [action for action in actions if action != "discard" or action in actions[:2]]
+    if item.is_corrected and "correct" in offered:
+        offered.remove("correct")
+    steps = [_describe_action(action, item) for action in offered]
+    if item.hold == "rejected" and item.target:
+        steps.append(f"remove the cause at {item.target}, then esb held release {item.id}")
+    return "; or ".join(steps)
+
+
+def _describe_action(action: HeldAction, item: HeldFacts) -> str:
+    match action:
+        case "correct":
+            words = "correct it:"
+            command = f"edit {item.id} FILE"
+        case "try-again":
+            words = f"{_find_remedy(item)}, then"
+            command = _try_again_command(item)
+        case "send-anyway":
+            words = "send it anyway:"
+            command = _send_anyway_command(item)
+        case "discard":
+            words = "discard it:"
+            command = f"discard {item.id} --why REASON"
+    words = _INTRODUCTIONS.get((action, item.hold), words)
+    return f"{words.format(route=item.route, target=item.target)} esb held {command}"
+
+
+def _find_remedy(item: HeldFacts) -> str:
+    if item.hold == "failed" and item.error_class in _REMEDIES:
+        return _REMEDIES[item.error_class]
+    return _REMEDIES.get(item.hold, "fix the configuration")
+
+
+def _try_again_command(item: HeldFacts) -> str:
+    """A corrected configuration concerns the whole group. The preview sends nothing."""
+    if item.target and item.hold in _REPLANNED_HOLDS:
+        selection = f"--group {shlex.quote(item.group)}" if item.group else item.id
+        return f"replay {selection} --through now --diff"
+    return f"release {item.id}"
+
+
+def _send_anyway_command(item: HeldFacts) -> str:
+    command = f"waive {item.id} --rule {shlex.quote(item.rule)} --why REASON" if item.rule else f"release {item.id}"
+    return f"{command} --overwrite" if item.hold in OVERWRITING_HOLDS else command

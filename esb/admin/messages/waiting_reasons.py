@@ -252,7 +252,7 @@ def explain_turn(accepted: float, holder: str, unfinished: MessageRow) -> WaitRe
 def _explain_dead_letter(row: DeliveryRow) -> WaitReason:
     tries = row.attempt_rows
     since = row.ended_at or (tries[-1].at if tries else row.accepted_at)
-    do = delivery_next_step(row.id, row.state, row.target, tries[-1].kind if tries else "", row.cause)
+    do = delivery_next_step(row)
     return WaitReason(f"{row.state}: {mask(row.reason)}", since, None, do)
 
 

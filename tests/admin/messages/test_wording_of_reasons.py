@@ -10,7 +10,9 @@ from support.own_sentences import REASONS
 from support.reason_bus import ROWS, SPLIT, cases, config, send
 
 from esb import Delivery, Rejected
-from esb.admin.messages.next_steps import dead_letter_next_step, error_class_of
+from esb.admin.control_bus import create_control_bus
+from esb.admin.held.dead_letter_commands import show_held
+from esb.admin.messages.next_steps import error_class_of
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow
@@ -30,12 +32,16 @@ async def test_a_group_is_made_when_a_step_has_dropped_all_its_parts() -> None:
         assert bus.targets["erp"].bodies == [b"[]"] * len(REASONS)
 
 
+async def read_next_step(bus, uid: str) -> str:
+    return (await show_held(create_control_bus(bus.bus), {"kind": "held", "ids": [uid]}))["next"]
+
+
 async def test_a_parked_message_has_one_class_and_one_next_step() -> None:
     async with open_harness(config(cases("park"))) as bus:
         for uid in await send(bus, *ROWS):
             record = await held_items.show(bus.bus.store, uid)
             assert error_class_of(record) == "unroutable", record.letter.reason
-            assert dead_letter_next_step(record).startswith("decide by its reason"), record.letter.reason
+            assert (await read_next_step(bus, uid)).startswith("remove the cause"), record.letter.reason
 
 
 async def test_a_rejected_delivery_has_the_class_of_its_attempt() -> None:
@@ -55,5 +61,5 @@ async def test_a_value_that_a_placeholder_refuses_is_no_timeout() -> None:
     async with open_harness(config('to = ["erp"]\nonce = "order {body.id}"')) as bus:
         (uid,) = await send(bus, {"id": [1, 2]})
         record = await held_items.show(bus.bus.store, uid)
+        assert "plugin" not in await read_next_step(bus, uid)
     assert (record.code, error_class_of(record)) == ("M261", "expression")
-    assert "plugin" not in dead_letter_next_step(record)

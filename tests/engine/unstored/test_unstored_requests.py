@@ -315,7 +315,7 @@ async def test_a_lost_response_and_a_crash_leave_records_that_cannot_be_sent(tmp
             assert await count_parked() == 2
             assert "POST /old/orders" in (await typed(tmp_path, "parked", "list"))[1]
             trace = (await typed(tmp_path, "trace", json.loads(lost[1])["id"]))[1]
-            assert "parked discard" in trace and "parked release" not in trace
+            assert "held discard" in trace and "held release" not in trace
             await typed(tmp_path, "parked", "release", "--all")
             await until(lambda: bus.tail().count("is parked: outcome unknown: POST") == 2)
             assert await bus.balanced() and len(backend.seen) == 3

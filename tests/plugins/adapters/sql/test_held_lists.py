@@ -115,8 +115,8 @@ async def test_a_list_of_only_a_header_has_an_account_and_is_first_offered_for_d
         name = f"{message['id']}.db"
         assert (message["rows"]["read"], message["rows"]["read_to_end"]) == (0, True)
         assert {message["next"], message["deliveries"][0]["waits"]["do"]} == {
-            f"to keep the rows of the table, esb held discard {name} --why REASON; "
-            f"to delete those that the list lacks, esb held release {name}"
+            f"to keep the rows of the table: esb held discard {name} --why REASON; "
+            f"or to delete the rows that the list lacks: esb held release {name}"
         }
 
 
