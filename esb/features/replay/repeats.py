@@ -81,9 +81,10 @@ class Remarks:
 
     def _list_remarks(self, trial: DeliveryTrial) -> Iterator[str]:
         yield from (_describe_mark(row) for row in trial.rows if row.kind == "outdated" or row.is_overtaken)
-        if self._only_changed and trial.cause:
+        is_repair = self._only_changed or trial.failure
+        if is_repair and trial.cause:
             yield f"is left out: {trial.cause.value}"
-        if self._only_changed and trial.missing:
+        if is_repair and trial.missing:
             yield f"has a message that is missing at {', '.join(trial.missing)}: --process-again sends it there"
 
     def list_warnings(self) -> list[str]:

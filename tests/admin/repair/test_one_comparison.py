@@ -10,8 +10,12 @@ from typing import Any
 import pytest
 from support.wrong_plant import CONFIG, MENDED, Plant, open_plant
 
+from esb.admin.control_bus import create_control_bus
+from esb.admin.held.failed_deliveries import Planning, try_items
 from esb.admin.repair.commands import KEEPING_EDITS
+from esb.admin.store.replay import Selected
 from esb.dry_run.replan import Replanner
+from esb.features.replay.repeats import Remarks
 
 pytestmark = pytest.mark.slow
 
@@ -130,3 +134,13 @@ async def test_a_preview_hides_the_values_of_the_origin(tmp_path: Path, config: 
         assert preview["counts"] == {"changes": 1}
         assert "WRONG" in str(preview)
         assert "DE0212" not in str(preview)
+
+
+async def test_a_dead_replay_names_the_delivery_that_it_does_not_add(tmp_path: Path) -> None:
+    async with open_plant(tmp_path) as plant:
+        await refuse(plant, {"id": 1})
+        await plant.apply(CONFIG.replace('["erp"]', '["erp", "wms"]'))
+        bus = plant.harness.bus
+        remarks = Remarks()
+        remarks.add(await try_items(create_control_bus(bus), Planning(bus.config, bus.registry), [Selected(1)]))
+        assert "missing at wms" in str(remarks.list_warnings())
