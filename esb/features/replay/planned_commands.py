@@ -23,6 +23,7 @@ from esb.admin.changes.waiting_report import REPLACED, count_findings
 from esb.admin.held.failed_deliveries import Planning, StoredItem, read_stored
 from esb.admin.held.outdated_items import read_warnings
 from esb.admin.repair.commands import command_of
+from esb.admin.repair.kinds import Cause
 from esb.admin.request_parsing import BadRequest, parse_selection
 from esb.cli.bus_config import load_reachable_config
 from esb.cli.client import call_api, record_view
@@ -117,6 +118,9 @@ def run_replay(
         response["next"] = _next_after_diff(command, options.through, request, trials, ready)
     elif request["kind"] == "waiting":
         response |= _replan(file, request["target"], ready, options)
+        response["had"] += sum(
+            item.cause is Cause.EDITED or (item.is_unclear and item.verdict != "same") for item in trials
+        )
         response["next"] = f"esb waiting --target {request['target']}"
     else:
         _check_halts(file, ready)
