@@ -26,7 +26,8 @@ IN_SQL = re.compile(rf"{COLUMN} (?:NOT )?(?:LIKE|GLOB)|(?:instr|substr)\((?:lowe
 IN_TEMPLATE = re.compile(rf"""\b{NAMES}\.(?:{"|".join(METHODS)})\(|["'] (?:not )?in [\w.]*\b{NAMES}\b(?!\.)""")
 
 EXCEPTIONS = {
-    "a person searches for these words": "_build_filter _ACTIONS _MESSAGE_REASON _DELIVERY_REASON _WITH_ONCE_KEY",
+    "a person searches for these words": """_build_filter _ACTIONS _MESSAGE_REASON _DELIVERY_REASON _WITH_ONCE_KEY
+        _describe""",
     "a library or a server gives only a text": """SaxonTransform._describe PermanentLocks.acquire _advise
         DriverErrors.__aexit__ FtpSession.size _login_error ClientConnection.connection_lost ServerConnection.handle_error
         Mailbox.open Mailbox._log_in Session.bind _request_backup""",
