@@ -153,9 +153,7 @@ class PastConfigs(Struct, frozen=True):
             )
             raise ConfigUnavailable(text)
         if self.bus is not None and config is self.bus.config:
-            yield Replanner(
-                config, self.bus.planners.all(), self.bus.services.codec, self.bus.watchdog, services=self.bus.services
-            )
+            yield running_replanner(self.bus)
             return
         routes = {route, *earlier} & (config.routes.keys() - config.stopped_routes)
         try:
@@ -208,3 +206,7 @@ def _hide_row(index: int, case: CaseDecision) -> CaseDecision:
         return case
     leaves = () if case.missing else (LeafResult(f"the key of {name_row(index)}", case.true),)
     return CaseDecision(name_row(index), case.true, leaves, case.missing)
+
+
+def running_replanner(bus: Bus) -> Replanner:
+    return Replanner(bus.config, bus.planners.all(), bus.services.codec, bus.watchdog, services=bus.services)

@@ -17,6 +17,7 @@ from esb.admin.access.redactor import masking_redactor
 from esb.admin.api.merge_rules import Latest, OldestFirst
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, StoredItem, read_stored
+from esb.admin.messages.past_configs import running_replanner
 from esb.admin.repair.commands import CHANGED
 from esb.admin.repair.inputs import Inputs
 from esb.admin.request_parsing import parse_limit, parse_selection, parse_time
@@ -96,18 +97,13 @@ async def _select(control: ControlBus, request: Mapping[str, Any], change: Chang
     return await control.query(read_comparable, selection, bounds)
 
 
-def _running_planners(control: ControlBus) -> Replanner:
-    bus = control.require_bus()
-    return Replanner(bus.config, bus.planners.all(), bus.services.codec, bus.watchdog, services=bus.services)
-
-
 async def _try_rows(
     control: ControlBus, request: Mapping[str, Any], change: Change | None, rows: Sequence[int]
 ) -> AsyncIterator[tuple[StoredItem, DeliveryTrial]]:
     """The trials of `--changed`, the oldest first."""
     bus = control.require_bus()
     config = bus.config
-    replanner = _running_planners(control)
+    replanner = running_replanner(bus)
     planning = Planning(config, bus.registry, command=CHANGED, before=Inputs(change.before) if change else None)
     repeats = await control.query(RepeatFilter, config, {**request, **_AS_REPLAY})
     for batch in batched([(row, False) for row in reversed(rows[:MAX_COMPARED])], BATCH_ITEMS):
@@ -153,7 +149,7 @@ async def find_changed(control: ControlBus, request: ListingChanged, change: Cha
     """Nothing is changed."""
     config = control.config
     limit = parse_limit(request, 100)
-    names = FieldNames(_running_planners(control))
+    names = FieldNames(running_replanner(control.require_bus()))
     rows = await _select(control, request, change)
     remarks = Remarks(only_changed=True)
     counts = Counter[str]()

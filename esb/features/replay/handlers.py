@@ -23,7 +23,6 @@ from esb.admin.held.resent_files import read_letters, warn_of_repeats
 from esb.admin.held.running_release import keeps_newer
 from esb.admin.held.unguarded_ways import warn_of_ways
 from esb.admin.messages.step_view import OutputJson, with_request
-from esb.admin.messages.waiting_reasons import HaltJson
 from esb.admin.repair.commands import command_of
 from esb.admin.request_parsing import (
     ONLY_ROUTES,
@@ -46,7 +45,7 @@ from esb.engine.store.outbox.newer_values import NewerValues, Outdated
 from esb.engine.store.records import NewDelivery
 from esb.features.replay import records
 from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT
-from esb.features.replay.job import BATCH_ITEMS, Pace, ReplayJob, ReplayWork, Resending, open_planning, read_halts
+from esb.features.replay.job import BATCH_ITEMS, Pace, ReplayJob, Resending, TargetHalt, find_halts, open_planning
 from esb.features.replay.recorded_command import read_command
 from esb.features.replay.records import MAX_RECORDED_IDS, ReplayRun
 from esb.features.replay.requests import PreviewRequest, StartReplayRequest, StopReplayRequest
@@ -58,6 +57,7 @@ from esb.features.replay.trials import (
     count_verdicts,
     is_sent,
     select_items,
+    targets_of,
     trial_json,
 )
 from esb.features.replay.unfinished import is_unfinished
@@ -75,10 +75,6 @@ _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9-]{0,63}")
 class TrialDetails(TrialJson):
     sent: bool
     outputs: list[OutputJson]
-
-
-class TargetHalt(HaltJson):
-    name: Identity[str]
 
 
 class ReplayPreview(WithNext):
@@ -191,7 +187,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
         "unguarded": await warn_of_ways(control, items),
         "counts": count_verdicts(trials),
         "deliveries": shown,
-        "halts": [{"name": name, **halt} for name, halt in (await read_halts(control, ready)).items()],
+        "halts": await find_halts(control, targets_of(ready)),
         "configuration": control.config.stable_hash,
         "next": f"{selection_command(request, 'replay')} --through {through}" if ready else "esb status",
     }
@@ -244,31 +240,21 @@ async def start_replay(control: ControlBus, request: StartReplayRequest) -> Repl
     """Starts a replay and returns at once. A second request with the same name starts nothing. A held item stays
     held if it would overwrite a newer value, unless `keep_newer` is false. With `changed`, or in a `strict` route, such
     a delivered item is left out too."""
-    bus, name, through = control.require_bus(), request["name"], request.get("through") or "now"
+    through = request.get("through") or "now"
     parse_required_selection(request)
     check_changed(request, through)
-    command = f"esb replays show {name}"
-    if known := await control.query(records.read_run, name):
-        return {"name": name, "next": command, "selected": known.selected, "warnings": []}
+    known = await control.query(records.read_run, request["name"])
+    if known:
+        return _started_json(known)
     async with open_planning(control, through):
         items = await control.query(select_items, request, MAX_ROWS)
-    run = new_run(control, request, selected=len(items), configuration=bus.config.stable_hash)
-    pace = parse_pace(control, request, selected=len(items))
-    warnings = await control.query(read_warnings, bus.config, items)
+    configuration = control.config.stable_hash
+    job = Resending(control, {**request, "through": through, "keep_newer": keeps_newer(request)}, items)
+    warnings = await control.query(read_warnings, control.config, items)
     repeats = await _list_repeats(control, items)
     unguarded = await warn_of_ways(control, items)
-    if items:
-        await begin_job(control, run, pace, Resending(control, run, items, keeps_newer(request)))
-    else:
-        await control.access.commit(partial(records.take_over, run=run))
-    return {
-        "name": name,
-        "next": command,
-        "selected": len(items),
-        "warnings": warnings,
-        "repeats": repeats,
-        "unguarded": unguarded,
-    }
+    started = await start_job(control, request, job, len(items), configuration)
+    return {**started, "warnings": warnings, "repeats": repeats, "unguarded": unguarded}
 
 
 async def _list_repeats(control: ControlBus, items: Sequence[Selected]) -> list[str]:
@@ -276,8 +262,10 @@ async def _list_repeats(control: ControlBus, items: Sequence[Selected]) -> list[
     return await warn_of_repeats(control, await control.query(read_letters, rows))
 
 
-def new_run(control: ControlBus, request: StartReplayRequest, selected: int, configuration: str) -> ReplayRun:
-    """The record of a replay. Raises BadRequest, and PlanOutdated if the request names another `configuration`."""
+async def start_job(
+    control: ControlBus, request: StartReplayRequest, job: ReplayJob, selected: int, configuration: str
+) -> ReplayStarted:
+    """Records and starts any replay. Raises BadRequest, and PlanOutdated if it names another `configuration`."""
     bus = control.require_bus()
     if not _NAME.fullmatch(request["name"]):
         raise BadRequest("the name of a replay has 1 to 64 letters, digits and hyphens")
@@ -285,12 +273,15 @@ def new_run(control: ControlBus, request: StartReplayRequest, selected: int, con
         raise PlanOutdated("the configuration has changed since the dry run: look at a new one")
     action = parse_action(request, "replay")
     now = bus.clock.now()
-    return ReplayRun(
+    rate = parse_option(Rate, "--rate", request.get("rate") or DEFAULT_RATE)
+    wait = parse_option(Duration, "--wait", request.get("wait") or DEFAULT_WAIT)
+    share = _share(bus, selected, parse_integer(request.get("total")))
+    run = ReplayRun(
         name=request["name"],
         kind=request["kind"],
         selection=_recorded_selection(request),
         through=request.get("through") or "now",
-        rate=str(parse_option(Rate, "--rate", request.get("rate") or DEFAULT_RATE)),
+        rate=str(rate),
         actor=action.actor,
         why=action.why,
         started=now,
@@ -299,22 +290,13 @@ def new_run(control: ControlBus, request: StartReplayRequest, selected: int, con
         selected=selected,
         period=_recorded_period(request, now),
     )
+    if await control.access.commit(partial(records.begin_run, run=run)):
+        bus.tasks.start(job.run(Pace(rate.per_second * share, float(wait))), name=f"replay {run.name}")
+    return _started_json(run)
 
 
-def parse_pace(control: ControlBus, request: StartReplayRequest, selected: int) -> Pace:
-    """The pace of this store. Raises BadRequest."""
-    rate = parse_option(Rate, "--rate", request.get("rate") or DEFAULT_RATE)
-    wait = parse_option(Duration, "--wait", request.get("wait") or DEFAULT_WAIT)
-    share = _share(control.require_bus(), selected, parse_integer(request.get("total")))
-    return Pace(rate.per_second * share, float(wait))
-
-
-async def begin_job(control: ControlBus, run: ReplayRun, pace: Pace, work: ReplayWork) -> None:
-    """Starts the job, unless its name is known."""
-    job = ReplayJob(control, run, work, pace)
-    is_new = await control.access.commit(partial(records.begin_run, run=run))
-    if is_new:
-        control.require_bus().tasks.start(job.run(), name=f"replay {run.name}")
+def _started_json(run: ReplayRun) -> ReplayStarted:
+    return {"name": run.name, "next": f"esb replays show {run.name}", "selected": run.selected, "warnings": []}
 
 
 def parse_option(kind: type[U], option: str, text: str) -> U:

@@ -6,17 +6,19 @@ from __future__ import annotations
 import logging
 import math
 import sqlite3
+from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from itertools import chain
-from typing import Final, Protocol
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.api.members import Members
+from esb.admin.api.merge_rules import Identity
 from esb.admin.changes.applying import PlanOutdated, load_planned
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import find_endpoint
@@ -28,17 +30,18 @@ from esb.admin.repair.commands import command_of
 from esb.admin.store import config_history, message_queries
 from esb.admin.store.dead_letters import read_maybe_sent
 from esb.admin.store.released_items import Watched, read_dropped
-from esb.admin.store.replay import Selected
+from esb.admin.store.replay import Selected, resend_outputs
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow, list_deliveries, read_journey
 from esb.engine.store.outbox.newer_values import NewerValues
-from esb.engine.store.outbox.reentry import Output
+from esb.engine.store.outbox.reentry import Output, PlanAgain, reenter
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.uid_index import find_row
 from esb.errors import EsbError, describe
 from esb.features.replay import records
 from esb.features.replay.defaults import describe_unsure
-from esb.features.replay.records import Phase, ReplayRun, Setback
+from esb.features.replay.records import Phase, Setback
 from esb.features.replay.repeats import RepeatFilter, count_marks
 from esb.features.replay.trials import check_through, is_sent, targets_of
 from esb.groups import group_by
@@ -55,6 +58,7 @@ MAX_SETBACKS: Final = 20
 
 Groups = deque[list[Selected]]
 """Items in groups that no commit may divide."""
+_Stored = Mapping[str, Sequence[Output]]
 
 
 @asynccontextmanager
@@ -79,14 +83,6 @@ class Pace(Struct, frozen=True):
     per_second: float
     wait_s: float
 
-    def next_size(self, size: int) -> int:
-        """The size of the step after one of this size."""
-        return max(1, min(size * 2, math.floor(self.per_second)))
-
-    def duration_s(self, size: int) -> float:
-        """The least time from the start of a step to the start of the next."""
-        return max(1.0, size / self.per_second)
-
 
 class Ended(Exception):
     """The replay cannot go on."""
@@ -95,45 +91,44 @@ class Ended(Exception):
         self.phase, self.note = phase, note
 
 
-class ReplayWork(Protocol):
-    """The items of a replay, and the way to send them. Each method may raise Ended."""
+class ReplayJob(ABC):
+    """Paces and commits one replay in one store. A subclass gives the items and their repairs, and may raise Ended."""
 
-    outdated: set[tuple[str, str]]
-    """The released messages, each with a target at which the preview has skipped it. Being held there is no failure."""
-
-    def open(self) -> AbstractAsyncContextManager[Groups]:
-        """Gives the items, which can be sent for the duration of the block."""
-
-    async def send_batch(self, items: Sequence[Selected]) -> list[str]:
-        """Commits and counts the items, and returns the ids to wait for."""
-
-    def describe_end(self) -> str:
-        """A note on the items that were left alone; "" without any."""
-
-
-class ReplayJob:
-    """Paces the work of one store for one replay."""
-
-    def __init__(self, control: ControlBus, run: ReplayRun, work: ReplayWork, pace: Pace) -> None:
+    def __init__(self, control: ControlBus, request: Mapping[str, Any]) -> None:
         self._control = control
         self._bus = control.require_bus()
-        self._run = run
-        self._work = work
-        self._pace = pace
+        self._request = request
+        self._name: str = request["name"]
+        self._pace: Pace
         self._dropped: list[str] = []
         self._configuration = self._bus.config.stable_hash
+        self._outdated: set[tuple[str, str]] = set()
+        """Released messages, each with a target at which the preview has skipped it. Being held there is no failure."""
 
-    async def run(self) -> None:
+    @abstractmethod
+    def _open(self) -> AbstractAsyncContextManager[Groups]:
+        """Gives the items, which can be sent for the duration of the block."""
+
+    @abstractmethod
+    async def _send_batch(self, items: Sequence[Selected]) -> list[str]:
+        """Commits and counts the items, and returns the ids to wait for."""
+
+    @abstractmethod
+    def _describe_end(self) -> str:
+        """A note on the items that were left alone; "" without any."""
+
+    async def run(self, pace: Pace) -> None:
         """Returns when the replay has ended and its record says why. No error of a replay ends the bus."""
+        self._pace = pace
         end = Ended("done")
         try:
             await self._send_all()
         except Ended as ended:
             end = ended
         except Exception as error:
-            log.warning("replay %s: %s", self._run.name, describe(error), exc_info=not isinstance(error, EsbError))
+            log.warning("replay %s: %s", self._name, describe(error), exc_info=not isinstance(error, EsbError))
             end = Ended("halted", describe(error))
-        end.note = end.note or self._work.describe_end()
+        end.note = end.note or self._describe_end()
         if self._dropped:
             note = f"{len(self._dropped)} not sent but dropped or expired: esb trace {self._dropped[0]}"
             end.note = f"{end.note}; {note}" if end.note else note
@@ -142,30 +137,30 @@ class ReplayJob:
 
     async def _save_end(self, end: Ended) -> bool:
         try:
-            await self._control.access.commit(
-                partial(records.end_run, name=self._run.name, phase=end.phase, note=end.note)
-            )
+            await self._control.access.commit(partial(records.end_run, name=self._name, phase=end.phase, note=end.note))
         except EsbError:  # the store reports its own trouble
             return False
         return True
 
     async def _send_all(self) -> None:
         size, next_step = 1, 0.0
-        async with self._work.open() as groups:
+        async with self._open() as groups:
             while groups:
                 await self._wait_for_turn(next_step)
                 began, step = self._bus.clock.now(), _take(groups, size)
-                if sent := await self._send_step(step):
-                    next_step, size = began + self._pace.duration_s(sent), self._pace.next_size(size)
+                sent = await self._send_step(step)
+                if sent:
+                    next_step = began + max(1.0, sent / self._pace.per_second)
+                    size = max(1, min(size * 2, math.floor(self._pace.per_second)))
 
     async def _wait_for_turn(self, moment: float) -> None:
         """Waits for the time of the next step. Raises Ended when the replay has failed in another store, whose record
         has the reason."""
-        clock, name = self._bus.clock, self._run.name
+        clock, name = self._bus.clock, self._name
         while Members(self._control).exist:
             await clock.sleep(min(moment - clock.now(), ASK_OTHERS_S))
-            own = await self._control.query(records.read_run, name)
-            if own is None or own.phase != "running" or await has_failed_elsewhere(self._control, name):
+            own = await self._control.query(records.read_running, name)
+            if own is None or await has_failed_elsewhere(self._control, name):
                 raise Ended("stopped")
             if clock.now() >= moment:
                 return
@@ -176,6 +171,10 @@ class ReplayJob:
         sent: list[str] = []
         try:
             while groups:
+                if not self._bus.accepting:
+                    raise Ended("interrupted")
+                if self._bus.config.stable_hash != self._configuration:
+                    raise Ended("halted", "the configuration has changed since the replay began")
                 sent += await self._send_batch(list(chain(*_take(groups, BATCH_ITEMS))))
         except Ended:
             await self._await_outcomes(sent)
@@ -183,12 +182,17 @@ class ReplayJob:
         await self._await_outcomes(sent)
         return len(sent)
 
-    async def _send_batch(self, items: Sequence[Selected]) -> list[str]:
-        if not self._bus.accepting:
-            raise Ended("interrupted")
-        if self._bus.config.stable_hash != self._configuration:
-            raise Ended("halted", "the configuration has changed since the replay began")
-        return await self._work.send_batch(items)
+    async def _check_halts(self, targets: Iterable[str]) -> None:
+        for halt in await find_halts(self._control, targets):
+            raise Ended("halted", f"{halt['name']} accepts nothing now, {halt['why']}")
+
+    async def _commit(self, repair: Callable[[Transaction, OperatorAction], list[str]]) -> list[str]:
+        """Commits repairs together with their count, unless the replay is over. Returns the ids to wait for."""
+        sent = await self._control.access.commit(partial(records.send_step, name=self._name, repair=repair))
+        if sent is None:
+            raise Ended("stopped")
+        self._bus.outbound.wake()
+        return sent
 
     async def _await_outcomes(self, sent: Sequence[str]) -> None:
         """Waits until each item has arrived or failed, or the time is over. Raises Ended unless all have arrived."""
@@ -197,7 +201,7 @@ class ReplayJob:
         troubles: Mapping[str, Setback] = {}
         while pending:
             is_late = clock.now() > deadline
-            troubles = {**_failures(troubles), **await self._control.query(read_troubles, pending, self._work.outdated)}
+            troubles = {**_failures(troubles), **await self._control.query(read_troubles, pending, self._outdated)}
             pending = [] if is_late else [name for name, item in troubles.items() if not item.reason]
             await clock.sleep(POLL_S if pending else 0)
         failed, late = list(_failures(troubles).values()), [item for item in troubles.values() if not item.reason]
@@ -207,53 +211,50 @@ class ReplayJob:
             arrived = len(sent) - len(troubles) - len(dropped)
             await self._control.access.commit(
                 lambda transaction: records.count_outcomes(
-                    transaction, self._run.name, arrived, failed[:MAX_SETBACKS], late[:MAX_SETBACKS]
+                    transaction, self._name, arrived, failed[:MAX_SETBACKS], late[:MAX_SETBACKS]
                 )
             )
         if troubles:
             raise Ended("failed" if failed else "slow")
 
 
-class Resending:
-    """A `ReplayWork` that sends stored deliveries again, and releases held messages."""
+class Resending(ReplayJob):
+    """Sends stored deliveries again, and releases held messages."""
 
-    def __init__(self, control: ControlBus, run: ReplayRun, items: Sequence[Selected], keeps_newer: bool) -> None:
-        self._control = control
-        self._bus = control.require_bus()
-        self._run = run
+    def __init__(self, control: ControlBus, request: Mapping[str, Any], items: Sequence[Selected]) -> None:
+        super().__init__(control, request)
         self._items = items
+        self._kind = request["kind"]
         self._planning: Planning
         # `RepeatFilter` decides on a delivered item, unless it would undo a later list.
         guard = NewerValues(control.config)
-        self._guard = (guard.of_lists() if run.kind == "delivered" else guard) if keeps_newer else None
-        self._request = {**run.selection, "kind": run.kind, "through": run.through, "keep_newer": keeps_newer}
+        self._guard = (guard.of_lists() if self._kind == "delivered" else guard) if request["keep_newer"] else None
         self._repeats: RepeatFilter
         self._unsure = 0
-        self.outdated: set[tuple[str, str]] = set()
 
     @asynccontextmanager
-    async def open(self) -> AsyncIterator[Groups]:
+    async def _open(self) -> AsyncIterator[Groups]:
         groups = await self._control.query(_group_by_batch, self._items)
         self._repeats = await self._control.query(RepeatFilter, self._bus.config, self._request, self._items)
-        async with open_planning(self._control, self._run.through) as planning:
+        async with open_planning(self._control, self._request["through"]) as planning:
             self._planning = replace(planning, command=command_of(self._request))
             yield groups
 
-    def describe_end(self) -> str:
+    def _describe_end(self) -> str:
         count = len(self._guard.left_alone) if self._guard else 0
         if count:
-            is_delivered = self._run.kind == "delivered"
+            is_delivered = self._kind == "delivered"
             other_way = "send their files again" if is_delivered else "check the target and discard them"
             return f"{count} not sent because of a newer value: {other_way}, or replay them with --overwrite"
         return describe_unsure(self._unsure) if self._unsure else ""
 
-    async def send_batch(self, items: Sequence[Selected]) -> list[str]:
+    async def _send_batch(self, items: Sequence[Selected]) -> list[str]:
         control = self._control
         # New rows of a lookup make a new configuration with the same name.
-        if not self._run.through.startswith("plan:") and self._planning.config is not self._bus.config:
+        if not self._request["through"].startswith("plan:") and self._planning.config is not self._bus.config:
             self._planning = replace(self._planning, config=self._bus.config, origins={})
         planning = self._planning
-        sends = partial(is_sent, kind=self._run.kind, only_changed="changed" in self._run.selection)
+        sends = partial(is_sent, kind=self._kind, only_changed=bool(self._request.get("changed")))
         ready = list(filter(sends, await try_items(control, planning, items)))
         if self._guard is not None:  # this also reads the newer values before the transaction
             outdated = await control.query(read_outdated, self._bus.config, items, ready, self._guard)
@@ -261,38 +262,35 @@ class Resending:
             self._guard.left_alone += needless
             ready = [item for item in ready if item.id not in needless]
         ready = await control.query(self._repeats.check, ready)
-        await check_halts(control, targets_of(ready))
+        await self._check_halts(targets_of(ready))
         stored = {
             item.id: await write_outputs(control, () if item.is_as_stored else item.outputs)
             for item in ready
             if item.target and item.outputs
         }
-        sent = await control.access.commit(partial(self._commit_batch, ready=ready, stored=stored, count=len(items)))
-        if sent is None:
-            raise Ended("stopped")
-        self._bus.outbound.wake()
-        return sent
+        return await self._commit(partial(self._repair, ready, stored, len(items)))
 
-    def _commit_batch(
-        self,
-        transaction: Transaction,
-        ready: Sequence[DeliveryTrial],
-        stored: Mapping[str, Sequence[Output]],
-        count: int,
-    ) -> list[str] | None:
+    def _repair(
+        self, ready: Sequence[DeliveryTrial], stored: _Stored, count: int, transaction: Transaction, act: OperatorAction
+    ) -> list[str]:
         # A newer value may have come while the bodies were stored.
         ready = self._repeats.check_values(transaction.db, ready)
         marks = count_marks(ready)
         self._unsure += marks.pop("unsure", 0)
+        ready = [item for item in ready if item.outputs or not item.target]
         deliveries = {}
         for item in ready:
-            if item.target and item.outputs:
+            if item.target and records.is_unchanged(transaction.db, item.id, self._kind):
                 pairs = zip(stored[item.id], item.outputs, strict=False)
                 deliveries[item.id] = [replace(output, params=planned.params) for output, planned in pairs]
-        messages = [item.id for item in ready if not item.target]
-        skipped = count - len(deliveries) - len(messages)
-        records.add_counts(transaction, self._run.name, **marks)
-        return records.send_step(transaction, self._run.name, deliveries, messages, skipped=skipped, guard=self._guard)
+        messages = [find_row(transaction.db, item.id) for item in ready if not item.target]
+        left_alone = self._guard.left_alone if self._guard else []
+        before = len(left_alone)
+        sent = list(resend_outputs(transaction, deliveries, act, guard=self._guard).values())
+        sent += filter(None, reenter(transaction, [PlanAgain(row) for row in messages if row], act, self._guard))
+        skipped = count - len(ready) + len(left_alone) - before
+        records.add_counts(transaction, self._name, skipped=skipped, had=count - skipped - len(sent), **marks)
+        return sent
 
 
 def _group_by_batch(db: sqlite3.Connection, items: Sequence[Selected]) -> Groups:
@@ -315,20 +313,14 @@ def _failures(troubles: Mapping[str, Setback]) -> dict[str, Setback]:
     return {name: item for name, item in troubles.items() if item.reason}
 
 
-async def read_halts(control: ControlBus, trials: Sequence[DeliveryTrial]) -> dict[str, HaltJson]:
-    """The targets of these items that accept nothing now, with the reason. Their deliveries would have no outcome."""
-    return await find_halts(control, targets_of(trials))
+class TargetHalt(HaltJson):
+    name: Identity[str]
 
 
-async def check_halts(control: ControlBus, targets: Iterable[str]) -> None:
-    """Raises Ended if one of these targets accepts nothing now."""
-    for name, halt in (await find_halts(control, targets)).items():
-        raise Ended("halted", f"{name} accepts nothing now, {halt['why']}")
-
-
-async def find_halts(control: ControlBus, targets: Iterable[str]) -> dict[str, HaltJson]:
+async def find_halts(control: ControlBus, targets: Iterable[str]) -> list[TargetHalt]:
+    """The targets among these that accept nothing now. Their deliveries would have no outcome."""
     halts = await control.backlog.read_halts()
-    return {name: halt for name in sorted(targets) if (halt := halt_json(name, halts.get(name)))}
+    return [{"name": name, **halt} for name in sorted(targets) if (halt := halt_json(name, halts.get(name)))]
 
 
 def read_troubles(db: sqlite3.Connection, sent: Sequence[str], outdated: set[tuple[str, str]]) -> dict[str, Setback]:

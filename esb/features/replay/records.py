@@ -7,7 +7,7 @@ of the bus nor a second replay of the same items sends one twice.
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, Literal
 
 import msgspec
@@ -15,13 +15,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.store.message_queries import find_delivery
-from esb.admin.store.replay import IS_LAST_ROUND, resend_outputs
+from esb.admin.store.replay import IS_LAST_ROUND
 from esb.engine.store.journal_chain import OperatorAction, log_action
-from esb.engine.store.outbox.newer_values import NewerValues
-from esb.engine.store.outbox.reentry import Output, PlanAgain, reenter
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
-from esb.engine.store.sqlite.uid_index import find_row
 
 Phase = Literal["running", "failed", "slow", "halted", "interrupted", "stopped", "done"]
 """failed: an item failed again. slow: outcomes did not come in time. halted: a target is paused, or the configuration
@@ -136,6 +133,11 @@ def read_run(db: sqlite3.Connection, name: str) -> ReplayRun | None:
     return None if found is None else _decode(found)
 
 
+def read_running(db: sqlite3.Connection, name: str) -> ReplayRun | None:
+    run = read_run(db, name)
+    return run if run and run.phase == "running" else None
+
+
 def read_runs(db: sqlite3.Connection) -> list[ReplayRun]:
     """All replays, the newest first."""
     runs = map(_decode, cursor_table.read_all(db, _OWNER).values())
@@ -143,53 +145,37 @@ def read_runs(db: sqlite3.Connection) -> list[ReplayRun]:
 
 
 def begin_run(transaction: Transaction, run: ReplayRun) -> bool:
-    """Records a new replay and forgets the oldest that have ended. False when its name is known: nothing changes."""
+    """Records a new replay in place of the interrupted ones that it covers, and forgets the oldest that have ended.
+
+    False if there is nothing to run: its name is known, or it has no items.
+    """
     if read_run(transaction.db, run.name) is not None:
         return False
-    continues = take_over(transaction, run)
+    covered = [old for old in read_runs(transaction.db) if old.is_interrupted(run.bus_started) and run.covers(old)]
+    for old in covered:
+        _save(transaction, replace(old, is_owed=False))
+    if not run.selected and "process_again" not in run.selection:  # that one counts its items later
+        return False
     for old in read_runs(transaction.db)[MAX_RECORDS - 1 :]:
         is_running = old.phase == "running" and old.bus_started == run.bus_started
         if not is_running and not old.is_interrupted(run.bus_started):
             cursor_table.delete(transaction.db, _OWNER, old.name)
-    _save(transaction, replace(run, is_owed=True, continues=continues))
+    _save(transaction, replace(run, is_owed=True, continues=bool(covered)))
     items = "process again" if "process_again" in run.selection else f"{run.selected} {run.kind}"
     why = f"{items} at {run.rate}: {run.action.why}"
     log_action(transaction, replace(run.action, what="start replay", why=why), f"replay {run.name}")
     return True
 
 
-def take_over(transaction: Transaction, run: ReplayRun) -> bool:
-    """Lets a new replay stand for the interrupted ones that it covers. False if there is none."""
-    covered = [old for old in read_runs(transaction.db) if old.is_interrupted(run.bus_started) and run.covers(old)]
-    for old in covered:
-        _save(transaction, replace(old, is_owed=False))
-    return bool(covered)
-
-
 def send_step(
-    transaction: Transaction,
-    name: str,
-    deliveries: Mapping[str, Sequence[Output]],
-    messages: Sequence[str],
-    skipped: int,
-    guard: NewerValues | None = None,
+    transaction: Transaction, name: str, repair: Callable[[Transaction, OperatorAction], list[str]]
 ) -> list[str] | None:
-    """Sends deliveries, releases messages, and counts them. Returns the ids to wait for; None when the replay is over,
-    and nothing is sent."""
-    run = read_run(transaction.db, name)
-    if run is None or run.phase != "running":
+    """Applies repairs and counts them. Returns the ids to wait for; None if the replay is over, and nothing is sent."""
+    run = read_running(transaction.db, name)
+    if run is None:
         return None
-    wanted = {item: outputs for item, outputs in deliveries.items() if is_unchanged(transaction.db, item, run.kind)}
-    before = len(guard.left_alone) if guard else 0
-    sent = list(resend_outputs(transaction, wanted, run.action, guard=guard).values())
-    held = [PlanAgain(row) for uid in messages if (row := find_row(transaction.db, uid)) is not None]
-    sent += filter(None, reenter(transaction, held, run.action, guard))
-    outdated = len(guard.left_alone) - before if guard else 0
-    had = len(deliveries) + len(messages) - len(sent) - outdated
-    _save(
-        transaction,
-        replace(run, replayed=run.replayed + len(sent), had=run.had + had, skipped=run.skipped + skipped + outdated),
-    )
+    sent = repair(transaction, run.action)
+    add_counts(transaction, name, replayed=len(sent))
     return sent
 
 
@@ -219,13 +205,11 @@ def count_outcomes(
         _save(transaction, replace(outcomes, phase=phase))
 
 
-def end_run(transaction: Transaction, name: str, phase: Phase, note: str = "") -> bool:
-    """Ends a replay. False when it has ended before."""
-    run = read_run(transaction.db, name)
-    if run is None or run.phase != "running":
-        return False
-    _save(transaction, replace(run, phase=phase, note=note))
-    return True
+def end_run(transaction: Transaction, name: str, phase: Phase, note: str = "") -> None:
+    """Ends a replay, unless it has ended before."""
+    run = read_running(transaction.db, name)
+    if run is not None:
+        _save(transaction, replace(run, phase=phase, note=note))
 
 
 def stop_run(transaction: Transaction, name: str, act: OperatorAction) -> bool:

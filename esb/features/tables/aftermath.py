@@ -17,6 +17,7 @@ from esb.admin.held.dead_letter_commands import release_held
 from esb.admin.held.resent_files import find_resent, save_reasons
 from esb.admin.messages.message_names import name_messages
 from esb.admin.messages.message_words import summarize_dropped
+from esb.admin.messages.past_configs import running_replanner
 from esb.admin.messages.waiting_reasons import halt_json
 from esb.admin.repair.inputs import Inputs
 from esb.admin.request_parsing import parse_action
@@ -39,7 +40,7 @@ from esb.features.tables.requests import ChangeAction, ChangeRequest
 from esb.features.tables.responses import Affected, Finished, replay_prefix
 from esb.features.tables.rights import open_table, require_responsible
 from esb.features.tables.table import Table
-from esb.features.tables.trial import open_version, running_replanner
+from esb.features.tables.trial import open_version
 from esb.groups import group_pairs
 
 HeldItems = list[tuple[HeldQueue, DeadLetter]]

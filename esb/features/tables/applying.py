@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus
+from esb.admin.messages.past_configs import running_replanner
 from esb.admin.request_parsing import BadRequest, Forbidden, parse_time
 from esb.admin.request_types import OnBehalf
 from esb.config.model import Config
@@ -32,7 +33,7 @@ from esb.features.tables.open_edits import read_disk
 from esb.features.tables.requests import DraftAction, SubmitRequest
 from esb.features.tables.responses import Outcome
 from esb.features.tables.table import Table
-from esb.features.tables.trial import open_version, running_replanner
+from esb.features.tables.trial import open_version
 
 
 def _action(request: DraftAction, what: str) -> OperatorAction:

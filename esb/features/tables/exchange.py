@@ -16,6 +16,7 @@ from esb.admin.api.merge_responses import Replies
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import find_endpoint
+from esb.admin.messages.past_configs import running_replanner
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
 from esb.features.tables import history
@@ -24,7 +25,6 @@ from esb.features.tables.catalog import read_catalog
 from esb.features.tables.changes import TableConflict, apply_change, report_trouble
 from esb.features.tables.history import TableChange
 from esb.features.tables.requests import ExchangeRequest
-from esb.features.tables.trial import running_replanner
 
 MAX_OFFER_BYTES: Final = 5_000_000
 """The compressed contents that fit into one request between nodes."""

@@ -14,6 +14,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import MAX_ROWS
 from esb.admin.held.failed_deliveries import StoredItem, read_stored, try_stored
 from esb.admin.messages.message_names import name_messages
+from esb.admin.messages.past_configs import running_replanner
 from esb.admin.repair.commands import DEAD_REPLAY
 from esb.admin.repair.comparison import Rules
 from esb.admin.repair.inputs import Inputs
@@ -30,7 +31,6 @@ from esb.features.tables.catalog import read_catalog
 from esb.features.tables.requests import MissingRequest
 from esb.features.tables.responses import MissingRow, MissingRows
 from esb.features.tables.table import Table
-from esb.features.tables.trial import running_replanner
 from esb.message.element_text import operand_text
 from esb.message.masking import Mask
 

@@ -13,6 +13,7 @@ from esb.admin.changes.impact_view import hide_in_impact
 from esb.admin.changes.impact_words import MAX_SHOWN, count_tested, describe_fields, describe_impact
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_names import name_messages
+from esb.admin.messages.past_configs import running_replanner
 from esb.admin.request_parsing import BadRequest, parse_limit
 from esb.admin.store_access import open_read_access
 from esb.dry_run.impact import ImpactComparison, compare_newest
@@ -30,7 +31,7 @@ from esb.features.tables.requests import ReviewRequest
 from esb.features.tables.responses import CellProblem, Review, RowChange
 from esb.features.tables.slips import find_slips, find_taken_back
 from esb.features.tables.table import Row, Table, is_blank
-from esb.features.tables.trial import open_version, running_replanner
+from esb.features.tables.trial import open_version
 from esb.features.tables.views import describe_tables
 
 MAX_WARNINGS: Final = 100

@@ -18,10 +18,6 @@ from esb.features.tables.changes import load_changed, require_rules
 from esb.features.tables.table import Table
 
 
-def running_replanner(bus: Bus) -> Replanner:
-    return Replanner(bus.config, bus.planners.all(), bus.services.codec, bus.watchdog, services=bus.services)
-
-
 @asynccontextmanager
 async def open_version(
     bus: Bus, table: Table, content: bytes, *, is_draft: bool = False

@@ -11,11 +11,11 @@ from support.waiting import until
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.held.dead_letter_commands import release_held, show_held
+from esb.admin.messages.past_configs import running_replanner
 from esb.dry_run.differences import PlanComparison
 from esb.dry_run.replan import ReplanResult
 from esb.engine.store.records import NewDelivery
 from esb.features.replay.handlers import preview_replay
-from esb.features.tables.trial import running_replanner
 
 pytestmark = pytest.mark.slow
 

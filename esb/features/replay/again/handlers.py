@@ -22,7 +22,7 @@ from esb.features.replay.again.report import MAX_EXAMPLES, AgainPreview, CauseJs
 from esb.features.replay.again.search import Search
 from esb.features.replay.again.sending import ProcessingAgain, list_targets
 from esb.features.replay.changed import Change
-from esb.features.replay.handlers import ReplayStarted, begin_job, new_run, parse_pace, redactor_for
+from esb.features.replay.handlers import ReplayStarted, redactor_for, start_job
 from esb.features.replay.job import find_halts
 from esb.features.replay.recorded_command import locate_key
 from esb.features.replay.records import read_runs
@@ -59,7 +59,7 @@ async def _check_selection(control: ControlBus, request: Mapping[str, Any]) -> N
 async def start_again(control: ControlBus, request: ResendChanged, open_change: OpenChange) -> ReplayStarted:
     """Starts the run, which keeps the change open. Raises BadRequest and PlanOutdated."""
     last = request.get("last") or format_time(control.require_bus().clock.now())
-    fields: Any = {**request, "kind": "delivered", "process_again": True, "last": last}
+    fields: Any = {**request, "kind": "delivered", "process_again": True, "last": last, "total": None}
     overwrites = fields.get("keep_newer") is False
     async with open_change() as change:
         selected = await Search(control, fields, change, overwrites).count_messages()
@@ -73,10 +73,9 @@ async def start_again(control: ControlBus, request: ResendChanged, open_change: 
         async with open_change() as change, open_history(control) as history:
             yield Search(control, fields, change, overwrites), Choice(history, control.config, fields)
 
-    run = new_run(control, fields, selected=0, configuration=control.config.hash)
-    pace = parse_pace(control, fields | {"total": None}, selected=0)
-    await begin_job(control, run, pace, ProcessingAgain(control, run.name, open_search, pace.wait_s))
-    return {"name": run.name, "next": f"esb replays show {run.name}", "selected": selected, "warnings": []}
+    job = ProcessingAgain(control, fields, open_search)
+    started = await start_job(control, fields, job, selected=0, configuration=control.config.hash)
+    return {**started, "selected": selected}
 
 
 async def find_differences(control: ControlBus, request: ListingAgain, change: Change | None) -> AgainPreview:
@@ -220,7 +219,7 @@ class _Tally:
             "findings": self._findings,
             "causes": list(self._causes.values()),
             "examples": self._examples,
-            "halts": [{"name": name, "why": halt["why"]} for name, halt in halts.items()],
+            "halts": [{"name": halt["name"], "why": halt["why"]} for halt in halts],
             "last": format_time(self._last) if self._compared else None,
             "configuration": self._search.config.hash,
             "after": after,

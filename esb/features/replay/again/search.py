@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.resent_files import find_resent, read_letters
+from esb.admin.messages.past_configs import running_replanner
 from esb.admin.repair.comparison import Rules, compare, is_selected
 from esb.admin.repair.difference import Compared, Difference
 from esb.admin.repair.families import Family, Member, read_families, select_heads
@@ -23,7 +24,6 @@ from esb.admin.repair.rows import divide_head
 from esb.admin.request_parsing import parse_selection, parse_time
 from esb.admin.store.message_queries import key_spellings
 from esb.config.route_graph import RouteGraph
-from esb.dry_run.replan import Replanner
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.errors import BodyDamaged
 from esb.features.replay.changed import TIME_STEP_S, Change
@@ -50,9 +50,7 @@ class Search:
         self._later = LaterMessages(bus.config, overwrites)
         selection = parse_selection(request)
         self.rules = Rules(
-            inputs=Inputs(
-                Replanner(bus.config, bus.planners.all(), bus.services.codec, bus.watchdog, services=bus.services)
-            ),
+            inputs=Inputs(running_replanner(bus)),
             before=None if change is None else Inputs(change.before),
             selection=selection,
             now=bus.clock.now(),

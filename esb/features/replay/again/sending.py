@@ -1,4 +1,4 @@
-"""The work of a replay job that processes messages again.
+"""The replay job that processes messages again.
 
 A repair is committed only if its family is still as it was compared, and the next comparison finds what it has stored.
 So neither a crash nor a second run sends anything twice.
@@ -9,11 +9,11 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from itertools import groupby
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -24,6 +24,7 @@ from esb.admin.repair.difference import Compared
 from esb.admin.repair.families import read_version
 from esb.admin.repair.repairs import Repair, list_repairs
 from esb.admin.store.replay import Selected, read_deliveries
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.facts import IS_ASKING, IS_NOT_IN_TURN, PLAN_AGAIN
 from esb.engine.store.outbox.reentry import PlanAgain, Update, Withdraw, reenter
 from esb.engine.store.outbox.transaction import Transaction
@@ -31,7 +32,7 @@ from esb.engine.store.sqlite.selects import select_value
 from esb.features.replay import records
 from esb.features.replay.again.choice import Choice
 from esb.features.replay.again.search import Search
-from esb.features.replay.job import POLL_S, Ended, Groups, check_halts
+from esb.features.replay.job import POLL_S, Ended, Groups, ReplayJob
 
 _IS_PLANNING: Final = f"""SELECT 1 FROM message WHERE id IN (SELECT value FROM json_each(?))
 AND (stage = '{PLAN_AGAIN}' OR {IS_ASKING} OR NOT {IS_NOT_IN_TURN})"""
@@ -54,44 +55,39 @@ def list_targets(batch: Sequence[Compared]) -> set[str]:
     return {item.target for item in sent if item.sent is None or item.sent.state != "due"}
 
 
-class ProcessingAgain:
-    """A `ReplayWork` whose items are messages."""
+class ProcessingAgain(ReplayJob):
+    """Its items are messages."""
 
-    def __init__(self, control: ControlBus, name: str, open_search: OpenSearch, wait_s: float) -> None:
-        self._control = control
-        self._bus = control.require_bus()
-        self._name = name
+    def __init__(self, control: ControlBus, request: Mapping[str, Any], open_search: OpenSearch) -> None:
+        super().__init__(control, request)
         self._open_search = open_search
-        self._wait_s = wait_s
         self._search: Search
         self._choice: Choice
-        self._missed = 0
-        self.outdated: set[tuple[str, str]] = set()
+        self._missed: set[int] = set()
 
     @asynccontextmanager
-    async def open(self) -> AsyncIterator[Groups]:
+    async def _open(self) -> AsyncIterator[Groups]:
         """Finds the messages first, so that the progress has a total. Only their rows stay in memory."""
         async with self._open_search() as (self._search, self._choice):
             groups: Groups = deque()
             async for found, _ in self._search.scan():
                 batch = await self._choice.narrow(found)
                 groups += [[Selected(one.family.head.message.row, is_message=True)] for one in batch if one.is_ready]
-                run = await self._control.query(records.read_run, self._name)
-                if run is None or run.phase != "running" or not self._bus.accepting:
+                if not await self._control.query(records.read_running, self._name) or not self._bus.accepting:
                     raise Ended("interrupted")
             await self._control.access.commit(partial(records.add_counts, name=self._name, selected=len(groups)))
             yield groups
 
-    def describe_end(self) -> str:
-        return f"{self._missed} have changed during the run: process them again" if self._missed else ""
+    def _describe_end(self) -> str:
+        return f"{len(self._missed)} have changed during the run: process them again" if self._missed else ""
 
-    async def send_batch(self, items: Sequence[Selected]) -> list[str]:
+    async def _send_batch(self, items: Sequence[Selected]) -> list[str]:
         if self._bus.config.hash != self._search.config.hash:
             raise Ended("halted", "a table has changed since the replay began")
         sent: list[str] = []
         async for found, _ in self._search.compare([item.row for item in items]):
             batch = await self._choice.narrow(found)
-            await check_halts(self._control, list_targets(batch))
+            await self._check_halts(list_targets(batch))
             prepared = [await self._prepare(one) for one in batch if one.is_ready]
             # The bus plans a released message after the commit. A later message of its key must wait for that.
             for _, group in groupby(prepared, lambda one: bool(one.released)):
@@ -103,7 +99,7 @@ class ProcessingAgain:
     async def _prepare(self, compared: Compared) -> _Prepared:
         for item in compared.differences:
             if item.kind == "outdated" and item.wanted and item.wanted.start:
-                self.outdated.add((item.wanted.uid, item.target))
+                self._outdated.add((item.wanted.uid, item.target))
         repairs = list_repairs(compared.family, compared.differences, self._search.config)
         return _Prepared(compared, [await self._store_bodies(repair) for repair in repairs])
 
@@ -124,35 +120,27 @@ class ProcessingAgain:
         waiting = await self._control.query(read_deliveries, names)
         with withdraw_rows(self._bus, waiting) as free:
             busy = {row.row for row in waiting if row.id not in free}
-            sent, missed = await self._control.access.commit(partial(self._commit, group=group, busy=busy))
-        if sent is None:
-            raise Ended("stopped")
-        self._missed += missed
-        self._bus.outbound.wake()
+            sent = await self._commit(partial(self._repair, group, busy))
         await self._await_planning([row for one in group for row in one.released])
         return sent
 
-    def _commit(
-        self, transaction: Transaction, group: Sequence[_Prepared], busy: set[int]
-    ) -> tuple[list[str] | None, int]:
-        """Returns the ids to wait for by message, or None if the run is over, and how many repairs came too late."""
-        run = records.read_run(transaction.db, self._name)
-        if run is None or run.phase != "running":
-            return None, 0
+    def _repair(
+        self, group: Sequence[_Prepared], busy: set[int], transaction: Transaction, act: OperatorAction
+    ) -> list[str]:
+        """Returns the ids to wait for by message, and notes the messages whose repairs came too late."""
         sent = []
-        missed = 0
         for one in group:
             if not self._is_current(transaction.db, one.compared):
-                missed += 1
+                self._missed.add(one.compared.family.head.message.row)
                 continue
             repairs = [item for item in one.repairs if not (isinstance(item, Update | Withdraw) and item.row in busy)]
-            results = reenter(transaction, repairs, run.action, self._search.guard)
-            missed += sum(map(bool, results)) < len(one.repairs)
+            results = reenter(transaction, repairs, act, self._search.guard)
+            if sum(map(bool, results)) < len(one.repairs):
+                self._missed.add(one.compared.family.head.message.row)
             pairs = zip(repairs, results, strict=True)
             if any(results):
                 sent.append(" ".join(ids for item, ids in pairs if not isinstance(item, Update | Withdraw)))
-        records.add_counts(transaction, self._name, replayed=len(sent))
-        return sent, missed
+        return sent
 
     def _is_current(self, db: sqlite3.Connection, compared: Compared) -> bool:
         family = compared.family
@@ -162,7 +150,7 @@ class ProcessingAgain:
 
     async def _await_planning(self, rows: Sequence[int]) -> None:
         clock = self._bus.clock
-        deadline = clock.now() + self._wait_s
+        deadline = clock.now() + self._pace.wait_s
         while rows and await self._control.query(select_value, _IS_PLANNING, (json.dumps(rows),)):
             if clock.now() > deadline:
                 raise Ended("slow", "a released message is still in its route")
