@@ -76,9 +76,9 @@ class Members:
         name = f"node {cluster.membership.local_name}" if self._has_nodes else f"worker {cluster.workers.number}"
         return merge_responses(endpoint, [MemberResponse(name, *own)], others, request.get("limit"))
 
-    async def read(self, path: str) -> Any:
-        """The merged response of all members to a query without parameters. Raises Busy when none gives one."""
-        _, response = await self.ask_all(find_endpoint("GET", path), {})
+    async def read(self, path: str, **parameters: object) -> Any:
+        """The merged response of all members to a query. Raises Busy when none gives one."""
+        _, response = await self.ask_all(find_endpoint("GET", path), parameters)
         if "title" in response:
             raise Busy(response["title"])
         return {**response, "absent": to_plain(response.get("absent"))}

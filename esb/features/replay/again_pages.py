@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from esb.admin.access.message_excerpts import MAX_EXAMPLES
 from esb.admin.api.merge_rules import gaps_of
+from esb.admin.messages.message_view import MessageWithBody
 from esb.admin.request_parsing import BadRequest, Forbidden
 from esb.errors import EncodeError
 from esb.features.page.formats import format_moment
@@ -32,7 +33,7 @@ from esb.features.replay.again.report import (
     list_choices,
     list_examples,
 )
-from esb.features.replay.changed import ChangedList
+from esb.features.replay.defaults import list_repeatable
 from esb.features.replay.handlers import ReplayJson, ReplayStarted
 from esb.groups import group_by
 from esb.message.csv_formulas import write_list
@@ -44,8 +45,6 @@ MAX_DOWNLOADED: Final = 10_000
 PREVIEW_S: Final = 8.0
 LONG_PREVIEW_S: Final = 300.0
 """The time for a download, and for a preview after "Compare all"."""
-RECENT_MESSAGES: Final = 500
-"""The newest messages of each store whose deliveries the page of a target compares."""
 _WORKBOOK: Final = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"
 
 
@@ -254,16 +253,14 @@ async def show_preview(visit: Visit) -> web.Response:
     run = await visit.get(ReplayJson, "/replays/{name}", name=name) if name else None
     is_running = run is not None and run["phase"] == "running"
     preview = Section("") if is_running else await selection.render(visit)
-    page = visit.render("replay/again.html", chosen=selection.query, run=run, preview=preview)
+    repeatable = {}
+    if "id" in selection.query and run is None:
+        with suppress(Refused):  # the preview has said why
+            message = await visit.get(MessageWithBody, "/messages/{id}", id=selection.query["id"])
+            visit.routes = [message["route"]]
+            repeatable = list_repeatable(message)
+    page = visit.render("replay/again.html", chosen=selection.query, run=run, preview=preview, repeatable=repeatable)
     return with_refresh(page, is_running=is_running)
-
-
-async def download(visit: Visit) -> web.Response:
-    return await _read_selection(visit).download(visit)
-
-
-async def start(visit: Visit) -> web.Response:
-    return await _read_selection(visit).start(visit)
 
 
 async def redirect_earlier_address(visit: Visit) -> web.Response:
@@ -278,21 +275,14 @@ async def link_from_route(visit: Visit, route: str) -> dict[str, Section]:
     return {"After a correction": visit.render_section("replay/again_at_route.html", route=route)}
 
 
-async def show_recent(visit: Visit, target: str) -> Section:
-    """The section on the page of a target. It shows no value, and the updates of a live page do not compare again."""
-    found = None
-    if visit.request.headers.get("Accept") != "text/event-stream":
-        with suppress(Refused):
-            found = await visit.get(
-                ChangedList, "/changed", target=target, recent=RECENT_MESSAGES, limit=1, withhold="1"
-            )
-    return visit.render_section("replay/again_at_target.html", target=target, found=found, recent=RECENT_MESSAGES)
+async def link_from_target(visit: Visit, target: str) -> Section:
+    return visit.render_section("replay/again_at_target.html", target=target)
 
 
 PAGES: Final = (
     Page("GET", ADDRESS, show_preview),
-    Page("GET", f"{ADDRESS}/download", download),
-    Page("POST", ADDRESS, start),
+    Page("GET", f"{ADDRESS}/download", lambda visit: _read_selection(visit).download(visit)),
+    Page("POST", ADDRESS, lambda visit: _read_selection(visit).start(visit)),
     Page("GET", "/ui/targets/{name}/changed", redirect_earlier_address),
     Page("POST", "/ui/targets/{name}/changed", redirect_earlier_address),
     Page("GET", "/ui/targets/{name}/changed/download", redirect_earlier_address),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping
 from typing import Any
@@ -20,11 +21,22 @@ class ReplayOptions(Struct, frozen=True):
 
     through: str
     diff: bool
-    rate: str
-    wait: str
     why: str
+    rate: str = DEFAULT_RATE
+    wait: str = DEFAULT_WAIT
     overwrite: bool = False
     causes: tuple[str, ...] = ()
+
+    @classmethod
+    def take(cls, given: dict[str, Any]) -> ReplayOptions:
+        """Removes its own options from those of a command."""
+        taken = {name: given.pop(name) for name in cls.__struct_fields__ if name in given}
+        return cls(**taken | {"through": taken["through"] or "now"})
+
+    def start_fields(self) -> dict[str, Any]:
+        """The fields that start a replay under a new name."""
+        fields = {"name": os.urandom(6).hex(), "rate": self.rate, "wait": self.wait, "reason": self.why}
+        return {**fields, "keep_newer": False if self.overwrite else None}
 
 
 def list_repeatable(message: Mapping[str, Any]) -> dict[str, str]:

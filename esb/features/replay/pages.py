@@ -1,5 +1,4 @@
-"""The pages of a replay: the dry run with the form that starts it, and the progress with the button that stops it.
-The page of a message gets the button that sends it again."""
+"""The pages of a replay: "Try again", the repeat of a delivery that a target has lost, and the progress."""
 
 from __future__ import annotations
 
@@ -69,7 +68,7 @@ async def _render_dry_run(
         selection=selection,
         seen=selection.up_to(found["last"]),
         through=through,
-        needs_consent=await needs_consent(visit, selection, as_stored=through == "sent"),
+        needs_consent=await needs_consent(visit, selection, as_stored=through == "sent" or bool(found["halts"])),
         found=found,
         outdated={item["name"]: await read_outdated(visit, item["name"]) for item in found["halts"]},
         name=secrets.token_hex(6),
@@ -160,10 +159,10 @@ PAGE_PART: Final = PagePart(
         *again_pages.PAGES,
     ),
     menu=[MenuEntry("Replays", "/ui/replays", "replay", rank=42, under="/ui/held")],
-    target_section=again_pages.show_recent,
+    target_section=again_pages.link_from_target,
     route_facts=again_pages.link_from_route,
     queue_notice=_show_running,
     message_actions=lambda visit, message: visit.render_section(
-        "replay/send_again.html", message=message, repeatable=list_repeatable(message)
+        "replay/again_at_message.html", message=message, repeatable=list_repeatable(message)
     ),
 )

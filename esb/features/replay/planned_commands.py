@@ -6,7 +6,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import os
-import secrets
 import shlex
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -88,11 +87,8 @@ def run_replay(
     trials, unstored, others, warnings = _try_deliveries(file, request, options.through)
     only_changed = bool(request.get("changed"))
     if not trials:
-        hint = (
-            f" on this node; other nodes of the group: {', '.join(others)}: run the same command there"
-            if others
-            else ""
-        )
+        nodes = ", ".join(others)
+        hint = f" on this node; other nodes of the group: {nodes}: run the same command there" if others else ""
         hint += f"; {_describe_unstored(unstored)}" if unstored else ""
         hint += f"; {MISSING_HINT}" if request["kind"] == "delivered" else ""
         raise CommandError(f"there is nothing to replay{hint}", 1)
@@ -193,7 +189,7 @@ def _check_outcome(response: ReplayResult) -> None:
         raise CommandError("the replay stopped because outcomes are missing: deliveries already sent continue", 1)
     if response.get("phase", "done") != "done":
         raise CommandError(f"the replay is {response['phase']}: {response['left']} were not sent", 1)
-    if cast("Mapping[str, Any]", response).get("note"):
+    if response.get("note"):
         raise CommandError("the replay has left outdated items alone", 1)
 
 
@@ -292,16 +288,12 @@ def _send(
     """Lets the bus replay exactly the items that were planned here, and waits for the end."""
     fields = {
         **request,
-        "name": secrets.token_hex(6),
+        **options.start_fields(),
         "ids": [item.id for item in items],
         "all": not request.get("ids"),
         "total": str(len(items)),
         "through": options.through,
-        "rate": options.rate,
-        "wait": options.wait,
-        "reason": options.why,
         "first_time": None,
-        "keep_newer": False if options.overwrite else None,
     }
     config, _ = load_reachable_config(file)
     selected = 0

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 from click.core import ParameterSource
+from msgspec.structs import replace
 
 from esb.cli.bus_config import find_bus
 from esb.cli.client import call_api
@@ -30,25 +31,24 @@ if TYPE_CHECKING:
     from esb.features.replay.send_again import SentAgain
 
 
-def send_again(
-    file: Path | None, name: str, which: Mapping[str, Any], fields: Mapping[str, Any], as_json: bool
-) -> None:
+def send_again(file: Path | None, name: str, which: Mapping[str, Any], options: ReplayOptions, as_json: bool) -> None:
     """Sends the one delivery that an id or a key names, with `route` and `target` of `which`."""
     if any(value for option, value in which.items() if option not in ("route", "target")):
         raise CommandError("with an ID or a key, only --route and --target select", 2)
     config, _ = find_bus(file)
     chosen = _choose(config, name, which["route"], which["target"])
-    response: SentAgain = call_api(config, "POST", "/send-again", {**fields, "id": chosen}, local=False)
-    if fields["dry"] and response["trial"]["sent"]:
-        response["next"] = f"esb messages replay {chosen} --through {fields['through']}"
+    fields = {"id": chosen, "through": options.through, "dry": options.diff, "reason": options.why}
+    fields |= {"keep_newer": False} if options.overwrite else {}
+    response: SentAgain = call_api(config, "POST", "/send-again", fields, local=False)
+    if options.diff and response["trial"]["sent"]:
+        response["next"] = f"esb messages replay {chosen} --through {options.through}"
     print_with_next(response, as_json, _print_result)
 
 
 def _choose(config: BusConfig, name: str, route: str | None, target: str | None) -> str:
     """Ends with 1 when nothing can be sent again, and with 2 when there is a choice."""
-    journeys = with_local_times(cast("Trace", call_api(config, "GET", "/trace/{id}", {"id": name}, local=False)))[
-        "journeys"
-    ]
+    trace: Trace = call_api(config, "GET", "/trace/{id}", {"id": name}, local=False)
+    journeys = with_local_times(trace)["journeys"]
     if any(item["id"] == name and target in (None, item["target"]) for one in journeys for item in one["deliveries"]):
         return name
     rows = {message["id"]: count for message in journeys if (count := message["trace"].get("rows"))}
@@ -81,6 +81,7 @@ def _print_result(response: SentAgain) -> None:
         print_line(f"! it waits, because {halt['name']} accepts nothing now, {printable(halt['why'])}")
 
 
+why_option = click.option("--why", "--reason", "why", default="", help="The reason, which the audit log records.")
 replay_options = combine_options(
     click.option(
         "--through",
@@ -133,32 +134,18 @@ replay_options = combine_options(
     help="With --process-again: write the deliveries at wrong targets to this CSV file.",
 )
 @click.option("--first-time", is_flag=True, help="Leave out messages that were already replayed.")
-@click.option("--why", "--reason", "why", default="", help="The reason, which the audit log records.")
+@why_option
 @overwrite_option
 @replay_options
 @config_option
 @json_option
 def replay_messages(
-    file: Path | None,
-    as_json: bool,
-    through: str | None,
-    diff: bool,
-    rate: str,
-    wait: str,
-    why: str,
-    name: str | None,
-    overwrite: bool,
-    process_again: bool,
-    causes: tuple[str, ...],
-    wrong_list: Path | None,
-    **which: Any,
+    file: Path | None, as_json: bool, name: str | None, process_again: bool, wrong_list: Path | None, **which: Any
 ) -> None:
     """Send delivered messages to a target again, the oldest first, marked as a replay. They are reprocessed by the
     running configuration, or sent as before. The replay stops at the first failure. Select them with --route and
     --target, or name one message by its ID or key; that may also be a message that its route has dropped."""
-    options = ReplayOptions(
-        through or "now", diff=diff, rate=rate, wait=wait, why=why, overwrite=overwrite, causes=causes
-    )
+    options = ReplayOptions.take(which)
     if process_again:
         from esb.features.replay.again.command import run_again
 
@@ -166,14 +153,13 @@ def replay_messages(
             raise click.UsageError("--process-again does not go with --through, --changed or --first-time")
         if not (name or any(which.values())):
             raise click.UsageError("name a message by its ID or key, or select many with --route, --target or --since")
-        command = _format_command(name, {**which, "process_again": True, "overwrite": overwrite})
+        command = _format_command(name, {**which, "process_again": True, "overwrite": options.overwrite})
         run_again(file, {**which, "name": name}, options, as_json=as_json, command=command, wrong=wrong_list)
         return
-    if wrong_list is not None or causes:
-        raise click.UsageError(f"{'--cause' if causes else '--wrong-list'} needs --process-again")
+    if wrong_list is not None or options.causes:
+        raise click.UsageError(f"{'--cause' if options.causes else '--wrong-list'} needs --process-again")
     if name is not None:
-        fields = {"through": through or "now", "dry": diff, "reason": why, "keep_newer": False if overwrite else None}
-        send_again(file, name, which, fields, as_json)
+        send_again(file, name, which, options, as_json)
         return
     if not (which["changed"] or which["group"] or (which["route"] and which["target"])):
         raise click.UsageError("name one message by its ID or key, or select many with --route and --target")
@@ -199,7 +185,7 @@ def _format_command(name: str | None, which: Mapping[str, Any]) -> str:
     help="Plan with the running configuration (now) or with the one of a plan (plan:HASH).",
 )
 @click.option("--diff", is_flag=True, help="Only compare the waiting with the new output; nothing is changed.")
-@click.option("--why", "--reason", "why", default="", help="The reason, which the audit log records.")
+@why_option
 @config_option
 @json_option
 def replan_waiting(target: str, through: str, diff: bool, why: str, file: Path | None, as_json: bool) -> None:
@@ -213,7 +199,7 @@ def replan_waiting(target: str, through: str, diff: bool, why: str, file: Path |
     if through == "sent":
         raise CommandError("--through sent: waiting deliveries were not sent yet; write now or plan:HASH", 2)
     request = {"kind": "waiting", "target": target}
-    run_replay(file, request, ReplayOptions(through, diff, "", "", why), as_json, f"esb waiting replay {target}")
+    run_replay(file, request, ReplayOptions(through, diff, why), as_json, f"esb waiting replay {target}")
 
 
 def list_verbs(group: str) -> list[click.Command]:
@@ -234,49 +220,37 @@ def replay_command(kind: str) -> click.Command:
     @choice_options
     @overwrite_option
     @replay_options
-    @click.option("--why", "--reason", "why", default="", help="The reason, which the audit log records.")
+    @why_option
     @config_option
     @json_option
-    @click.pass_context
-    def replayed(
-        context: click.Context,
-        /,
-        file: Path | None,
-        as_json: bool,
-        delivered: bool,
-        overwrite: bool,
-        through: str | None,
-        diff: bool,
-        rate: str,
-        wait: str,
-        why: str,
-        **selection: Any,
-    ) -> None:
+    def replayed(file: Path | None, as_json: bool, delivered: bool, **selection: Any) -> None:
         """Resubmit the items, optionally with a corrected configuration.
 
         If you pass --through now, esb processes the messages again, and --diff shows the new results without sending
         them. With --through or --rate, it starts slowly and stops when an item fails again. A target that already
         has the message does not receive it again, unless you pass --delivered."""
-        has_rate = context.get_parameter_source("rate") is not ParameterSource.DEFAULT
+        plans_again = bool(selection["through"] or selection["diff"])
+        options = ReplayOptions.take(selection)
+        has_rate = click.get_current_context().get_parameter_source("rate") is not ParameterSource.DEFAULT
         choice = take_choice(selection)
-        if choice and (through or diff or has_rate):
+        if choice and (plans_again or has_rate):
             raise click.UsageError(f"--{choice} releases at once: leave out --through, --diff and --rate")
-        if delivered and (through or diff or has_rate):
-            unused, used = ("--delivered", "--through or --diff") if through or diff else ("--rate", "--delivered")
+        if delivered and (plans_again or has_rate):
+            unused, used = ("--delivered", "--through or --diff") if plans_again else ("--rate", "--delivered")
             print_line(f"! {unused} has no effect with {used}; for delivered items: esb messages replay", err=True)
-        elif has_rate and not (through or diff) and not cast("BusStatus", call_api(file, "GET", "/status"))["running"]:
+        elif has_rate and not plans_again and not cast("BusStatus", call_api(file, "GET", "/status"))["running"]:
             print_line("! --rate has no effect while the bus is stopped: all are sent when it starts", err=True)
             has_rate = False
-        if through or diff or (has_rate and not delivered):
+        if plans_again or (has_rate and not delivered):
             from esb.admin.request_parsing import selection_command
             from esb.features.replay.planned_commands import run_replay
 
             require_selection(selection)
             request = {"kind": kind, **selection_fields(**selection)}
-            options = ReplayOptions(through or ("now" if diff else "sent"), diff, rate, wait, why, overwrite)
+            options = options if plans_again else replace(options, through="sent")
             run_replay(file, request, options, as_json, selection_command(request, "replay"))
             return
-        request = {"kind": kind, **change_fields(**selection), "delivered": delivered or None, "reason": why or None}
-        run_release(file, as_json, {**request, "choice": choice}, overwrite)
+        request = {"kind": kind, **change_fields(**selection), "delivered": delivered or None}
+        run_release(file, as_json, {**request, "choice": choice, "reason": options.why or None}, options.overwrite)
 
     return replayed

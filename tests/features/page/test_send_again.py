@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from lxml import html
 from support.wrong_plant import CONFIG, open_plant
 
 
@@ -26,7 +27,7 @@ async def test_an_operator_sends_again_and_a_second_click_sends_nothing(
         assert "was sent again already" in await plant.post(address, through=through)
         assert await plant.taken() == ["WRONG", content]
         assert len((await plant.get(f"/actions?q={uid}&what=replay"))["actions"]) == 1
-        assert f"{uid}.erp.r1/again" in await plant.get(f"/ui/messages/{uid}")
+        assert f"{uid}.erp.r1/again" in await plant.get(f"/ui/process-again?id={uid}")
 
 
 @pytest.mark.slow
@@ -48,4 +49,16 @@ async def test_a_dropped_duplicate_is_not_sent(tmp_path: Path) -> None:
         await plant.order(4704, 4704)
         (dropped,) = (await plant.get("/messages?state=dropped"))["messages"]
         assert (await plant.post("/send-again", id=dropped["id"]))["code"] == "C400"
+        assert await plant.taken() == ["WRONG"]
+
+
+@pytest.mark.slow
+async def test_try_again_queues_an_item_for_a_paused_target(tmp_path: Path) -> None:
+    async with open_plant(tmp_path) as plant:
+        plant.harness.targets["erp"].answer("422")
+        await plant.order(4704)
+        await plant.pause()
+        (form,) = html.fromstring(await plant.get("/ui/held/dead/replay")).xpath("//*[@id='start']/form")
+        await plant.post(form.action, **dict(form.form_values()))
+        await plant.resume()
         assert await plant.taken() == ["WRONG"]

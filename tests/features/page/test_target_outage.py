@@ -86,6 +86,7 @@ async def test_an_outage_is_finished_on_a_phone(browser: Browser, tmp_path: Path
         await tab.goto(f"/ui/messages/{uid}")
         await expect(tab.locator("#timeline")).to_contain_text("Updated by paula")
         await expect(tab.locator("#timeline")).not_to_contain_text("True")
+        await tab.get_by_role("link", name="Process again").click()
         await tab.get_by_text("Has erp lost it?").click()
         await check_accessibility(tab)
         await take_screenshots(tab, "send-again")

@@ -19,6 +19,7 @@ from support.waiting import until
 from support.wrong_plant import CONFIG, MENDED, Plant, open_plant
 
 from esb.admin.changes import applying
+from esb.cli.client import call_api
 from esb.features.replay.again import command
 from esb.features.replay.again.report import list_choices
 
@@ -50,8 +51,9 @@ async def deploy(plant: Plant, *configs: str) -> Any:
         ([CONFIG + "# a comment\n", MENDED, MENDED + "# a comment\n"], []),
         ([with_field(CONFIG), with_field(MENDED), MENDED], []),
         ([to_wms(CONFIG), CONFIG, MENDED], []),
+        ([CONFIG.replace("WRONG", "A2"), MENDED], []),
     ],
-    ids=["two causes", "changes without effect", "an undone field", "an undone detour"],
+    ids=["two causes", "changes without effect", "an undone field", "an undone detour", "two attempts"],
 )
 async def test_only_changes_with_an_effect_are_causes(tmp_path: Path, configs: list[str], counts: list[int]) -> None:
     async with open_plant(tmp_path) as plant:
@@ -79,6 +81,35 @@ async def test_the_page_sends_only_the_ticked_change(tmp_path: Path) -> None:
             await plant.harness.advance(0.5)
         assert await plant.taken(field="id") == [1, 5001, 1]
         assert "an earlier run has left this out" in await plant.get(address)
+
+
+@pytest.mark.parametrize(("is_strict", "repeated"), [(True, []), (False, [1, 5001])])
+async def test_the_api_repeats_without_a_choice_unless_it_is_strict(
+    tmp_path: Path, is_strict: bool, repeated: list[int]
+) -> None:
+    strict = "strict = true\n" if is_strict else ""
+    async with open_plant(tmp_path, CONFIG + strict) as plant:
+        await plant.order(1, 5001)
+        await deploy(plant, with_field(CONFIG) + strict, with_field(MENDED) + strict)
+        started = await plant.post("/process-again", route="orders", name="one")
+        while (await plant.get("/replays/one"))["phase"] == "running":
+            await plant.harness.advance(0.5)
+        assert await plant.taken(field="id") == [1, 5001, *repeated]
+        assert ("--cause" in str(started["warnings"])) == is_strict
+
+
+@pytest.mark.parametrize(("number", "counts"), [(1, [1, 0]), (5002, [])], ids=["corrected", "not affected"])
+async def test_a_correction_whose_findings_are_left_out_is_still_a_cause(
+    tmp_path: Path, number: int, counts: list[int]
+) -> None:
+    async with open_plant(tmp_path) as plant:
+        await plant.order(5001)
+        await deploy(plant, with_field(CONFIG))
+        plant.harness.targets["erp"].answer("422")
+        await plant.order(number)
+        assert (await plant.post("/held/dead/discard", all=True, reason="entered by hand"))["discarded"] == 1
+        preview = await deploy(plant, with_field(MENDED))
+        assert [cause["repeats"] for cause in list_choices(preview)] == counts
 
 
 RATES = """esb = 2
@@ -124,6 +155,8 @@ def test_strict_repeats_nothing_for_a_moved_rate_until_it_is_chosen(
         asyncio.run(until(lambda: bus.json(*again, "--diff")["ready"] == 3))
         (tmp_path / "routes.toml").write_text(RATES.replace("WRONG", "A1"))
         assert bus.call("apply", "--yes").exit_code == 0
+        fields = {"route": "orders", "name": "api"}
+        assert call_api(tmp_path / "routes.toml", "POST", "/process-again", fields)["warnings"]
         refused = bus.call(*again)
         assert (refused.exit_code, arrived()) == (1, [1, 2, 3])
         assert "lookup rates" in refused.output

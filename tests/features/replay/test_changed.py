@@ -43,7 +43,7 @@ async def test_the_button_at_a_target_sends_only_the_changed_ones_and_only_once(
     async with open_plant(tmp_path, config) as plant:
         await plant.order(4711, 5001, 4712)
         await plant.apply(config.replace("WRONG", "A1"))
-        assert "2 were delivered with the old value" in await plant.get("/ui/targets/erp")
+        assert LIST in await plant.get("/ui/targets/erp")
         form = form_of(await plant.get(LIST))
         for name in ("first", "second"):
             await plant.post(LIST, **form | {"name": name})

@@ -150,7 +150,8 @@ async def _confirm_preview(world: MistakeWorld, path: str, **selection: Any) -> 
     preview = await world.get(path, **selection)
     world.log += [f"  {it['kind']} {it['id']} {it['row']} {it['target']} {it['note']}" for it in preview["findings"]]
     if preview["ready"] and not preview["halts"]:
-        await world.run_replay(path, last=preview["last"], configuration=preview["configuration"], **selection)
+        seen = {"last": preview["last"], "configuration": preview["configuration"], "total": str(preview["ready"])}
+        await world.run_replay(path, **seen, **selection)
 
 
 async def send_changed(world: MistakeWorld) -> None:

@@ -18,6 +18,7 @@ from esb.admin.repair.commands import PROCESS_AGAIN
 from esb.admin.repair.difference import Difference
 from esb.admin.repair.families import Family, Member, Sent
 from esb.admin.repair.inputs import Inputs
+from esb.admin.repair.kinds import Cause
 from esb.admin.repair.pairing import Pairing, Wanted
 from esb.config.locations import decode_companion_files
 from esb.config.tools.diff import MAX_TEXT_LENGTH, compare_configs, compare_files
@@ -80,14 +81,20 @@ class History:
         positions = self._positions.get(first.config_hash, [-1])
         start = max((at for at in positions[1:] if self._changes[at].at <= first.accepted_at), default=positions[0])
         last = len(self._changes) - 1
-        if not any(start < at < last for at in self._tried):
-            return [[await self._find_cause((start, last))]] * len(found)
+        has_one_change = not any(start < at < last for at in self._tried)
+        traced = [item for item in found if _can_trace(item) and (item.kind == "left_out" or not has_one_change)]
         routes = frozenset(member.message.route for member in (*family.origins, head))
-        opened = {at: await self._open(at, routes) for at in self._tried if at >= start}
-        versions = {at: inputs for at, inputs in opened.items() if inputs is not None}
-        traces = await asyncio.to_thread(_trace, versions, family, head, found)
-        spans = [_find_spans(trace, start) or [(start, last)] for trace in traces]
-        return [[await self._find_cause(span) for span in own] for own in spans]
+        versions = {at: await self._open(at, routes) for at in self._tried if traced and at >= start}
+        traces = await asyncio.to_thread(_trace, versions, family, head, traced) if traced else {}
+        causes = []
+        for item in found:
+            spans = _find_spans(traces.get(id(item), {}), start)
+            if item.kind == "left_out":  # it may not differ at all, or only by a person's edit
+                spans = [span for span in spans if span != (start, start)]
+            elif _can_trace(item) and not spans:
+                spans = [(start, last)]
+            causes.append([await self._find_cause(span) for span in spans])
+        return causes
 
     async def _load(self, at: int) -> _Version | None:
         if at >= 0 and at not in self._versions:
@@ -162,15 +169,21 @@ def _choose_versions(changes: Sequence[Change]) -> list[int]:
     return sorted([*between_lookups, *beside_edits, len(changes) - 1][-MAX_VERSIONS:])
 
 
+def _can_trace(item: Difference) -> bool:
+    return (item.sent is not None or item.wanted is not None) and item.cause is not Cause.RANDOM
+
+
 def _trace(
-    versions: Mapping[int, Inputs], family: Family, head: Member, found: Sequence[Difference]
-) -> list[dict[int, dict[str, Any]]]:
-    """For each finding and configuration, the values that differ from the stored ones."""
-    traces: list[dict[int, dict[str, Any]]] = [{} for _ in found]
+    versions: Mapping[int, Inputs | None], family: Family, head: Member, found: Sequence[Difference]
+) -> dict[int, dict[int, dict[str, Any]]]:
+    """For the `id` of each finding and for each configuration, the values that differ from the stored ones."""
+    traces: dict[int, dict[int, dict[str, Any]]] = {id(item): {} for item in found}
     with planning_with(counts=False, logs=False):
         for at, inputs in versions.items():
+            if inputs is None:
+                continue
             sides = Pairing(inputs, family, head, PROCESS_AGAIN)
-            for item, trace in zip(found, traces, strict=True):
+            for item, trace in zip(found, traces.values(), strict=True):
                 planned = [one for one in sides.wanted if one.target == item.target]
                 if item.sent is None or item.wanted is None:
                     stored = sum(one.target == item.target and not one.last.is_withdrawn for one in sides.stored)

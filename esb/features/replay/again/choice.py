@@ -30,9 +30,8 @@ class Choice:
         explained: list[Explained] = []
         for head, group in groupby(compared.differences, lambda item: _head_of(compared.family, item)):
             found = list(group)
-            traced = list(filter(_has_cause, found))
-            causes = iter(await self._history.explain(compared.family, head, traced) if traced else ())
-            explained += _join_moves([(item, next(causes) if _has_cause(item) else []) for item in found])
+            causes = await self._history.explain(compared.family, head, found)
+            explained += _join_moves(list(zip(found, causes, strict=True)))
         return explained
 
     def is_repeat(self, item: Difference) -> bool:
@@ -61,10 +60,6 @@ class Choice:
 def _head_of(family: Family, item: Difference) -> Member:
     """The head, or its row, that was compared."""
     return item.member if item.member.message.row == family.head.message.row else family.head
-
-
-def _has_cause(item: Difference) -> bool:
-    return item.kind != "left_out" and (item.sent is not None or item.wanted is not None)
 
 
 def _join_moves(found: list[Explained]) -> list[Explained]:

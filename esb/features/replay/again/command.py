@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import secrets
 import shlex
 from collections.abc import Mapping, Sequence
 from datetime import datetime
@@ -26,6 +25,7 @@ from esb.features.replay.again.report import (
     CauseJson,
     Finding,
     add_preview,
+    describe_declined,
     describe_effects,
     list_choices,
     list_examples,
@@ -61,7 +61,7 @@ def run_again(
     if asks or not as_json:
         _print_causes(preview, choices, command, err=as_json)
     chosen = _ask_for_causes(choices) if asks else list(options.causes)
-    declines = not (chosen or options.diff) and any(cause["strict_repeats"] for cause in choices)
+    declines = "" if chosen or options.diff else describe_declined(choices)
     if chosen or declines:
         declined = [cause["name"] for cause in preview["causes"] if cause["name"] not in chosen]
         selection.update(causes=chosen, declined=declined)
@@ -74,19 +74,16 @@ def run_again(
     if not as_json:
         _print_preview(preview, is_listed=wrong is not None, has_examples=bool(choices) and not (asks or declines))
     response: dict[str, Any] = {**preview, "next": command if options.diff and preview["ready"] else "esb status"}
-    run = _send(config, selection, preview, options) if preview["ready"] and not options.diff else None
-    if run is None and not options.diff:
-        _close_interrupted(config, selection, preview)
+    run = None if options.diff else _send(config, selection, preview, options)
     if wrong is not None:
         _write_list(wrong, _read_preview(config, {**fields, "only": "wrong"}, None))
-    print_with_next({**response, "replay": run}, as_json, _print_run)
+    print_with_next({**response, "replay": run}, as_json, lambda _: print_progress(run) if run else None)
     if run is not None and (run["phase"] != "done" or run["note"]):
         raise CommandError(f"not everything was sent; to continue: {command}", 1)
     if gaps_of(preview).get("absent") and not options.diff:
         raise CommandError("a worker or node has not answered: repeat the command when it is back", 1)
     if declines:
-        flags = " or ".join(f"--cause {cause['name']}" for cause in choices if cause["strict_repeats"])
-        raise CommandError(f"strict has left out what would arrive a second time; to send it, add {flags}", 1)
+        raise CommandError(declines, 1)
 
 
 def _print_causes(preview: AgainPreview, choices: Sequence[CauseJson], command: str, err: bool) -> None:
@@ -137,32 +134,22 @@ def _read_preview(config: BusConfig, fields: Mapping[str, Any], limit: int | Non
     return preview
 
 
-def _send(config: BusConfig, selection: Mapping[str, Any], preview: AgainPreview, options: ReplayOptions) -> ReplayJson:
+def _send(
+    config: BusConfig, selection: Mapping[str, Any], preview: AgainPreview, options: ReplayOptions
+) -> ReplayJson | None:
+    """None if there is nothing to send. A run then still starts if it can take the place of an interrupted one."""
     for halt in preview["halts"]:
         raise CommandError(f"{halt['name']} accepts nothing now, {printable(halt['why'])}: nothing was sent", 1)
-    if os.isatty(0) and not click.confirm("Send what is different or missing?", err=True):
+    if not preview["ready"]:
+        listed: ReplayList = call_api(config, "GET", "/replays", local=False)
+        if gaps_of(preview).get("absent") or not any(run.get("unfinished") for run in listed["replays"]):
+            return None
+    elif os.isatty(0) and not click.confirm("Send what is different or missing?", err=True):
         raise CommandError("nothing was sent", 1)
-    fields = {
-        **selection,
-        "name": secrets.token_hex(6),
-        "last": preview["last"],
-        "configuration": preview["configuration"],
-        "rate": options.rate,
-        "wait": options.wait,
-        "reason": options.why,
-        "keep_newer": False if options.overwrite else None,
-    }
+    seen = {"last": preview["last"], "configuration": preview["configuration"], "total": str(preview["ready"])}
+    fields = {**selection, **seen, **options.start_fields()}
     started: ReplayStarted = call_api(config, "POST", "/process-again", fields, local=False)
-    return follow_replay(config, started["name"])
-
-
-def _close_interrupted(config: BusConfig, selection: Mapping[str, Any], preview: AgainPreview) -> None:
-    """Starts a run without work if an interrupted one is in the status, because only a run can take its place."""
-    listed: ReplayList = call_api(config, "GET", "/replays", local=False)
-    if any(run.get("unfinished") for run in listed["replays"]) and not gaps_of(preview).get("absent"):
-        name = secrets.token_hex(6)
-        fields = {**selection, "name": name, "last": preview["last"], "configuration": preview["configuration"]}
-        call_api(config, "POST", "/process-again", fields, local=False)
+    return follow_replay(config, started["name"]) if preview["ready"] else None
 
 
 def _write_list(path: Path, preview: AgainPreview) -> None:
@@ -203,8 +190,3 @@ def _format_finding(item: Finding) -> list[str]:
     note = f"({item['note']})" if item["note"] else ""
     title = "  ".join(filter(None, (item["message"], keys, item["row"], verdict, note)))
     return [title, *(f"    {line}" for line in item["details"])]
-
-
-def _print_run(response: Mapping[str, Any]) -> None:
-    if response["replay"] is not None:
-        print_progress(response["replay"])

@@ -7,9 +7,12 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from functools import partial
 from typing import Any, Final
 
 from esb.admin.access.redactor import masking_redactor
+from esb.admin.access.route_scope import WITHIN
+from esb.admin.api.members import Members
 from esb.admin.control_bus import ControlBus
 from esb.admin.repair.difference import Compared, Difference
 from esb.admin.repair.families import Family
@@ -18,7 +21,15 @@ from esb.admin.request_parsing import SELECTION_OPTIONS, BadRequest, format_curs
 from esb.admin.serializers import format_time
 from esb.features.replay.again.causes import CausingChange, open_history
 from esb.features.replay.again.choice import Choice
-from esb.features.replay.again.report import MAX_EXAMPLES, AgainPreview, CauseJson, Finding
+from esb.features.replay.again.report import (
+    MAX_EXAMPLES,
+    AgainPreview,
+    CauseJson,
+    Finding,
+    add_preview,
+    describe_declined,
+    list_choices,
+)
 from esb.features.replay.again.search import Search
 from esb.features.replay.again.sending import ProcessingAgain, list_targets
 from esb.features.replay.changed import Change
@@ -44,11 +55,30 @@ async def preview_again(control: ControlBus, request: AgainPreviewRequest) -> Ag
 
 async def process_again(control: ControlBus, request: ProcessAgainRequest) -> ReplayStarted:
     """Sends what is different or missing, as a replay. `last` and `configuration` of the preview make sure that
-    nothing else is sent. `selected` counts the messages to compare, and the replay's own those to send."""
+    nothing else is sent. `selected` counts the messages to compare, and the replay's own those to send.
+    With several causes, `strict` repeats a message only with `causes`, or with the preview's `ready` as `total`."""
     await _check_selection(control, request)
     if not any(request.get(name) for name in ("ids", *SELECTION_OPTIONS)):
         raise BadRequest("select messages: by an ID, a route, a target or a time")
-    return await start_again(control, request, nullcontext)
+    choices = await _find_open_choices(control, request)
+    warning = describe_declined(choices)
+    if warning:
+        request = {**request, "declined": [cause["name"] for cause in choices]}
+    return {**await start_again(control, request, nullcontext), "warnings": [warning] if warning else []}
+
+
+async def _find_open_choices(control: ControlBus, request: Mapping[str, Any]) -> list[CauseJson]:
+    """The causes among which the caller has not chosen. A store may see only one of them, so all are asked."""
+    has_chosen = any(request.get(name) for name in ("ids", "causes", "declined", "total"))
+    if has_chosen or not any(map(control.config.is_strict, control.config.routes)):
+        return []
+    fields = {name: request[name] for name in (*SELECTION_OPTIONS, "last", WITHIN) if request.get(name)}
+    fields |= {"overwrite": "1"} if request.get("keep_newer") is False else {}
+    read = partial(Members(control).read, "/process-again", **fields, limit=1, withhold="1")
+    preview: AgainPreview = await read()
+    while preview["after"]:
+        preview = add_preview(preview, await read(after=preview["after"]), limit=1)
+    return list_choices(preview)
 
 
 async def _check_selection(control: ControlBus, request: Mapping[str, Any]) -> None:

@@ -85,13 +85,26 @@ def list_choices(preview: AgainPreview) -> list[CauseJson]:
     """The causes among which an operator must choose, the oldest first. Empty after a single correction."""
     causes = sorted(preview.get("causes", ()), key=lambda cause: cause["at"])
     # A delivery at a wrong target is still found long after its repair.
-    causes = list(dropwhile(lambda cause: cause["counts"].keys() <= {"wrong", "outdated"}, causes))
-    return causes if len(causes) > 1 or any(cause["declined"] for cause in causes) else []
+    causes = list(dropwhile(lambda cause: cause["counts"].keys() <= {"wrong", "outdated", "left_out"}, causes))
+    is_one_correction = len(causes) == 1 or all(_explains_all(preview, cause) for cause in causes)
+    return [] if is_one_correction and not any(cause["declined"] for cause in causes) else causes
+
+
+def _explains_all(preview: AgainPreview, cause: CauseJson) -> bool:
+    """Whether choosing it would send everything, as each attempt at one correction does."""
+    counts = cause["counts"]
+    return counts.get("different", {}) == preview["different"] and counts.get("missing", {}) == preview["missing"]
+
+
+def describe_declined(choices: Sequence[CauseJson]) -> str:
+    """Says how to send the repeats that `strict` leaves out without a choice; "" if there are none."""
+    flags = " or ".join(f"--cause {cause['name']}" for cause in choices if cause["strict_repeats"])
+    return f"strict has left out what would arrive a second time; to send it, add {flags}" if flags else ""
 
 
 def describe_effects(cause: CauseJson) -> str:
     effects = [
-        f"{count} {'wrongly' if kind == 'wrong' else kind} at {target}"
+        f"{count} {'wrongly' if kind == 'wrong' else kind.replace('_', ' ')} at {target}"
         for kind, counts in cause["counts"].items()
         for target, count in counts.items()
     ]
