@@ -121,8 +121,9 @@ async def send(harness: Harness, way: str, failure: str = "") -> None:
     erp = harness.targets["erp"]
     before = len(erp.received)
     erp.answer(failure or RESPONSE)
-    harness.targets["middle"].answer(WAYS[way].failure or RESPONSE)
-    await harness.send("first", f'{{"id": {before}}}', headers={"id": "7"})
+    body = f'{{"id": {before}}}'
+    harness.targets["middle"].answer(WAYS[way].failure or Reply(status=200, body=body.encode()))
+    await harness.send("first", body, headers={"id": "7"})
     await harness.settled()
     if way == "question":
         await harness.advance(60)
