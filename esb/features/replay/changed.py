@@ -29,6 +29,7 @@ from esb.dry_run.changed_fields import FieldNames
 from esb.dry_run.replan import Replanner
 from esb.dry_run.stale_inputs import includes_changed
 from esb.engine.routing.purpose import previewing
+from esb.features.replay.defaults import NO_IDS
 from esb.features.replay.handlers import ReplayStarted, describe_trial, start_replay
 from esb.features.replay.job import BATCH_ITEMS
 from esb.features.replay.repeats import Remarks, RepeatFilter, count_marks
@@ -185,11 +186,10 @@ async def resend_found(control: ControlBus, request: ResendChanged, change: Chan
     """Starts the replay of the deliveries that `find_changed` lists."""
     tried = _try_rows(control, request, change, await _select(control, request, change))
     ids = [trial.id async for _, trial in tried if is_sent(trial, "delivered", only_changed=True)]
-    if not ids:
-        return {"name": request["name"], "selected": 0, "next": "esb replays list", "warnings": []}
     fields: Any = {name: value for name, value in request.items() if name != "table"}
     fields["lookup"] = request.get("table")
-    return await start_replay(control, fields | _AS_REPLAY | {"ids": ids, "all": True})
+    started = await start_replay(control, fields | _AS_REPLAY | {"ids": ids or NO_IDS, "all": True})
+    return started if ids else {**started, "next": "esb replays list"}
 
 
 async def list_changed(control: ControlBus, request: ChangedRequest) -> ChangedList:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import secrets
 import time
+from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypedDict, cast
 
@@ -92,6 +95,14 @@ def stop_replay(name: str, file: Path | None, as_json: bool) -> None:
     print_with_next(
         response, as_json, lambda found: print_line("stopped" if found["stopped"] else "it had ended before")
     )
+
+
+def close_interrupted(file: Path | None, path: str, fields: Mapping[str, object]) -> None:
+    """Starts a replay without items, in place of an interrupted one. Without a bus that stays in the status."""
+    with suppress(CommandError):
+        listed: ReplayList = call_api(file, "GET", "/replays", local=False)
+        if any(run.get("unfinished") for run in listed["replays"]):
+            call_api(file, "POST", path, {**fields, "name": secrets.token_hex(6)}, local=False)
 
 
 def follow_replay(config: BusConfig, name: str) -> ReplayJson:

@@ -26,11 +26,11 @@ from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.held.outdated_items import read_outdated
 from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
-from esb.admin.repair.commands import command_of
+from esb.admin.repair.commands import REPLAY, command_of
 from esb.admin.store import config_history, message_queries
 from esb.admin.store.dead_letters import read_maybe_sent
 from esb.admin.store.released_items import Watched, read_dropped
-from esb.admin.store.replay import Selected, resend_outputs
+from esb.admin.store.replay import Selected, read_deliveries, resend_outputs
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow, list_deliveries, read_journey
 from esb.engine.store.outbox.newer_values import NewerValues
@@ -44,7 +44,7 @@ from esb.features.replay.defaults import describe_unsure
 from esb.features.replay.records import Phase, Setback
 from esb.features.replay.repeats import RepeatFilter, count_marks
 from esb.features.replay.trials import check_through, is_sent, targets_of
-from esb.groups import group_by
+from esb.groups import batched, group_by
 
 log = logging.getLogger("esb.admin")
 
@@ -132,15 +132,12 @@ class ReplayJob(ABC):
         if self._dropped:
             note = f"{len(self._dropped)} not sent but dropped or expired: esb trace {self._dropped[0]}"
             end.note = f"{end.note}; {note}" if end.note else note
-        while not await self._save_end(end):
-            await self._bus.clock.sleep(SAVE_RETRY_S)
-
-    async def _save_end(self, end: Ended) -> bool:
-        try:
-            await self._control.access.commit(partial(records.end_run, name=self._name, phase=end.phase, note=end.note))
-        except EsbError:  # the store reports its own trouble
-            return False
-        return True
+        save_end = partial(records.end_run, name=self._name, phase=end.phase, note=end.note)
+        while True:
+            try:
+                return await self._control.access.commit(save_end)
+            except EsbError:  # the store reports its own trouble
+                await self._bus.clock.sleep(SAVE_RETRY_S)
 
     async def _send_all(self) -> None:
         size, next_step = 1, 0.0
@@ -171,8 +168,7 @@ class ReplayJob(ABC):
         sent: list[str] = []
         try:
             while groups:
-                if not self._bus.accepting:
-                    raise Ended("interrupted")
+                await self._check_running()
                 if self._bus.config.stable_hash != self._configuration:
                     raise Ended("halted", "the configuration has changed since the replay began")
                 sent += await self._send_batch(list(chain(*_take(groups, BATCH_ITEMS))))
@@ -181,6 +177,10 @@ class ReplayJob(ABC):
             raise
         await self._await_outcomes(sent)
         return len(sent)
+
+    async def _check_running(self) -> None:
+        if not self._bus.accepting or not await self._control.query(records.read_running, self._name):
+            raise Ended("interrupted")
 
     async def _check_halts(self, targets: Iterable[str]) -> None:
         for halt in await find_halts(self._control, targets):
@@ -235,10 +235,31 @@ class Resending(ReplayJob):
     @asynccontextmanager
     async def _open(self) -> AsyncIterator[Groups]:
         groups = await self._control.query(_group_by_batch, self._items)
-        self._repeats = await self._control.query(RepeatFilter, self._bus.config, self._request, self._items)
         async with open_planning(self._control, self._request["through"]) as planning:
             self._planning = replace(planning, command=command_of(self._request))
+            await self._prepare_filter()
             yield groups
+
+    async def _prepare_filter(self) -> None:
+        """A later message makes way for an earlier one only if it is repeated too. `strict` must know that first."""
+        config, items = self._bus.config, self._items
+        looks_ahead = self._planning.command is REPLAY and self._guard and any(map(config.is_strict, config.routes))
+        while True:
+            self._repeats = await self._control.query(RepeatFilter, config, self._request, items)
+            going = await self._list_going(items) if looks_ahead else items
+            if len(going) == len(items):
+                return
+            items = going
+
+    async def _list_going(self, items: Sequence[Selected]) -> list[Selected]:
+        going = []
+        for batch in batched(items, BATCH_ITEMS):
+            await self._check_running()
+            trials = await try_items(self._control, self._planning, batch)
+            checked = await self._control.query(self._repeats.check, trials)
+            names = [trial.id for trial in checked if is_sent(trial, self._kind)]
+            going += [Selected(delivery.row) for delivery in await self._control.query(read_deliveries, names)]
+        return going
 
     def _describe_end(self) -> str:
         count = len(self._guard.left_alone) if self._guard else 0

@@ -39,8 +39,8 @@ from esb.dry_run.replan import open_watched_replanner
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, StoreError
-from esb.features.replay.commands import follow_replay, print_progress
-from esb.features.replay.defaults import DEFAULT_RATE, MISSING_HINT, ReplayOptions
+from esb.features.replay.commands import close_interrupted, follow_replay, print_progress
+from esb.features.replay.defaults import DEFAULT_RATE, MISSING_HINT, NO_IDS, ReplayOptions
 from esb.features.replay.repeats import Remarks, RepeatFilter
 from esb.features.replay.trials import (
     VERDICT_WORDS,
@@ -86,6 +86,10 @@ def run_replay(
         command += " --overwrite"
     trials, unstored, others, warnings = _try_deliveries(file, request, options.through)
     only_changed = bool(request.get("changed"))
+    if only_changed and not (options.diff or others) and all(item.verdict == "same" for item in trials):
+        close_interrupted(
+            file, "/replays", {**request, "ids": NO_IDS, "all": not request.get("ids"), "first_time": None}
+        )
     if not trials:
         nodes = ", ".join(others)
         hint = f" on this node; other nodes of the group: {nodes}: run the same command there" if others else ""

@@ -92,7 +92,7 @@ class ReplayRun(Struct, frozen=True, kw_only=True):
             return False
         if self.phase == "running":
             return self.bus_started != bus_started
-        return self.phase in ("halted", "interrupted") or (self.continues and self.phase in ("failed", "slow"))
+        return self.phase in ("halted", "interrupted") or (self.continues and self.phase != "done")
 
     def covers(self, earlier: ReplayRun) -> bool:
         """Whether it repeats the earlier replay, or selects more."""

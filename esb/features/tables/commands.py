@@ -385,6 +385,10 @@ def _resend(file: Path | None, fields: Mapping[str, Any], dry_run: bool, reason:
     if fields["since"] or fields["until"]:
         fields = read_typed_times(fields, find_bus(file)[0])
     found: ChangedList = _call(file, "GET", "/tables/delivered", **fields)
+    if not (dry_run or found["changed"]):
+        from esb.features.replay.commands import close_interrupted
+
+        close_interrupted(file, "/tables/delivered/replay", {**fields, "configuration": found["configuration"]})
     if dry_run or not found["changed"]:
         print_response(found, as_json, output.print_delivered)
         return

@@ -52,6 +52,13 @@ async def test_a_replay_that_repeats_the_amendment_too_sends_both(tmp_path: Path
         assert (run["replayed"], run["overtaken"]) == (3, 0)
 
 
+async def test_a_selected_amendment_that_is_not_repeated_keeps_its_order_back(tmp_path: Path) -> None:
+    async with open_plant(tmp_path, ONE_KEY + STRICT) as plant:
+        await deliver_and_mend(plant, ONE_KEY.replace("'B2'", "body.absent") + STRICT)
+        run = await plant.replay(kind="delivered", all=True)
+        assert ((await plant.taken(field="id"))[3:], run["too_late"]) == ([2], 1)
+
+
 async def test_strict_refuses_a_single_repeat_after_a_later_message_until_the_operator_insists(tmp_path: Path) -> None:
     async with open_plant(tmp_path, ONE_KEY + STRICT) as plant:
         first, *_ = await deliver_and_mend(plant, ONE_KEY + STRICT)

@@ -73,8 +73,7 @@ class ProcessingAgain(ReplayJob):
             async for found, _ in self._search.scan():
                 batch = await self._choice.narrow(found)
                 groups += [[Selected(one.family.head.message.row, is_message=True)] for one in batch if one.is_ready]
-                if not await self._control.query(records.read_running, self._name) or not self._bus.accepting:
-                    raise Ended("interrupted")
+                await self._check_running()
             await self._control.access.commit(partial(records.add_counts, name=self._name, selected=len(groups)))
             yield groups
 
