@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from functools import partial
 from typing import Any, Final
 
@@ -31,7 +31,7 @@ from esb.features.replay.again.report import (
     list_choices,
 )
 from esb.features.replay.again.search import Search
-from esb.features.replay.again.sending import ProcessingAgain, list_targets
+from esb.features.replay.again.sending import OpenChange, ProcessingAgain, list_targets
 from esb.features.replay.changed import Change
 from esb.features.replay.handlers import ReplayStarted, redactor_for, start_job
 from esb.features.replay.job import find_halts
@@ -43,8 +43,6 @@ from esb.message.joined_rows import name_part
 
 REQUEST_S: Final = 5.0
 """A preview takes no further messages after this time."""
-
-OpenChange = Callable[[], AbstractAsyncContextManager[Change | None]]
 
 
 async def preview_again(control: ControlBus, request: AgainPreviewRequest) -> AgainPreview:
@@ -90,27 +88,20 @@ async def start_again(control: ControlBus, request: ResendChanged, open_change: 
     """Starts the run, which keeps the change open. Raises BadRequest and PlanOutdated."""
     last = request.get("last") or format_time(control.require_bus().clock.now())
     fields: Any = {**request, "kind": "delivered", "process_again": True, "last": last, "total": None}
-    overwrites = fields.get("keep_newer") is False
     async with open_change() as change:
-        selected = await Search(control, fields, change, overwrites).count_messages()
+        selected = await Search(control, fields, change).count_messages()
     if fields.get("row_key"):
         fields["row_key_at"] = await control.query(locate_key, fields.get("ids") or (), fields["row_key"])
     if change is not None:
         fields["lookup"] = fields.pop("table")  # in the record of a replay, `table` is a configuration
-
-    @asynccontextmanager
-    async def open_search() -> AsyncIterator[tuple[Search, Choice]]:
-        async with open_change() as change, open_history(control) as history:
-            yield Search(control, fields, change, overwrites), Choice(history, control.config, fields)
-
-    job = ProcessingAgain(control, fields, open_search)
+    job = ProcessingAgain(control, fields, open_change)
     started = await start_job(control, fields, job, selected=0, configuration=control.config.hash)
     return {**started, "selected": selected}
 
 
 async def find_differences(control: ControlBus, request: ListingAgain, change: Change | None) -> AgainPreview:
     """One share of the preview."""
-    search = Search(control, request, change, overwrites=bool(request.get("overwrite")))
+    search = Search(control, request, change)
     tally = _Tally(control, search, request)
     cursor = parse_cursor(request, control.access.node)
     if cursor is None:

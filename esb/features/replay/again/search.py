@@ -35,9 +35,7 @@ SELECTED_ROWS: Final = 2000
 class Search:
     """One selection and the running configuration. `guard` is None where newer values may be overwritten."""
 
-    def __init__(
-        self, control: ControlBus, request: Mapping[str, Any], change: Change | None, overwrites: bool
-    ) -> None:
+    def __init__(self, control: ControlBus, request: Mapping[str, Any], change: Change | None) -> None:
         bus = control.require_bus()
         self._control = control
         self._table = None if change else request.get("table")
@@ -46,6 +44,7 @@ class Search:
         # A user who has signed in must not try out hidden values.
         self._redactor = Redactor(bus.config, unmasked=not request.get("actor"))
         self.config = bus.config
+        overwrites = bool(request.get("overwrite")) or request.get("keep_newer") is False
         self.guard = None if overwrites else NewerValues(bus.config)
         self._later = LaterMessages(bus.config, overwrites)
         selection = parse_selection(request)

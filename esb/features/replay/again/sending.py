@@ -30,14 +30,16 @@ from esb.engine.store.outbox.reentry import PlanAgain, Update, Withdraw, reenter
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.selects import select_value
 from esb.features.replay import records
+from esb.features.replay.again.causes import open_history
 from esb.features.replay.again.choice import Choice
 from esb.features.replay.again.search import Search
+from esb.features.replay.changed import Change
 from esb.features.replay.job import POLL_S, Ended, Groups, ReplayJob
 
 _IS_PLANNING: Final = f"""SELECT 1 FROM message WHERE id IN (SELECT value FROM json_each(?))
 AND (stage = '{PLAN_AGAIN}' OR {IS_ASKING} OR NOT {IS_NOT_IN_TURN})"""
 
-OpenSearch = Callable[[], AbstractAsyncContextManager[tuple[Search, Choice]]]
+OpenChange = Callable[[], AbstractAsyncContextManager[Change | None]]
 
 
 class _Prepared(Struct, frozen=True):
@@ -58,9 +60,9 @@ def list_targets(batch: Sequence[Compared]) -> set[str]:
 class ProcessingAgain(ReplayJob):
     """Its items are messages."""
 
-    def __init__(self, control: ControlBus, request: Mapping[str, Any], open_search: OpenSearch) -> None:
+    def __init__(self, control: ControlBus, request: Mapping[str, Any], open_change: OpenChange) -> None:
         super().__init__(control, request)
-        self._open_search = open_search
+        self._open_change = open_change
         self._search: Search
         self._choice: Choice
         self._missed: set[int] = set()
@@ -68,7 +70,9 @@ class ProcessingAgain(ReplayJob):
     @asynccontextmanager
     async def _open(self) -> AsyncIterator[Groups]:
         """Finds the messages first, so that the progress has a total. Only their rows stay in memory."""
-        async with self._open_search() as (self._search, self._choice):
+        async with self._open_change() as change, open_history(self._control) as history:
+            self._search = Search(self._control, self._request, change)
+            self._choice = Choice(history, self._search.config, self._request)
             groups: Groups = deque()
             async for found, _ in self._search.scan():
                 batch = await self._choice.narrow(found)
