@@ -16,7 +16,6 @@ from esb.admin.changes.unplanned_messages import list_unplanned
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import Resent, parse_outputs, write_outputs
 from esb.admin.messages.message_words import release_command
-from esb.admin.repair.families import find_corrected
 from esb.admin.request_parsing import BadRequest, parse_action, parse_limit
 from esb.admin.request_types import (
     ApplyRequest,
@@ -28,6 +27,7 @@ from esb.admin.request_types import (
 )
 from esb.admin.serializers import TargetWaiting, WithNext, format_time
 from esb.admin.store import dead_letter_queries, outdated_deliveries, replay
+from esb.admin.store.message_queries import last_action_times
 from esb.config.locations import decode_companion_files
 from esb.config.model import Config
 from esb.config.tools.affected_routes import affected_targets, targets_behind
@@ -186,7 +186,8 @@ async def replan_deliveries(control: ControlBus, request: OutputsRequest) -> Res
     if not all(outputs.values()):
         raise BadRequest("replan needs the new output of each delivery")
     conflicts = await control.query(outdated_deliveries.find_conflicts, NewerValues(bus.config), outputs)
-    excluded = {*conflicts, *await control.query(find_corrected, outputs)}
+    edits = await control.query(last_action_times, "edit")
+    excluded = {name for name in outputs if name in conflicts or f"delivery {name}" in edits}
     rows = await control.query(replay.read_deliveries, [name for name in outputs if name not in excluded])
     with withdraw_rows(bus, rows) as names:
         wanted = {name: await write_outputs(control, outputs[name]) for name in names}

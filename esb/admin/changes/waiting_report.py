@@ -37,7 +37,10 @@ UNKNOWN: Final = {
     "in_turn": "the message waits for its turn, and keeps its earlier configuration",
     "unread": "an event of an earlier configuration that its subscriber has not read yet",
 }
-REMARKS: Final = {"rekeyed": "with new content under the old order key (later messages can overtake)"}
+REMARKS: Final = {
+    "rekeyed": "with new content under the old order key (later messages can overtake)",
+    "missing": "of a message that has a further recipient now (esb messages replay --process-again sends it there)",
+}
 """The findings in words, by what an update does with the delivery."""
 
 

@@ -21,7 +21,6 @@ from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.messages.message_names import name_messages
 from esb.admin.repair.commands import UPDATE
-from esb.admin.repair.families import find_corrected
 from esb.admin.repair.kinds import Cause
 from esb.admin.request_parsing import check_name, format_cursor, parse_action, parse_cursor
 from esb.admin.request_types import OutdatedRequest, UpdateWaitingRequest
@@ -58,7 +57,8 @@ class Finding(NamedTuple):
     """A key of the groups in `waiting_report`, or "same". "rekeyed" stands for "changes" too."""
     stale_routes: tuple[str, ...] = ()
     is_partial: bool = False
-    """Both as in `DeliveryTrial`."""
+    missing: tuple[str, ...] = ()
+    """These three as in `DeliveryTrial`."""
 
 
 Findings = dict[Candidate, Finding]
@@ -105,6 +105,8 @@ async def _process(
     cursor, pause = parse_cursor(request, control.access.node), _find_pause(bus, target)
     findings, last = ({}, None) if cursor is None else await _scan(control, target, cursor[0], action, routes)
     found = [(item, finding) for item, own in findings.items() for finding in _reported(bus, item, own, routes)]
+    if action is not None:
+        found += [(item, "missing") for item, own in findings.items() if own.missing and own.name not in PARKED]
     examples = first_examples({"id": item.id, "message": item.uid, "finding": finding} for item, finding in found)
     counts = Counter(finding for _, finding in found)
     if cursor is not None and cursor[0] == 0:
@@ -199,13 +201,16 @@ async def _compare(
     for item in batch:
         if verdicts.get(item.id) == "changes" and outputs[item.id][0].order_key not in (None, item.order_key):
             verdicts[item.id] = "rekeyed"
-    edits = await control.query(find_corrected, [item.id for item in batch if item.edited])
     is_restored = (pause := _find_pause(bus, target)) is not None and pause.by == RESTORE_ACTOR
     findings: Findings = {}
     for item in batch:
-        name = _judge(item, verdicts.get(item.id, "same"), item.id in edits, is_restored)
         trial = trials.get(item.id)
-        findings[item] = Finding(name, await _find_stale_routes(control, item, trial), bool(trial and trial.is_partial))
+        if trial is None:
+            findings[item] = Finding("same")
+            continue
+        name = _judge(item, verdicts[item.id], trial.is_edited, is_restored)
+        stale_routes = await _find_stale_routes(control, item, trial)
+        findings[item] = Finding(name, stale_routes, is_partial=trial.is_partial, missing=trial.missing)
     return findings, trials
 
 
@@ -217,9 +222,9 @@ def _name_verdict(trial: DeliveryTrial) -> str:
     return "unclear" if trial.is_unclear else trial.verdict
 
 
-async def _find_stale_routes(control: ControlBus, item: Candidate, trial: DeliveryTrial | None) -> tuple[str, ...]:
+async def _find_stale_routes(control: ControlBus, item: Candidate, trial: DeliveryTrial) -> tuple[str, ...]:
     """The stale routes of a trial, unless none of them has changed since the delivery was planned."""
-    if trial is None or not trial.stale_routes or item.config_hash == control.config.hash:
+    if not trial.stale_routes or item.config_hash == control.config.hash:
         return ()
     changed = await find_changed_since(control, item.config_hash)
     return trial.stale_routes if includes_changed(trial.stale_routes, changed) else ()

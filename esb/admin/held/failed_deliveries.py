@@ -32,12 +32,11 @@ from esb.admin.repair.deliveries import (
     list_own,
 )
 from esb.admin.repair.difference import Compared, Difference, list_other_marks
-from esb.admin.repair.families import Family, FamilyReader, Sent
-from esb.admin.repair.inputs import Inputs, Origins, has_body
+from esb.admin.repair.families import Family, FamilyReader, Sent, has_body
+from esb.admin.repair.inputs import Inputs, Origins
 from esb.admin.repair.kinds import Cause
 from esb.admin.repair.repairs import make_output
 from esb.admin.store.dead_letter_queries import DeadLetter, read_by_row
-from esb.admin.store.message_queries import last_action_times
 from esb.admin.store.replay import EncodedOutput, Selected
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
@@ -122,23 +121,16 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
 
 
 class StoredItem(Struct, frozen=True):
-    """The stored data that a trial needs. `sent` is None for a message that ended in planning. `edited_at` is the time
-    of the last edit of a delivery."""
+    """The stored data that a trial needs. `sent` is None for a message that ended in planning."""
 
     letter: DeadLetter
     message: OpenMessage
     sent: StoredDelivery | None
-    edited_at: float | None = None
     sent_sha256: bytes | None = None
     family: Family | None = None
     requests: StoredRequests | None = None
     round: Sent | None = None
     """The delivery in its family."""
-
-    @property
-    def has_unsent_edit(self) -> bool:
-        """Whether the body was edited after the delivery ended."""
-        return self.edited_at is not None and self.letter.ended_at is not None and self.edited_at > self.letter.ended_at
 
 
 def read_stored(
@@ -165,8 +157,7 @@ def read_stored(
                     found.append(
                         StoredItem(letter, owner.message, sent.delivery, sent_sha256=sha256, family=family, round=sent)
                     )
-    edits = last_action_times(db, "edit", [f"delivery {item.letter.id}" for item in found if item.letter.edited])
-    return [replace(item, edited_at=edits.get(f"delivery {item.letter.id}")) for item in found]
+    return found
 
 
 def _without_refusals(message: OpenMessage) -> OpenMessage:
@@ -194,7 +185,7 @@ def _try_item(item: StoredItem, rules: Rules | None, mask: Mask, as_sent: bool) 
     sent = item.round
     if sent and sent.delivery.content is None and sent.file is None:
         raise FileNotFoundError("the sent body is deleted")
-    if sent and sent.is_edited and rules and rules.command.sends_edit:
+    if sent and sent.edited_at and rules and rules.command.sends_edit:
         return _edited_trial(item, sent, rules, mask)
     if sent and as_sent:
         return _stored_trial(item, sent, rules, mask)
@@ -225,7 +216,7 @@ def _stored_trial(item: StoredItem, sent: Sent, rules: Rules | None, mask: Mask)
     old = sent.delivery
     body = sent.file.read(item.sent_sha256) if sent.file else old.content or b""
     details: tuple[str, ...] = ()
-    if item.has_unsent_edit:
+    if sent.edited_at and item.letter.ended_at and sent.edited_at > item.letter.ended_at:
         details = ("the edited body",)
     elif rules is not None and rules.inputs.requests.differs_as_stored(sent.request, old, body):
         details = (f"the stored body, in another text or envelope: {old.target} has changed since",)
@@ -294,6 +285,7 @@ def view_delivery(item: StoredItem, compared: Compared, rules: Rules) -> Deliver
     mask = sides.find_hidden() if sides and (obstacles or item.letter.reason) else rules.inputs.mask
     trial = replace(
         _new_trial(item.letter, mask, "untried", ()),
+        is_edited=bool(item.round.edited_at),
         edited_body=read_body(item.message) if item.letter.edited else None,
         origin=next((one.message.uid for one in compared.family.origins), ""),
         is_partial=is_successor(item.message) or any(not one.names for one in doubts),
@@ -332,7 +324,8 @@ def _paired_trial(
         details.append(f"changed rows: {len(changed)} of {len(own)}; the first is shown")
     new = own[0].wanted
     assert new is not None
-    has_unpaired = any(one.target == trial.target and not (one.sent and one.wanted) for one in found)
+    siblings = [one for one in found if one.target == trial.target and one.routes == own[0].routes]
+    has_unpaired = any(not (one.sent and one.wanted) for one in siblings)
     has_same_output = (
         len(own) == 1 and new.body == sent.read_body() and not list_other_marks(sent.delivery, new.delivery)
     )

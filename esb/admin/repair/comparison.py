@@ -104,14 +104,14 @@ class _Comparison:
     def _differs(self, sent: Sent, wanted: Wanted) -> bool:
         if self._rules.command.is_whole and sent.delivery.values.get(PROCESSED_KEY) == self._config.hash:
             return False
-        is_same = _is_same(sent, wanted) and not sent.has_other_response(wanted.delivery)
+        is_same = _is_same(sent, wanted) and not any(self._sides.list_other_settings(sent, wanted))
         return not is_same or self._sides.compare_requests(sent, wanted) is not None
 
     def _list_facts(self, stored: Stored, wanted: Wanted) -> Iterator[Cause]:
         """The facts that speak against other content for a stored delivery, the weightiest first."""
         last = stored.last
         command = self._rules.command
-        if last.is_edited:
+        if any(sent.edited_at and sent.read_body() == last.read_body() for sent in stored.rounds):
             yield Cause.EDITED
         is_declined = stored.rounds[-1].is_given_up and _is_same(stored.rounds[-1], wanted)
         if last.is_given_up or last.state == "superseded" or (is_declined and "same" not in command.verdicts):

@@ -70,8 +70,7 @@ class Difference(Struct, frozen=True, kw_only=True):
         else:
             request = self.sides.compare_requests(self.sent, self.wanted)
             changes = [] if request is None else list(request.describe(tree, mask))
-        if self.sent.has_other_response(self.wanted.delivery):
-            changes.append("another route or variables for the response")
+        changes += self.sides.list_other_settings(self.sent, self.wanted)
         return [*changes, *list_other_marks(self.sent.delivery, self.wanted.delivery)]
 
 

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import cache, partial
 from itertools import accumulate
+from pathlib import Path
 from typing import Any, Final
 
 from msgspec import Struct
@@ -19,23 +21,27 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.admin.store.message_queries import last_action_times
 from esb.config.model import Config
 from esb.dry_run.successors import is_successor
+from esb.engine.staged.resume import read_body
+from esb.engine.staged.row_parts import divide_part
 from esb.engine.store.journeys import DELIVERY_CAUSE, MESSAGE_CAUSE, list_routes
 from esb.engine.store.notice_table import MESSAGES_OF_NOTICE
 from esb.engine.store.outbox.accounting import IS_PROBE, PRUNED_PREFIX, hour_of
 from esb.engine.store.outbox.facts import is_request
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, unpack_keys, unpack_values
 from esb.engine.store.outbox.transaction import read_deliveries
-from esb.engine.store.records import BusinessKeys, NewDelivery, StoredDelivery
-from esb.engine.store.sqlite.body_file import BodyFile
-from esb.engine.store.sqlite.body_table import file_of
+from esb.engine.store.reader import open_reader
+from esb.engine.store.records import BusinessKeys, StoredDelivery
+from esb.engine.store.sqlite.body_file import BodyFile, body_file_of
+from esb.engine.store.sqlite.body_table import file_of, folder_of
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.sqlite.uid_index import find_row
 from esb.engine.store.staged import inherited
-from esb.engine.store.staged.open_messages import messages_with_answers
+from esb.engine.store.staged.open_messages import messages_with_answers, stored_messages
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.staged.step_requests import read_sender_answer
 from esb.errors import BodyDamaged
-from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY
+from esb.groups import batched
+from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, UNEDITED_KEY, VARIABLES_KEY
 from esb.message.joined_rows import UNSTORED_KEY, DeliveryRows, read_part_rows
 
 BATCH_BYTES: Final = 1_000_000
@@ -59,6 +65,7 @@ _SENT: Final = Columns(f"d.id, d.target, d.nr, d.state, {DELIVERY_CAUSE} AS caus
 _MEMBERS: Final = f"SELECT id FROM message WHERE parent = ? AND part IS NULL AND made IN {MEMBER_ORIGINS} ORDER BY id"
 _SINGLE_ROWS: Final = f"""SELECT id FROM message WHERE parent = ? AND part {_LISTED.format("?")} AND +id > ?
 AND made = 'part' ORDER BY +id"""
+_PARTS: Final = "SELECT id FROM message WHERE parent = ? AND made = 'part'"
 _PRUNED: Final = f"""SELECT DISTINCT name FROM account WHERE book = 'messages' AND hour IN (?, ?)
 AND entry GLOB '{PRUNED_PREFIX}*'"""
 _VERSION: Final = f"""SELECT m.id, m.body, m.edited, d.id, d.edited FROM message m
@@ -66,12 +73,14 @@ LEFT JOIN delivery d ON d.message = m.id WHERE m.id {_LISTED.format("?")} ORDER 
 
 
 class Sent(Struct, frozen=True):
-    """One round of a stored delivery. With `is_edited` a person has written its body."""
+    """One round of a stored delivery. `edited_at` is set if a person has written its body."""
 
     delivery: StoredDelivery
     state: str
     cause: str
-    is_edited: bool
+    edited_at: float | None
+    is_replaced: bool
+    """An edit or a repair has given it another body."""
     file: BodyFile | None
     request: SentRequest
     position: int | None = None
@@ -101,11 +110,6 @@ class Sent(Struct, frozen=True):
         own = self.delivery
         return (own.message, own.target, own.nr) == (other.message, other.target, other.nr)
 
-    def has_other_response(self, new: NewDelivery) -> bool:
-        """Whether a response that is still to come would be processed in another way."""
-        old = self.delivery.values
-        return self.state != "delivered" and any(old.get(key) != new.values.get(key) for key in RESPONSE_KEYS)
-
 
 def find_last(rounds: Sequence[Sent]) -> Sent:
     """The round that counts. After a repeat was given up, the target still has the round before it."""
@@ -127,6 +131,7 @@ class Member(Struct, frozen=True, kw_only=True):
     sent: Sequence[Sent]
     asked: frozenset[str]
     children: Sequence[Member]
+    store: Path
 
     @property
     def key_texts(self) -> dict[str, str]:
@@ -204,10 +209,19 @@ def _list_single_rows(db: sqlite3.Connection, row: int) -> list[int]:
     return [single for (single,) in db.execute(_SINGLE_ROWS, (parent, numbers, row)).fetchall()]
 
 
-def find_corrected(db: sqlite3.Connection, names: Iterable[str]) -> set[str]:
-    """The deliveries among these whose body a person has edited."""
-    edits = last_action_times(db, "edit", [f"delivery {name}" for name in names])
-    return {thing.removeprefix("delivery ") for thing in edits}
+def read_split_rows(whole: Member) -> Iterator[tuple[int, bytes]]:
+    """The position and the input of each row that is still stored and readable. Blocks."""
+    with open_reader(whole.store, seconds=600.0) as reader:
+        rows = reader.query(lambda db: [row for (row,) in db.execute(_PARTS, (whole.message.row,))])
+        for batch in batched(rows, 50):
+            for part in filter(has_body, reader.query(stored_messages, batch, partial(body_file_of, whole.store))):
+                with suppress(BodyDamaged):
+                    for row in divide_part(part, read_body(part)) or [part]:
+                        yield (row.part or 1) - 1, read_body(row)
+
+
+def has_body(message: OpenMessage) -> bool:
+    return message.body is not None or message.body_file is not None
 
 
 def part_of(member: Member) -> int | None:
@@ -229,6 +243,8 @@ class FamilyReader:
     def __init__(self, db: sqlite3.Connection, config: Config | None = None) -> None:
         self._requests = SentRequestReader(db, config)
         self._db = db
+        self._store = folder_of(db)
+        self._read_edits = cache(partial(last_action_times, db, "edit"))
         self._read_origin = cache(self._read_member)
         self._read_pruned = cache(self._read_pruned_routes)
 
@@ -282,6 +298,7 @@ class FamilyReader:
         answer = read_sender_answer(db, row) if end.state == "dropped" else None
         return Member(
             message=messages[0],
+            store=self._store,
             parent=end.parent,
             keys=unpack_keys(end.keys),
             state=end.state,
@@ -299,10 +316,19 @@ class FamilyReader:
         by_row = {item.id: item for item in deliveries}
         for stored in read_deliveries(self._db, by_row):
             cells = by_row[stored.row]
-            is_edited = cells.edited is not None and bool(find_corrected(self._db, [stored.id]))
+            may_be_edited = cells.edited is not None and UNEDITED_KEY not in stored.values
+            edited_at = self._read_edits().get(f"delivery {stored.id}") if may_be_edited else None
             file = None if stored.body_file is None else file_of(self._db, stored.body_file)
             request = self._requests.read(stored, cells.ended_at)
-            yield Sent(stored, state=cells.state, cause=cells.cause, is_edited=is_edited, file=file, request=request)
+            yield Sent(
+                stored,
+                state=cells.state,
+                cause=cells.cause,
+                edited_at=edited_at,
+                is_replaced=cells.edited is not None,
+                file=file,
+                request=request,
+            )
 
     def _read_pruned_routes(self, hour: int) -> frozenset[str]:
         """Old entries of the accounting are kept under the first hour of their day."""

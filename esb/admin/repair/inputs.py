@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
@@ -11,8 +11,9 @@ from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
 from esb.admin.held.sent_requests import RequestComparison
-from esb.admin.repair.families import Member
+from esb.admin.repair.families import Member, has_body, read_split_rows
 from esb.admin.repair.kinds import Cause
+from esb.admin.repair.row_order import Columns, are_in_place, hash_columns
 from esb.config.pseudonyms import build_mask
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.seen_messages import SeenMessages
@@ -50,10 +51,6 @@ def check_plan(plan: ReplanResult) -> None:
         raise LeftOut(cause, failure=f"{plan.state}: {plan.reason}")
 
 
-def has_body(message: OpenMessage) -> bool:
-    return message.body is not None or message.body_file is not None
-
-
 class Input(Struct, frozen=True, array_like=True):
     """All that the steps of an origin give to a message."""
 
@@ -88,7 +85,8 @@ class Origin(SeenMessages):
         self._count = 0
         self._chunks: list[bytes] = []
         self._rest: list[Input] = []
-        self._hashes: set[int] = set()
+        self._are_in_place: bool | None = None
+        self._read_tree = inputs.replanner.tree
         self._unpack = lru_cache(MAX_ORIGINS)(_unpack_chunk)
         self.plan = inputs.plan(message, self, self._add_row)
         self.stale_routes = find_stale_routes(inputs.replanner, message)
@@ -102,7 +100,6 @@ class Origin(SeenMessages):
         assert plan.record is not None
         self._count += 1
         self._rest.append(Input.of(plan.record))
-        self._hashes.add(hash(plan.record.body.data))
         if len(self._rest) == CHUNK_ROWS:
             self._chunks.append(zlib.compress(msgpack.encode(self._rest), 1))
             self._rest = []
@@ -114,12 +111,25 @@ class Origin(SeenMessages):
             return None
         if self._count != whole.message.parts_done:
             raise LeftOut(Cause.OTHER_ROWS)
-        chunk, at = divmod((row.part or 1) - 1, CHUNK_ROWS)
-        new = (self._unpack(self._chunks[chunk]) if chunk < len(self._chunks) else self._rest)[at]
-        old = read_body(row) if has_body(row) else new.body
-        if old != new.body and hash(old) in self._hashes:
+        new = self._row_at((row.part or 1) - 1)
+        if self._count == 1 or (has_body(row) and read_body(row) == new.body):
+            return new
+        if self._are_in_place is None:
+            new_rows = ((at, self._row_at(at).body) for at in range(self._count))
+            self._are_in_place = are_in_place(
+                self._hash_rows(read_split_rows(whole), row.media), self._hash_rows(new_rows, new.media)
+            )
+        if not self._are_in_place:
             raise LeftOut(Cause.MOVED_ROWS)
         return new
+
+    def _row_at(self, position: int) -> Input:
+        chunk, at = divmod(position, CHUNK_ROWS)
+        return (self._unpack(self._chunks[chunk]) if chunk < len(self._chunks) else self._rest)[at]
+
+    def _hash_rows(self, rows: Iterable[tuple[int, bytes]], media: str) -> Columns:
+        trees = ((at, self._read_tree(body, media) or body) for at, body in rows if at < self._count)
+        return hash_columns(trees, self._count)
 
     def find_handed(self, parent: Member, message: OpenMessage) -> Input | None:
         stored = [child.message.uid for child in parent.children if child.message.route == message.route]

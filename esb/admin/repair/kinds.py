@@ -30,7 +30,7 @@ class Cause(Enum):
     PART_GONE = "its part is no longer stored"
     ROW_GONE = "its row is no longer stored"
     OTHER_ROWS = "its message has another number of rows now, so they cannot be matched"
-    MOVED_ROWS = "its message has its rows in another order now, so they cannot be matched"
+    MOVED_ROWS = "its message may have its rows in another order now, so they cannot be matched"
     OLD_INPUT = "it has been repaired, and the steps that have corrected its input cannot run again"
     OLD_REPLY = "a called route may give another reply now; its old one was used"
     OLD_EVENT = "its event is not published twice: only local subscribers get it"

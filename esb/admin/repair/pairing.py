@@ -14,8 +14,18 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.repair.commands import Command
-from esb.admin.repair.families import MEMBER_ORIGINS, Family, Member, Sent, find_last, is_made_by_steps, part_of
-from esb.admin.repair.inputs import MAX_BODY_BYTES, Input, Inputs, LeftOut, Origin, check_plan, has_body
+from esb.admin.repair.families import (
+    MEMBER_ORIGINS,
+    RESPONSE_KEYS,
+    Family,
+    Member,
+    Sent,
+    find_last,
+    has_body,
+    is_made_by_steps,
+    part_of,
+)
+from esb.admin.repair.inputs import MAX_BODY_BYTES, Input, Inputs, LeftOut, Origin, check_plan
 from esb.admin.repair.kinds import Cause
 from esb.config.route_graph import RouteGraph
 from esb.config.tools.affected_routes import targets_behind
@@ -30,7 +40,7 @@ from esb.engine.store.records import NewDelivery, NewMessage, StoredDelivery, ha
 from esb.engine.store.staged.stages import OpenMessage
 from esb.groups import group_by
 from esb.message.caller_rules import CALLER_HEADER
-from esb.message.delivery_marks import LISTED_KEY, PAIR_KEY, PROCESSED_KEY
+from esb.message.delivery_marks import LISTED_KEY, PAIR_KEY, PROCESSED_KEY, planned_values
 from esb.message.masking import Mask
 from esb.message.topic_names import TOPIC_PREFIX
 
@@ -116,11 +126,14 @@ class Pairing:
 
     def reach_of(self, route: str) -> frozenset[str]:
         """The targets behind a route or a topic. A removed route may have had any."""
-        if route.startswith(TOPIC_PREFIX):
-            subscribers = RouteGraph(self._config.routes).subscribers(route.removeprefix(TOPIC_PREFIX))
-            return frozenset(targets_behind(self._config, list(subscribers)))
-        is_known = route in self._config.routes
-        return frozenset(targets_behind(self._config, [route]) if is_known else self._config.targets)
+        is_known = route in self._config.routes or route.startswith(TOPIC_PREFIX)
+        return frozenset(targets_behind(self._config, self._list_entered(route)) if is_known else self._config.targets)
+
+    def _list_entered(self, way: str) -> list[str]:
+        """This route, or the subscribers of this topic."""
+        if way.startswith(TOPIC_PREFIX):
+            return list(RouteGraph(self._config.routes).subscribers(way.removeprefix(TOPIC_PREFIX)))
+        return [way]
 
     def has_stored(self, sent: StoredDelivery) -> bool:
         """Whether a delivery could be compared."""
@@ -132,6 +145,16 @@ class Pairing:
             return None
         old = sent.delivery
         return self.inputs.requests.compare(sent.request, old, wanted.delivery, wanted.body, old.headers)
+
+    def list_other_settings(self, sent: Sent, wanted: Wanted) -> Iterator[str]:
+        """The differences that are no reason to process a delivered message again, but count for a selected one."""
+        old = sent.delivery.values
+        new = wanted.delivery.values
+        is_selected = not self._command.is_whole
+        if is_selected and not sent.is_replaced and planned_values(new).items() < planned_values(old).items():
+            yield "another address"
+        if (is_selected or sent.state != "delivered") and any(old.get(key) != new.get(key) for key in RESPONSE_KEYS):
+            yield "another route or variables for the response"
 
     def find_hidden(self) -> Mask:
         """The mask with the hidden values of each route on the way. Only the steps can find them all."""
@@ -161,6 +184,8 @@ class Pairing:
         self._check(Cause.TOO_LARGE, head.message.size > MAX_BODY_BYTES)
         message = self._make_input(head, routes)
         if message is None:
+            if not self._command.is_whole and self._has_new_way(head):
+                raise LeftOut(Cause.OTHER_SHAPE)
             self.is_planned = True
             self._add_unplanned(head, routes)
             return
@@ -168,6 +193,13 @@ class Pairing:
         plan = self.inputs.plan_origin(message).plan if is_only_split else self.inputs.plan(message, self._seen)
         self.is_planned = plan.state != "unknown"
         self._pair(head, plan, routes, is_same_input=message is head.message)
+
+    def _has_new_way(self, head: Member) -> bool:
+        """Whether its origin may reach its route in another way now, as after the renaming of a topic."""
+        known = {one.message.route for origin in self._family.origins for one in origin.with_children()}
+        ways = {plan.route for plan in self._origins[-1].plan.with_inner() if plan.state != "dropped"} - known
+        starts = [name for way in ways for name in self._list_entered(way)]
+        return head.message.route in RouteGraph(self._config.routes).paths(starts)
 
     def _make_input(self, head: Member, routes: Routes) -> OpenMessage | None:
         """Runs the steps of the origins, and notes those that cannot run again."""

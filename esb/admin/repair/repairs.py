@@ -15,7 +15,7 @@ from esb.engine.store.outbox.reentry import Add, Output, PlanAgain, Replay, Upda
 from esb.engine.store.outbox.rows import DeliveryParams
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.groups import group_by
-from esb.message.delivery_marks import PAIR_KEY, PROCESSED_KEY, ROWS_KEY
+from esb.message.delivery_marks import PAIR_KEY, PROCESSED_KEY, ROWS_KEY, UNEDITED_KEY
 from esb.message.joined_rows import ANY_KEY, has_joined_rows, read_part_rows
 
 Repair = Add | PlanAgain | Replay | Update | Withdraw
@@ -55,6 +55,8 @@ def _output_of(new: NewDelivery) -> Output:
 def _in_place_of(sent: Sent, new: NewDelivery) -> NewDelivery:
     """The running target may need values that only the older plan has."""
     older = {key: value for key, value in sent.delivery.values.items() if key not in RESPONSE_KEYS}
+    if sent.edited_at:
+        older[UNEDITED_KEY] = ""
     return replace(new, target="", values={**older, **new.values})
 
 

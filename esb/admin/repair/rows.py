@@ -7,8 +7,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from esb.admin.repair.difference import Difference, list_other_marks
-from esb.admin.repair.families import Family, Member, Sent
-from esb.admin.repair.inputs import has_body
+from esb.admin.repair.families import Family, Member, Sent, has_body
 from esb.admin.repair.kinds import Cause
 from esb.config.model import Config
 from esb.engine.staged.resume import decisions_of, read_body

@@ -286,11 +286,9 @@ ORDER BY rowid DESC LIMIT 1000"""
     return [ActionRow(*row) for row in reversed(rows)]
 
 
-def last_action_times(db: sqlite3.Connection, what: str, things: Sequence[str]) -> dict[str, float]:
-    """The time of the last action of this kind for each of the things that had one."""
-    query = f"""SELECT {opened("object")}, max(at) FROM action
-WHERE what = ? AND {opened("object")} IN (SELECT value FROM json_each(?)) GROUP BY 1"""
-    return dict(db.execute(query, (what, json.dumps(things)))) if things else {}
+def last_action_times(db: sqlite3.Connection, what: str) -> dict[str, float]:
+    """The time of the last action of this kind for each thing that had one."""
+    return dict(db.execute(f"SELECT {opened('object')}, max(at) FROM action WHERE what = ? GROUP BY 1", (what,)))
 
 
 def last_action(db: sqlite3.Connection, what: str, thing: str) -> ActionRow | None:

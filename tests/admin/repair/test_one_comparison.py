@@ -94,11 +94,11 @@ async def test_a_route_that_only_splits_corrects_its_rows(tmp_path: Path, steps:
         assert await plant.taken() == ["A1"]
 
 
-@pytest.mark.parametrize("rows", ["[3, 1, 2]", "[0, 1, 2, 3]"])
+@pytest.mark.parametrize("rows", ["[3, 1, 2]", "[0, 1, 2, 3]", "[2, 3, 4]"])
 async def test_a_row_never_gets_the_content_of_another_one(tmp_path: Path, rows: str) -> None:
     async with open_plant(tmp_path, SPLITTING) as plant:
         await refuse(plant, {"id": 1})
-        await plant.apply(SPLITTING.replace("[1, 2, 3]", rows))
+        await plant.apply(SPLITTING.replace("[1, 2, 3]", rows).replace("WRONG", "A1"))
         await plant.replay(**REPAIRS["dead replay"])
         assert sorted(await plant.taken(field="id")) == [1, 2, 3]
 
@@ -144,3 +144,82 @@ async def test_a_dead_replay_names_the_delivery_that_it_does_not_add(tmp_path: P
         remarks = Remarks()
         remarks.add(await try_items(create_control_bus(bus), Planning(bus.config, bus.registry), [Selected(1)]))
         assert "missing at wms" in str(remarks.list_warnings())
+
+
+async def edit(plant: Plant, uid: str, value: str) -> None:
+    body = base64.b64encode(json.dumps({"plant": value}).encode()).decode()
+    assert "error" not in await plant.post("/held/dead/edit", "ada", id=f"{uid}.erp", body=body)
+
+
+@pytest.mark.parametrize("last", ["A1", "D4"])
+async def test_an_edit_ends_when_a_replay_replaces_it(tmp_path: Path, last: str) -> None:
+    async with open_plant(tmp_path) as plant:
+        uid = await refuse(plant, {"id": 1}, "422", "422")
+        await edit(plant, uid, "C3")
+        await plant.replay(**REPAIRS["dead replay"])
+        if last == "D4":
+            await edit(plant, uid, last)
+        await plant.apply()
+        await plant.replay(**REPAIRS["dead replay"], through=KEEPING_EDITS)
+        assert await plant.taken() == [last]
+
+
+async def test_an_edit_stays_one_when_it_is_repeated(tmp_path: Path) -> None:
+    async with open_plant(tmp_path) as plant:
+        await edit(plant, await refuse(plant, {"id": 1}), "C3")
+        await plant.replay(**REPAIRS["dead replay"], through="sent")
+        await plant.replay(**REPAIRS["replay"], through="sent")
+        await plant.apply()
+        await plant.replay(**REPAIRS["changed"])
+        assert await plant.taken() == ["C3", "C3"]
+
+
+async def test_a_renamed_topic_parks_nothing(tmp_path: Path) -> None:
+    async with open_plant(tmp_path, PUBLISHING, 1) as plant:
+        await plant.harness.advance(1)
+        await plant.apply(PUBLISHING.replace("sold", "ordered"))
+        await plant.update()
+        await plant.resume()
+        assert await plant.taken(field="id") == [1]
+
+
+async def test_an_update_names_a_new_way_to_its_target_and_parks_nothing(tmp_path: Path) -> None:
+    further = '["erp", "route:notes"]\n[route.notes]\nfrom = { route = true }\nto = ["erp"]'
+    async with open_plant(tmp_path, CONFIG, 1) as plant:
+        await plant.apply(MENDED.replace('["erp"]', further))
+        assert await plant.update() == {"changes": 1, "missing": 1}
+
+
+@pytest.mark.parametrize("change", [("/{body.id}", ""), ("#", "")], ids=["placeholder", "response"])
+async def test_changed_sees_more_than_the_body(tmp_path: Path, change: tuple[str, str]) -> None:
+    config = CONFIG.replace('memory = "erp"', 'http = "POST http://127.0.0.1:9/orders/{body.id}"')
+    config = config.replace('["erp"]', '[{ target = "erp" }]')
+    mended = config.replace(*change)
+    if mended == config:
+        mended = config.replace('target = "erp"', 'target = "erp", response = "route:back"')
+        mended += '[route.back]\nfrom = { route = true }\nto = ["wms"]\n'
+    async with open_plant(tmp_path, config) as plant:
+        await plant.order(1)
+        await plant.apply(mended)
+        for _ in range(2):
+            await plant.replay(**REPAIRS["changed"], target="erp")
+        assert await plant.taken(field="id") == [1, 1]
+
+
+async def test_earlier_steps_give_the_same_time_and_ids_again(tmp_path: Path) -> None:
+    config = SPLITTING.replace('"id": n,', '"id": uuid(n), "at": string(now),')
+    async with open_plant(tmp_path, config, 1) as plant:
+        await plant.harness.advance(5)
+        await plant.apply(config.replace("B2", "B3"))
+        assert await plant.update() == {}
+
+
+async def test_an_update_corrects_the_headers_of_an_event(tmp_path: Path) -> None:
+    config = PUBLISHING.replace('{ map = "order" }', """{ set = { "header.plant" = "'WRONG'" } }""")
+    config += 'do = [{ read = "json" }, { set = { "body.plant" = "header.plant" } }, { write = "json" }]\n'
+    async with open_plant(tmp_path, config, 1) as plant:
+        await plant.harness.advance(1)
+        await plant.apply(config.replace("WRONG", "A1"))
+        await plant.update()
+        await plant.resume()
+        assert await plant.taken() == ["A1"]

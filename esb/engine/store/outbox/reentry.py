@@ -46,7 +46,7 @@ from esb.engine.store.staged.edited_bodies import add_edit, correct_message, del
 from esb.engine.store.staged.final_answers import Choice
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.errors import StoreError
-from esb.message.delivery_marks import AGREED_KEY, INSISTED_KEY, RELEASED_KEY, without_release
+from esb.message.delivery_marks import AGREED_KEY, INSISTED_KEY, RELEASED_KEY, UNEDITED_KEY, without_release
 from esb.message.joined_rows import has_joined_rows, with_rows
 
 IMMEDIATE_DELIVERIES = 500
@@ -409,8 +409,12 @@ def _edit_delivery(transaction: Transaction, edit: Edit, act: OperatorAction) ->
     if delivery is None or not delivery.is_held:
         name = f"delivery {edit.row}" if delivery is None else delivery.id
         raise StoreError(f"{name} is neither dead nor parked, so it cannot be edited")
-    if has_joined_rows(read_params(delivery.params).values):
+    params = read_params(delivery.params)
+    if has_joined_rows(params.values):
         raise StoreError(f"{delivery.id} has many rows; release it, and edit those that the target refuses")
+    if UNEDITED_KEY in params.values:
+        params = replace(params, values={key: value for key, value in params.values.items() if key != UNEDITED_KEY})
+        transaction.db.execute("UPDATE delivery SET params = ? WHERE id = ?", (pack(params), edit.row))
     body_id = add_edit(transaction, edit.body)
     transitions.replace_body(transaction, edit.row, body_id, edit.body.size)
     set_mark(transaction.db, edit.row, is_message=False, is_outdated=False)  # it may have another key now

@@ -30,8 +30,13 @@ def locate(db: sqlite3.Connection, number: int) -> tuple[bytes | None, str | Non
 
 def file_of(db: sqlite3.Connection, name: str) -> BodyFile:
     """A large body of this connection's store."""
+    return body_file_of(folder_of(db), name)
+
+
+def folder_of(db: sqlite3.Connection) -> Path:
+    """The folder of this connection's store."""
     _, _, database = db.execute("PRAGMA database_list").fetchone()
-    return body_file_of(Path(database).parent, name)
+    return Path(database).parent
 
 
 def stored_bytes(db: sqlite3.Connection) -> int:
