@@ -24,8 +24,6 @@ def includes_changed(routes: Collection[str], changed: Collection[str] | None) -
 
 def _may_get_other_reply(replanner: Replanner, message: OpenMessage) -> bool:
     """Whether the deliveries may differ if the called routes run again. Only a plan `to_compare` runs them."""
-    if message.body is None and message.body_file is None:
-        return True
     try:
         with previewing():
             recorded = replanner.plan(message)

@@ -71,7 +71,7 @@ async def compare_waiting(control: ControlBus, request: OutdatedRequest) -> Upda
 
 async def update_waiting(control: ControlBus, request: UpdateWaitingRequest) -> UpdateReport:
     """Gives waiting deliveries the outputs of the running configuration, and parks those that have none."""
-    return await _update_routes(control, request, None)
+    return await _process(control, request, parse_action(request, "replan"), None)
 
 
 async def compare_all(control: ControlBus, targets: Iterable[str], routes: Routes) -> list[UpdateReport]:
@@ -79,21 +79,17 @@ async def compare_all(control: ControlBus, targets: Iterable[str], routes: Route
     return [await _process(control, {"target": target}, None, routes) for target in targets]
 
 
-async def _update_routes(control: ControlBus, request: UpdateWaitingRequest, routes: Routes) -> UpdateReport:
-    action = parse_action(request, "replan")
-    return await _process(control, request, replace(action, why=action.why or "through now"), routes)
-
-
 async def update_all(
     control: ControlBus, targets: Iterable[str], action: OperatorAction, routes: Routes = None
 ) -> list[UpdateReport]:
     """Updates all waiting deliveries of these targets in this store."""
+    action = parse_action({"actor": action.actor, "reason": action.why}, "replan")
     reports = []
     for target in targets:
-        request: UpdateWaitingRequest = {"target": target, "actor": action.actor, "reason": action.why}
-        report = await _update_routes(control, request, routes)
+        report = await _process(control, {"target": target}, action, routes)
         while report["after"]:
-            report = add_report(report, await _update_routes(control, {**request, "after": report["after"]}, routes))
+            request: OutdatedRequest = {"target": target, "after": report["after"]}
+            report = add_report(report, await _process(control, request, action, routes))
         reports.append(report)
     return reports
 
@@ -151,7 +147,7 @@ async def _scan(
             new, _ = await _compare(control, target, [item for item in batch if item not in known])
             findings |= {item: new.get(item) or known.get(item, Finding("untried")) for item in batch}
         else:
-            findings |= await _update(control, target, batch, action)
+            findings |= await _update(control, target, batch, replace(action, why=action.why or "through now"))
     if action is None:
         known |= findings
         for item in known.keys() - candidates:
@@ -195,12 +191,8 @@ async def _compare(
     bus = control.require_bus()
     tried = await try_items(control, await _find_planning(control), [Selected(item.row) for item in batch])
     trials = {item.id: item for item in tried}
-    verdicts = {item.id: _name_verdict(item) for item in tried}
-    outputs = {item.id: item.outputs for item in tried if verdicts[item.id] in UPDATE.verdicts}
-    verdicts |= await control.query(outdated_deliveries.find_conflicts, NewerValues(bus.config), outputs)
-    for item in batch:
-        if verdicts.get(item.id) == "changes" and outputs[item.id][0].order_key not in (None, item.order_key):
-            verdicts[item.id] = "rekeyed"
+    outputs = {item.id: item.outputs for item in tried if item.verdict in UPDATE.verdicts and not item.is_unclear}
+    conflicts = await control.query(outdated_deliveries.find_conflicts, NewerValues(bus.config), outputs)
     is_restored = (pause := _find_pause(bus, target)) is not None and pause.by == RESTORE_ACTOR
     findings: Findings = {}
     for item in batch:
@@ -208,18 +200,21 @@ async def _compare(
         if trial is None:
             findings[item] = Finding("same")
             continue
-        name = _judge(item, verdicts[item.id], trial.is_edited, is_restored)
+        name = _judge(item, conflicts.get(item.id) or _name_verdict(item, trial), trial.is_edited, is_restored)
         stale_routes = await _find_stale_routes(control, item, trial)
         findings[item] = Finding(name, stale_routes, is_partial=trial.is_partial, missing=trial.missing)
     return findings, trials
 
 
-def _name_verdict(trial: DeliveryTrial) -> str:
+def _name_verdict(item: Candidate, trial: DeliveryTrial) -> str:
     if trial.cause is Cause.EDITED:
         return "edited"
     if trial.verdict == "elsewhere" and not trial.outputs:
         return "unwanted"
-    return "unclear" if trial.is_unclear else trial.verdict
+    if trial.is_unclear:
+        return "unclear"
+    is_rekeyed = trial.verdict == "changes" and trial.outputs[0].order_key not in (None, item.order_key)
+    return "rekeyed" if is_rekeyed else trial.verdict
 
 
 async def _find_stale_routes(control: ControlBus, item: Candidate, trial: DeliveryTrial) -> tuple[str, ...]:

@@ -20,17 +20,9 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.release_preview import StoredRequests, preview_release, read_requests
 from esb.admin.messages.message_words import describe_release
 from esb.admin.messages.past_configs import ConfigUnavailable
+from esb.admin.repair import deliveries
 from esb.admin.repair.commands import DEAD_REPLAY, REPLAY, Command
 from esb.admin.repair.comparison import Rules
-from esb.admin.repair.deliveries import (
-    RowsApart,
-    check_move,
-    check_together,
-    compare_delivery,
-    find_owner,
-    list_missing,
-    list_own,
-)
 from esb.admin.repair.difference import Compared, Difference, list_other_marks
 from esb.admin.repair.families import Family, FamilyReader, Sent, has_body
 from esb.admin.repair.inputs import Inputs, Origins
@@ -104,6 +96,9 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
     def rows(self) -> Sequence[Difference]:
         return self.repeat.differences if self.repeat else ()
 
+    def untried(self, why: str, cause: Cause | None = None) -> DeliveryTrial:
+        return replace(self, verdict="untried", details=(*self.details, why), outputs=(), cause=cause)
+
     def marked(self, mark: Callable[[Family, Sequence[Difference]], list[Difference]]) -> DeliveryTrial:
         """The trial with marks on the findings of its repeat. Its output lacks the outdated ones."""
         if self.repeat is None or not self.outputs:
@@ -152,7 +147,7 @@ def read_stored(
             for sent in reader.read_round(row):
                 family = read_family(reader.find_head(sent.delivery.message))
                 if family is not None:
-                    owner = find_owner(family, sent.delivery)
+                    owner = deliveries.find_owner(family, sent.delivery)
                     sha256 = body_sha256(db, sent.delivery.body_file) if sent.delivery.body_file else None
                     found.append(
                         StoredItem(letter, owner.message, sent.delivery, sent_sha256=sha256, family=family, round=sent)
@@ -186,7 +181,10 @@ def _try_item(item: StoredItem, rules: Rules | None, mask: Mask, as_sent: bool) 
     if sent and sent.delivery.content is None and sent.file is None:
         raise FileNotFoundError("the sent body is deleted")
     if sent and sent.edited_at and rules and rules.command.sends_edit:
-        return _edited_trial(item, sent, rules, mask)
+        (planned,) = try_stored([item], replace(rules, command=DEAD_REPLAY), mask)
+        if planned.verdict == "elsewhere":  # an edited body fits only its own target
+            return planned.untried(Cause.EDITED.value, Cause.EDITED)
+        as_sent = True
     if sent and as_sent:
         return _stored_trial(item, sent, rules, mask)
     if not has_body(item.message):
@@ -194,21 +192,12 @@ def _try_item(item: StoredItem, rules: Rules | None, mask: Mask, as_sent: bool) 
     if rules is None:
         raise KeyError(item.message.route)
     if sent and item.family:
-        return view_delivery(item, compare_delivery(item.family, sent.delivery, rules), rules)
+        return _delivery_trial(item, deliveries.compare_delivery(item.family, sent.delivery, rules), rules)
     seen = SeenMessages()
     result = rules.inputs.replanner.plan(item.message, seen)
     mask = seen.hidden_by(mask)
     trial = _with_requests(_message_trial(item.letter, result, mask), item.requests, rules.inputs.replanner, mask)
     return replace(trial, edited_body=result.content() if item.letter.edited else None)
-
-
-def _edited_trial(item: StoredItem, sent: Sent, rules: Rules, mask: Mask) -> DeliveryTrial:
-    """The trial of a delivery that keeps its edit. That body fits only its own target."""
-    (planned,) = try_stored([item], replace(rules, command=DEAD_REPLAY), mask)
-    if planned.verdict != "elsewhere":
-        return _stored_trial(item, sent, rules, mask)
-    details = (*planned.details, Cause.EDITED.value)
-    return replace(planned, verdict="untried", details=details, outputs=(), cause=Cause.EDITED)
 
 
 def _stored_trial(item: StoredItem, sent: Sent, rules: Rules | None, mask: Mask) -> DeliveryTrial:
@@ -222,7 +211,7 @@ def _stored_trial(item: StoredItem, sent: Sent, rules: Rules | None, mask: Mask)
         details = (f"the stored body, in another text or envelope: {old.target} has changed since",)
     trial = _new_trial(item.letter, mask, "changes" if details else "same", details)
     if item.family and sent.state == "delivered":
-        owner = find_owner(item.family, old)
+        owner = deliveries.find_owner(item.family, old)
         same = Difference(kind="same", member=owner, routes=tuple(_list_routes(item)), target=old.target, sent=sent)
         trial = replace(trial, repeat=Compared(item.family, [same]))
     params = DeliveryParams(planned_values(old.values), old.headers)
@@ -271,11 +260,11 @@ def _with_requests(
     return replace(trial, details=(*trial.details, *lines))
 
 
-def view_delivery(item: StoredItem, compared: Compared, rules: Rules) -> DeliveryTrial:
+def _delivery_trial(item: StoredItem, compared: Compared, rules: Rules) -> DeliveryTrial:
     """The trial of a delivery, from the result of `compare_delivery`."""
     assert item.round is not None
     found = compared.differences
-    own = list_own(found, item.round.delivery)
+    own = deliveries.list_own(found, item.round.delivery)
     gaps = [one for one in found if one.kind == "left_out" and not one.target]
     doubts = [one for one in gaps if one.cause in (Cause.PARTLY, Cause.OLD_REPLY)]
     gaps = [one for one in gaps if one.cause not in (Cause.PARTLY, Cause.OLD_REPLY)]
@@ -293,19 +282,18 @@ def view_delivery(item: StoredItem, compared: Compared, rules: Rules) -> Deliver
     )
     if obstacles:
         first = obstacles[0]
-        details = (mask.text(first.failure) or first.note,)
-        return replace(
-            trial, verdict="fails" if first.cause is Cause.FAILS else "untried", details=details, cause=first.cause
-        )
+        trial = trial.untried(mask.text(first.failure) or first.note, first.cause)
+        return replace(trial, verdict="fails") if first.cause is Cause.FAILS else trial
+    trial = replace(trial, missing=tuple(sorted({one.target for one in deliveries.list_missing(found, item.round)})))
     if not own and rules.before is not None:  # that change has no effect on it
-        return replace(trial, verdict="same", missing=_name_missing(found, item.round))
+        return replace(trial, verdict="same")
     if not own:
-        return replace(trial, details=(Cause.COPY.value,), cause=Cause.COPY)
+        return trial.untried(Cause.COPY.value, Cause.COPY)
     try:
         if any(one.wanted for one in own):
             return _paired_trial(trial, item.round, own, compared, rules.command)
         return _moved_trial(trial, item.round, own, found, rules.inputs.replanner.config)
-    except RowsApart as reason:
+    except deliveries.RowsApart as reason:
         return replace(trial, verdict="fails", details=(str(reason),))
 
 
@@ -317,7 +305,7 @@ def _paired_trial(
     changed = [one for one in own if one.kind != "same"]
     needs_same = "same" in command.verdicts or sent.state != "delivered"
     chosen = [one for one in own if one.kind == "different" or (one.kind == "same" and needs_same)]
-    check_together(own, [[one.wanted] if one.wanted else [] for one in own])
+    deliveries.check_together(own, [[one.wanted] if one.wanted else [] for one in own])
     wanted = {one.position: one.wanted for one in chosen if one.wanted}
     details = changed[0].describe() if changed else []
     if changed and has_joined_rows(sent.delivery.values):
@@ -335,30 +323,25 @@ def _paired_trial(
         details=tuple(details),
         outputs=(_encode(make_output(sent, wanted)),) if wanted else (),
         is_built_otherwise=bool(changed) and has_same_output,
-        missing=_name_missing(found, sent),
         repeat=Compared(compared.family, chosen) if sent.state == "delivered" else None,
         is_unclear=has_unpaired and (bool(changed) or new.delivery.nr != sent.delivery.nr),
     )
-
-
-def _name_missing(found: Sequence[Difference], sent: Sent) -> tuple[str, ...]:
-    return tuple(sorted({one.target for one in list_missing(found, sent)}))
 
 
 def _moved_trial(
     trial: DeliveryTrial, sent: Sent, own: Sequence[Difference], found: Sequence[Difference], config: Config
 ) -> DeliveryTrial:
     """The trial of a delivery whose message now goes to other targets, or to none. Other routes are not entered."""
-    missing = list_missing(found, sent)
+    missing = deliveries.list_missing(found, sent)
     by_message = group_by((one for one in missing if one.start is None), lambda one: one.member.message.uid)
     ways = [by_message.get(one.member.message.uid, []) for one in own]
-    check_together(own, ways)
-    check_move(sent, own[0], ways[0], config)
+    deliveries.check_together(own, ways)
+    deliveries.check_move(sent, own[0], ways[0], config)
     positions = [one.position for one in own]
     added = [make_output(sent, dict(zip(positions, rows, strict=True))) for rows in zip(*ways, strict=True)]
     names = {new.target for new in added}
     details = [f"to {', '.join(sorted(names))}, not to {trial.target}" if names else f"no longer to {trial.target}"]
-    lacking = tuple(sorted({one.target for one in missing} - names))
+    lacking = tuple(name for name in trial.missing if name not in names)
     if lacking:
         details.append("it goes through another route now: esb messages replay --process-again")
     siblings = [one for one in found if one.member is own[0].member and one.sent and one is not own[0]]
@@ -389,10 +372,7 @@ def _check_runs(trial: DeliveryTrial, planned_by: Config, running: Config) -> De
     sender = running.targets.get(trial.target)
     if trial.is_built_otherwise and sender and sender.options != planned_by.targets[trial.target].options:
         missing = f"this version of {trial.target}"  # the running target would build the old request again
-    if missing is None:
-        return trial
-    details = (*trial.details, f"{missing} is not running yet: esb apply")
-    return replace(trial, verdict="untried", details=details, outputs=())
+    return trial.untried(f"{missing} is not running yet: esb apply") if missing else trial
 
 
 class Planning(Struct, frozen=True):

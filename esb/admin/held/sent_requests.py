@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Mapping
 from functools import cache, partial
 
 import msgspec
@@ -40,8 +39,8 @@ class SentRequestReader:
         self._targets = {} if config is None else config.targets
         self._read_definition = cache(partial(definition, db))
 
-    def read(self, sent: StoredDelivery | None, ended_at: float | None) -> SentRequest:
-        if sent is None or not builds_request(self._targets.get(sent.target)):
+    def read(self, sent: StoredDelivery, ended_at: float | None) -> SentRequest:
+        if not builds_request(self._targets.get(sent.target)):
             return SentRequest()
         packed = select_value(self._db, "SELECT record FROM sent WHERE delivery = ?", (sent.row,))
         recorded = None if packed is None else msgspec.msgpack.decode(packed, type=SentRecord).request
@@ -64,24 +63,25 @@ class RequestComparison:
         """Keeps the files of these configurations."""
 
     def compare(
-        self, request: SentRequest, sent: StoredDelivery, new: NewDelivery, body: bytes, headers: Mapping[str, str]
+        self, request: SentRequest, sent: StoredDelivery, new: NewDelivery, body: bytes
     ) -> RequestChange | None:
-        """The change of a delivery whose `body` is the same. `headers` belong to its message."""
+        """The change of a delivery whose `body` is the same."""
         old = request.recorded
         if request.definition is not None:
             if request.config_hash not in self._builders:
                 self._builders[request.config_hash] = self._load(request.config_hash, request.definition)
             stored = replace(new, values=sent.values, headers=sent.headers, media=sent.media)
-            old = self._builders[request.config_hash].of_planned(stored, body, headers, sent.uid)
+            old = self._builders[request.config_hash].of_planned(stored, body, sent.headers, sent.uid)
         if old is None:
             return None
-        return find_request_change(old, self._current.of_planned(new, body, headers, sent.uid), sent.values, new.values)
+        current = self._current.of_planned(new, body, sent.headers, sent.uid)
+        return find_request_change(old, current, sent.values, new.values)
 
     def differs_as_stored(self, request: SentRequest, sent: StoredDelivery, body: bytes) -> bool:
         """Whether the target no longer builds the sent request of the stored body and values."""
         stored = NewDelivery(target=sent.target, nr=sent.nr, values=sent.values, headers=sent.headers, media=sent.media)
         if request.recorded is None:
-            return self.compare(request, sent, stored, body, sent.headers) is not None
+            return self.compare(request, sent, stored, body) is not None
         current = self._current.of_planned(stored, body, sent.headers, sent.uid)
         return current is None or current.compared != request.recorded.compared
 

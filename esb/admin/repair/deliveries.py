@@ -10,7 +10,7 @@ from esb.admin.repair.comparison import Rules, compare
 from esb.admin.repair.difference import Compared, Difference
 from esb.admin.repair.families import Family, Member, Sent
 from esb.admin.repair.kinds import Cause
-from esb.admin.repair.pairing import Wanted
+from esb.admin.repair.pairing import Pairing, Wanted
 from esb.admin.repair.rows import divide_head
 from esb.config.model import Config
 from esb.engine.store.records import StoredDelivery
@@ -24,15 +24,17 @@ def compare_delivery(family: Family, sent: StoredDelivery, rules: Rules) -> Comp
     """
     found = _compare_rows(family, sent, rules)
     owner = find_owner(family, sent)
-    is_derived = bool(family.origins) or owner is not family.head
-    unplanned = {item.cause for item in found if item.sides and not item.sides.has_stored(sent)}
-    if not is_derived or not unplanned or owner.message.made == "tap":
-        return Compared(family, found)
-    if (unplanned & {Cause.OTHER_ROWS, Cause.MOVED_ROWS}) - rules.command.ignores:
-        return Compared(family, found)
-    if any(item.failure and item.member.message.row == owner.message.row for item in found):
+    is_derived = (family.origins or owner is not family.head) and owner.message.made != "tap"
+    unplanned = {item.cause for item in found if item.sides and not _has_stored(item.sides, sent)}
+    is_unmatched = (unplanned & {Cause.OTHER_ROWS, Cause.MOVED_ROWS}) - rules.command.ignores
+    fails_itself = any(item.failure and item.member.message.row == owner.message.row for item in found)
+    if not is_derived or not unplanned or is_unmatched or fails_itself:
         return Compared(family, found)
     return Compared(family, _compare_rows(replace(family, head=owner, origins=(), is_cut=True), sent, rules))
+
+
+def _has_stored(sides: Pairing, sent: StoredDelivery) -> bool:
+    return any(stored.last.is_round_of(sent) for stored in sides.stored)
 
 
 def _compare_rows(family: Family, sent: StoredDelivery, rules: Rules) -> list[Difference]:

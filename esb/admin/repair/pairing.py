@@ -36,7 +36,7 @@ from esb.dry_run.seen_messages import SeenMessages
 from esb.dry_run.stale_inputs import find_stale_routes
 from esb.engine.routing.purpose import previewing
 from esb.engine.staged.resume import decisions_of, read_body
-from esb.engine.store.records import NewDelivery, NewMessage, StoredDelivery, has_unplanned
+from esb.engine.store.records import NewDelivery, NewMessage, has_unplanned
 from esb.engine.store.staged.stages import OpenMessage
 from esb.groups import group_by
 from esb.message.caller_rules import CALLER_HEADER
@@ -135,16 +135,11 @@ class Pairing:
             return list(RouteGraph(self._config.routes).subscribers(way.removeprefix(TOPIC_PREFIX)))
         return [way]
 
-    def has_stored(self, sent: StoredDelivery) -> bool:
-        """Whether a delivery could be compared."""
-        return any(one.is_round_of(sent) for stored in self.stored for one in stored.rounds)
-
     def compare_requests(self, sent: Sent, wanted: Wanted) -> RequestChange | None:
         """The change in what the target builds around the same body. A waiting delivery is built when it is sent."""
         if sent.state in ("due", "forwarded"):
             return None
-        old = sent.delivery
-        return self.inputs.requests.compare(sent.request, old, wanted.delivery, wanted.body, old.headers)
+        return self.inputs.requests.compare(sent.request, sent.delivery, wanted.delivery, wanted.body)
 
     def list_other_settings(self, sent: Sent, wanted: Wanted) -> Iterator[str]:
         """The differences that are no reason to process a delivered message again, but count for a selected one."""
