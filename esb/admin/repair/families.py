@@ -209,15 +209,14 @@ def _list_single_rows(db: sqlite3.Connection, row: int) -> list[int]:
     return [single for (single,) in db.execute(_SINGLE_ROWS, (parent, numbers, row)).fetchall()]
 
 
-def read_split_rows(whole: Member) -> Iterator[tuple[int, bytes]]:
-    """The position and the input of each row that is still stored and readable. Blocks."""
+def read_split_rows(whole: Member) -> Iterator[OpenMessage]:
+    """The rows of a split message that are still stored and readable. Blocks."""
     with open_reader(whole.store, seconds=600.0) as reader:
         rows = reader.query(lambda db: [row for (row,) in db.execute(_PARTS, (whole.message.row,))])
         for batch in batched(rows, 50):
             for part in filter(has_body, reader.query(stored_messages, batch, partial(body_file_of, whole.store))):
                 with suppress(BodyDamaged):
-                    for row in divide_part(part, read_body(part)) or [part]:
-                        yield (row.part or 1) - 1, read_body(row)
+                    yield from divide_part(part, read_body(part)) or [part]
 
 
 def has_body(message: OpenMessage) -> bool:

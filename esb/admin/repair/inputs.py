@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final
 
@@ -13,17 +14,18 @@ from msgspec.structs import replace
 from esb.admin.held.sent_requests import RequestComparison
 from esb.admin.repair.families import Member, has_body, read_split_rows
 from esb.admin.repair.kinds import Cause
-from esb.admin.repair.row_order import Columns, are_in_place, hash_columns
+from esb.admin.repair.row_order import are_in_place, hash_columns
 from esb.config.pseudonyms import build_mask
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.seen_messages import SeenMessages
 from esb.dry_run.stale_inputs import find_stale_routes
 from esb.engine.routing.compiled_route import CompiledStep
+from esb.engine.routing.purpose import previewing
 from esb.engine.routing.step_runner import PlanListener
-from esb.engine.staged.resume import decisions_of, read_body
+from esb.engine.staged.resume import decisions_of, message_at_start, read_body
 from esb.engine.store.records import NewMessage
 from esb.engine.store.staged.stages import OpenMessage
-from esb.errors import NotReady
+from esb.errors import MessageError, NotReady
 from esb.message.delivery_marks import VARIABLES_KEY
 from esb.message.masking import Mask
 from esb.message.message import Message
@@ -64,11 +66,13 @@ class Input(Struct, frozen=True, array_like=True):
     def of(cls, new: NewMessage) -> Input:
         return cls(new.body.data or b"", new.body.media, dict(new.headers), dict(new.source), trace=new.trace)
 
+    def give_to(self, stored: OpenMessage) -> OpenMessage:
+        new = _with_body(stored, self.body)
+        return replace(new, headers=self.headers, source=self.source, media=self.media, trace=self.trace)
+
     def put_into(self, stored: OpenMessage) -> OpenMessage:
         """Returns the stored message itself if it has this input."""
-        new = replace(
-            _with_body(stored, self.body), headers=self.headers, source=self.source, media=self.media, trace=self.trace
-        )
+        new = self.give_to(stored)
         return stored if has_body(stored) and _read_input(stored) == _read_input(new) else new
 
 
@@ -86,7 +90,6 @@ class Origin(SeenMessages):
         self._chunks: list[bytes] = []
         self._rest: list[Input] = []
         self._are_in_place: bool | None = None
-        self._read_tree = inputs.replanner.tree
         self._unpack = lru_cache(MAX_ORIGINS)(_unpack_chunk)
         self.plan = inputs.plan(message, self, self._add_row)
         self.stale_routes = find_stale_routes(inputs.replanner, message)
@@ -105,7 +108,7 @@ class Origin(SeenMessages):
             self._rest = []
         return True
 
-    def find_row(self, whole: Member, row: OpenMessage) -> Input | None:
+    def find_row(self, whole: Member, row: OpenMessage, replanner: Replanner) -> Input | None:
         """Raises LeftOut."""
         if self.plan.state == "dropped":
             return None
@@ -115,10 +118,9 @@ class Origin(SeenMessages):
         if self._count == 1 or (has_body(row) and read_body(row) == new.body):
             return new
         if self._are_in_place is None:
-            new_rows = ((at, self._row_at(at).body) for at in range(self._count))
-            self._are_in_place = are_in_place(
-                self._hash_rows(read_split_rows(whole), row.media), self._hash_rows(new_rows, new.media)
-            )
+            new_rows = (self._row_at(at).give_to(replace(row, part=at + 1)) for at in range(self._count))
+            before = hash_columns(_decode_rows(read_split_rows(whole), replanner), self._count)
+            self._are_in_place = are_in_place(before, hash_columns(_decode_rows(new_rows, replanner), self._count))
         if not self._are_in_place:
             raise LeftOut(Cause.MOVED_ROWS)
         return new
@@ -127,15 +129,20 @@ class Origin(SeenMessages):
         chunk, at = divmod(position, CHUNK_ROWS)
         return (self._unpack(self._chunks[chunk]) if chunk < len(self._chunks) else self._rest)[at]
 
-    def _hash_rows(self, rows: Iterable[tuple[int, bytes]], media: str) -> Columns:
-        trees = ((at, self._read_tree(body, media) or body) for at, body in rows if at < self._count)
-        return hash_columns(trees, self._count)
-
     def find_handed(self, parent: Member, message: OpenMessage) -> Input | None:
         stored = [child.message.uid for child in parent.children if child.message.route == message.route]
         planned = [item.record for item in self.plan.inner if item.route == message.route]
         new = dict(zip(stored, planned, strict=False)).get(message.uid)
         return None if new is None else Input.of(new)
+
+
+def _decode_rows(rows: Iterable[OpenMessage], replanner: Replanner) -> Iterator[tuple[int, Any]]:
+    """The position and the tree of each row. A bad row has its bytes instead."""
+    for row in rows:
+        tree = data = read_body(row)
+        with suppress(MessageError), previewing():
+            tree = message_at_start(replanner.planners[row.route], row, data, replanner.json)[0].body
+        yield (row.part or 1) - 1, tree
 
 
 def _unpack_chunk(chunk: bytes) -> list[Input]:
@@ -202,8 +209,8 @@ class Inputs:
             return message, plans
         origin = self.plan_origin(parent)
         check_plan(origin.plan)
-        find = origin.find_row if message.made == "part" else origin.find_handed
-        new = find(stored, message)
+        is_row = message.made == "part"
+        new = origin.find_row(stored, message, self.replanner) if is_row else origin.find_handed(stored, message)
         return None if new is None else new.put_into(message), [*plans, origin]
 
 

@@ -22,7 +22,7 @@ def hash_columns(rows: Iterable[tuple[int, Any]], count: int) -> Columns:
         for path, value in _list_values(tree):
             if path not in columns and len(columns) < MAX_FIELDS:
                 columns[path] = array("q", [0]) * count
-            if path in columns:
+            if path in columns and at < count:
                 columns[path][at] = hash(str(value))
     return columns
 

@@ -103,6 +103,27 @@ async def test_a_row_never_gets_the_content_of_another_one(tmp_path: Path, rows:
         assert sorted(await plant.taken(field="id")) == [1, 2, 3]
 
 
+@pytest.mark.parametrize(("order", "repaired"), [("0, 1", "A1"), ("1, 0", "WRONG")])
+@pytest.mark.parametrize(
+    ("codec", "path", "body"),
+    [("csv", "body.rows", "id\n1\n2\n"), ("xml", "body.a.b", "<a><b><id>1</id></b><b><id>2</id></b></a>")],
+)
+async def test_rows_are_matched_in_any_format(
+    tmp_path: Path, codec: str, path: str, body: str, order: str, repaired: str
+) -> None:
+    rows = f'[0, 1].map(n, {{"id": {path}[n].id, "plant": "WRONG"}})'
+    steps = f"""{{ read = "{codec}" }}, {{ set = {{ body = '{rows}' }} }}, {{ split = "body" }}"""
+    config = CONFIG.replace('{ read = "json" }, { map = "order" }', steps).replace("keys =", "#")
+    async with open_plant(tmp_path, config) as plant:
+        plant.harness.targets["erp"].answer("422", "ok")
+        await plant.harness.send("orders", body)
+        await plant.harness.advance(1)
+        await plant.apply(config.replace("WRONG", "A1").replace("0, 1", order))
+        await plant.replay(**REPAIRS["dead replay"])
+        assert await plant.taken(field="id") == ["2", "1"]
+        assert await plant.taken() == ["WRONG", repaired]
+
+
 async def test_an_update_does_not_fall_back_to_an_input_that_it_has_corrected(tmp_path: Path) -> None:
     async with open_plant(tmp_path, SPLITTING, 1) as plant:
         await plant.apply(SPLITTING.replace("WRONG", "A1"))
