@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypedDict, cast
+from typing import TYPE_CHECKING, Final, cast
 
 import click
 
@@ -22,42 +22,12 @@ from esb.features.replay.defaults import describe_replaced
 from esb.redaction import printable
 
 if TYPE_CHECKING:
-    from esb.admin.changes.waiting_report import UpdateReport
-    from esb.features.replay.handlers import FailedItem, OpenItem, ReplayJson, ReplayList, ReplayStopped
-    from esb.features.replay.trials import TrialJson
+    from esb.features.replay.handlers import ReplayJson, ReplayList, ReplayStopped
 
 
 POLL_S = 0.2
 REPORT_S = 2.0
 """Seconds between two lines about a replay that runs."""
-
-
-class ReplayResult(TypedDict, total=False):
-    """The output of a command that replays: its trials, and then the progress of its replay or its update."""
-
-    deliveries: list[TrialJson]
-    counts: dict[str, int]
-    others: list[str]
-    has_more: bool
-    not_kept: int
-    partly_compared: int
-    only_changed: bool
-    replaces_edits: int
-    warnings: list[str]
-    next: str
-    phase: str
-    note: str
-    replayed: int
-    had: int
-    skipped: int
-    replaced: int
-    overtaken: int
-    too_late: int
-    left: int
-    failed: list[FailedItem]
-    open: list[OpenItem]
-    replanned: int
-    update: UpdateReport
 
 
 @click.group(epilog="Example: esb replays list")
@@ -149,7 +119,7 @@ def _print_replay(run: ReplayJson) -> None:
     print_progress(run)
 
 
-def print_progress(run: ReplayJson | ReplayResult) -> None:
+def print_progress(run: ReplayJson) -> None:
     """Prints the progress of a replay and its failures."""
     print_line(f"{run['replayed']} replayed")
     if run["had"]:

@@ -10,9 +10,8 @@ import shlex
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, TypedDict, cast
 
 import click
 import msgspec
@@ -44,6 +43,7 @@ from esb.features.replay.defaults import DEFAULT_RATE, MISSING_HINT, NO_IDS, Rep
 from esb.features.replay.repeats import Remarks, RepeatFilter
 from esb.features.replay.trials import (
     VERDICT_WORDS,
+    TrialJson,
     check_changed,
     check_through,
     count_replaced_edits,
@@ -62,8 +62,7 @@ if TYPE_CHECKING:
     from esb.admin.held.failed_deliveries import DeliveryTrial
     from esb.admin.monitoring.part_status import TargetStatus
     from esb.admin.monitoring.status import BusStatus
-    from esb.features.replay.commands import ReplayResult
-    from esb.features.replay.handlers import ReplayPreview, ReplayStarted
+    from esb.features.replay.handlers import ReplayJson, ReplayPreview, ReplayStarted
 
 BATCH_SIZE = 50
 """Deliveries in one request."""
@@ -73,6 +72,19 @@ MAX_SHOWN = 20
 """Deliveries that are printed."""
 _LEFT_OUT_WORDS = {"same": "have the same content as before: left out", "elsewhere": "have other targets now: left out"}
 """The verdicts that read otherwise with `--changed`."""
+
+
+class _Trials(TypedDict):
+    """The output that a preview, an update and a replay have in common."""
+
+    deliveries: list[TrialJson]
+    counts: dict[str, int]
+    partly_compared: int
+    only_changed: bool
+    others: list[str]
+    has_more: bool
+    not_kept: int
+    warnings: list[str]
 
 
 def run_replay(
@@ -101,7 +113,7 @@ def run_replay(
     trials = [item for item in trials if item.verdict == "changes"] if only_changed else trials
     trials, has_more = trials[:MAX_DELIVERIES], len(trials) > MAX_DELIVERIES
     ready = [item for item in trials if is_sent(item, request["kind"])]
-    response: ReplayResult = {
+    response: _Trials = {
         "deliveries": [trial_json(item) for item in trials],
         "counts": counts if only_changed else count_verdicts(trials),
         "partly_compared": partly,
@@ -114,28 +126,25 @@ def run_replay(
     if options.diff:
         record_view(load_reachable_config(file)[0], f"{command} --diff", [item.id for item in trials])
         response["warnings"] += _ask_for_risks(file, request)
-        response["replaces_edits"] = 0 if request["kind"] == "waiting" else count_replaced_edits(ready, options.through)
-        response["next"] = _next_after_diff(command, options.through, request, trials, ready)
+        edits = 0 if request["kind"] == "waiting" else count_replaced_edits(ready, options.through)
+        outcome = {"replaces_edits": edits, "next": _next_after_diff(command, options.through, request, trials, ready)}
+        print_with_next({**response, **outcome}, as_json, lambda _: _print_trials(file, response, edits))
     elif request["kind"] == "waiting":
-        response |= _replan(file, request["target"], ready, options)
-        response["had"] += sum(
-            item.cause is Cause.EDITED or (item.is_unclear and item.verdict != "same") for item in trials
-        )
-        response["next"] = f"esb waiting --target {request['target']}"
+        _update(file, request["target"], trials, response, options, as_json)
     else:
         _check_halts(file, ready)
         if ready and request["kind"] != "delivered" and not (as_json or options.overwrite):
             options = replace(options, overwrite=_confirm_overwriting(warnings))
-        response |= _send(file, request, ready, options)
+        run = _send(file, request, ready, options)
         more = " --first-time" if request["kind"] == "delivered" and not (only_changed or request["first_time"]) else ""
         more += "" if options.rate == DEFAULT_RATE else f" --rate {shlex.quote(options.rate)}"
-        response["next"] = (
-            f"{command} --through {options.through}{more}" if response["left"] or has_more else "esb status"
-        )
-        if response["open"] and response["open"][0]["target"]:
-            response["next"] = f"esb waiting --target {response['open'][0]['target']}"
-    print_with_next(response, as_json, partial(_print_trials, file) if options.diff else _print_outcome)
-    _check_outcome(response)
+        hint = f"{command} --through {options.through}{more}" if run["left"] or has_more else "esb status"
+        if run["open"] and run["open"][0]["target"]:
+            hint = f"esb waiting --target {run['open'][0]['target']}"
+        if not as_json:
+            _print_counts(response)
+        print_with_next({**response, **run, "next": hint}, as_json, lambda _: print_progress(run))
+        _check_outcome(run)
 
 
 def _ask_for_risks(file: Path | None, request: Mapping[str, Any]) -> list[str]:
@@ -186,7 +195,7 @@ def _next_after_diff(
     return command if ready else "esb status"
 
 
-def _check_outcome(response: ReplayResult) -> None:
+def _check_outcome(response: ReplayJson) -> None:
     if response.get("failed"):
         raise CommandError("the replay stopped at the first delivery that failed again", 1)
     if response.get("open"):
@@ -288,7 +297,7 @@ def _open_planning(file: Path | None, through: str) -> Iterator[tuple[Planning, 
 
 def _send(
     file: Path | None, request: Mapping[str, Any], items: Sequence[DeliveryTrial], options: ReplayOptions
-) -> ReplayResult:
+) -> ReplayJson:
     """Lets the bus replay exactly the items that were planned here, and waits for the end."""
     fields = {
         **request,
@@ -307,34 +316,49 @@ def _send(
         for warning in _list_risks(started):
             print_line(f"! {warning}", err=True)
     if not selected:
-        return {"replayed": 0, "had": len(items), "failed": [], "open": [], "left": 0}
+        return cast("ReplayJson", {"replayed": 0, "had": len(items), "failed": [], "open": [], "left": 0})
     run = follow_replay(config, fields["name"])
-    return cast("ReplayResult", {**run, "had": run["had"] + len(items) - selected})
+    return {**run, "had": run["had"] + len(items) - selected}
 
 
-def _replan(file: Path | None, target: str, items: Sequence[DeliveryTrial], options: ReplayOptions) -> ReplayResult:
+def _update(
+    file: Path | None,
+    target: str,
+    trials: Sequence[DeliveryTrial],
+    found: _Trials,
+    options: ReplayOptions,
+    as_json: bool,
+) -> None:
     """Replaces the outputs of waiting deliveries; they are sent in their usual order. The bus does this by itself for
     the running configuration, on all nodes and without a limit."""
+    ready = [item for item in trials if is_sent(item, "waiting")]
+    response: dict[str, object] = {**found, "next": f"esb waiting --target {target}"}
     if options.through == "now":
         report = request_report(load_reachable_config(file)[0], target, True, options.why or None)
-        print_report(report)
+        print_report(report)  # it names the deliveries that were parked or left
         count = count_findings(report, REPLACED)
-        return {"replanned": count, "had": max(len(items) - count, 0), "has_more": False, "update": report}
-    count = 0
-    for batch in batched(items, BATCH_SIZE):
-        request = {
-            "deliveries": {item.id: _encode_outputs(item.outputs) for item in batch},
-            "reason": options.why or f"through {options.through}",
-        }
-        count += len(cast("Resent", call_api(file, "POST", "/replan", request, local=False))["replayed"])
-    return {"replanned": count, "had": len(items) - count}
+        response |= {"has_more": False, "update": report}
+        counts = {verdict: n for verdict, n in found["counts"].items() if verdict in ("changes", "same")}
+        found = {**found, "counts": counts, "others": [], "has_more": False}
+    else:
+        count = sum(_replan(file, batch, options) for batch in batched(ready, BATCH_SIZE))
+    had = max(len(ready) - count, 0)
+    had += sum(item.cause is Cause.EDITED or (item.is_unclear and item.verdict != "same") for item in trials)
+    lines = [f"{count} reprocessed"]
+    if had and options.through != "now":
+        lines.append(f"{had} not changed: they are edited or sent, or could arrive twice or out of order")
+    if not as_json:
+        _print_counts(found)
+    print_with_next({**response, "replanned": count, "had": had}, as_json, lambda _: print_lines(lines))
 
 
-def _encode_outputs(outputs: object) -> str:
-    return base64.b64encode(msgspec.msgpack.encode(outputs)).decode()
+def _replan(file: Path | None, items: Sequence[DeliveryTrial], options: ReplayOptions) -> int:
+    outputs = {item.id: base64.b64encode(msgspec.msgpack.encode(item.outputs)).decode() for item in items}
+    request = {"deliveries": outputs, "reason": options.why or f"through {options.through}"}
+    return len(cast("Resent", call_api(file, "POST", "/replan", request, local=False))["replayed"])
 
 
-def _print_trials(file: Path | None, response: ReplayResult) -> None:
+def _print_trials(file: Path | None, response: _Trials, edits: int) -> None:
     names = read_names(file, [item["id"] for item in response["deliveries"][:MAX_SHOWN]])
     for item in response["deliveries"][:MAX_SHOWN]:
         print_line(f"{names.label(item['id'])}  {item['failure'] and 'failed: ' + printable(item['failure'])}".rstrip())
@@ -342,11 +366,11 @@ def _print_trials(file: Path | None, response: ReplayResult) -> None:
     if len(response["deliveries"]) > MAX_SHOWN:
         print_line(f"... and {len(response['deliveries']) - MAX_SHOWN} more; --json shows all")
     _print_counts(response)
-    if count := response["replaces_edits"]:
-        print_line(f"! edited bodies that would be replaced: {count}; the replay starts from the message as it came in")
+    if edits:
+        print_line(f"! edited bodies that would be replaced: {edits}; the replay starts from the message as it came in")
 
 
-def _print_counts(response: ReplayResult) -> None:
+def _print_counts(response: _Trials) -> None:
     may_fail_again = any(item["verdict"] == "same" and item["failure"] for item in response["deliveries"])
     for verdict, n in response["counts"].items():
         warning = ", and may fail again" if verdict == "same" and may_fail_again else ""
@@ -366,16 +390,3 @@ def _print_counts(response: ReplayResult) -> None:
 
 def _describe_unstored(count: int) -> str:
     return f'{count} deliveries of these hours were not kept (keep = "undelivered"): only their sender can repeat them'
-
-
-def _print_outcome(response: ReplayResult) -> None:
-    if "update" in response:  # its report has named the deliveries that were parked or left
-        counts = {verdict: n for verdict, n in response["counts"].items() if verdict in ("changes", "same")}
-        response = {**response, "counts": counts, "others": [], "had": 0}
-    _print_counts(response)
-    if "replanned" in response:
-        print_line(f"{response['replanned']} reprocessed")
-        if response["had"]:
-            print_line(f"{response['had']} not changed: they are edited or sent, or could arrive twice or out of order")
-    else:
-        print_progress(response)

@@ -93,7 +93,8 @@ class History:
                 spans = [span for span in spans if span != (start, start)]
             elif _can_trace(item) and not spans:
                 spans = [(start, last)]
-            causes.append([await self._find_cause(span) for span in spans])
+            self._causes |= {span: await self._describe(*span) for span in spans if span not in self._causes}
+            causes.append([self._causes[span] for span in spans])
         return causes
 
     async def _load(self, at: int) -> _Version | None:
@@ -118,11 +119,6 @@ class History:
             with suppress(ConfigError):  # its change then joins the next one
                 self._inputs[at, routes] = Inputs(await self._stack.enter_async_context(opening))
         return self._inputs.get((at, routes))
-
-    async def _find_cause(self, span: Span) -> CausingChange:
-        if span not in self._causes:
-            self._causes[span] = await self._describe(*span)
-        return self._causes[span]
 
     async def _describe(self, start: int, end: int) -> CausingChange:
         changes = self._changes[start + 1 : end + 1]

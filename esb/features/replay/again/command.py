@@ -104,22 +104,17 @@ def _ask_for_causes(choices: Sequence[CauseJson]) -> list[str]:
 
 
 def _read_selection(config: BusConfig, which: Mapping[str, Any]) -> dict[str, Any]:
+    """A `name` selects the messages with this business key, or else with this id."""
     selection = dict(read_typed_times({key: value for key, value in which.items() if value}, config))
     name = selection.pop("name", None)
-    if name is not None:
-        selection["ids"] = _find_messages(config, name, selection)
-        selection["row_key"] = name
-    return selection
-
-
-def _find_messages(config: BusConfig, name: str, selection: Mapping[str, Any]) -> list[str]:
-    """The messages with this business key, or else with this id."""
+    if name is None:
+        return selection
     fields = {"key": name, "limit": MAX_KEYED + 1, "since": selection.get("since")}
     found: MessageList = call_api(config, "GET", "/messages", fields, local=False)
     ids = [message["id"] for message in found["messages"]]
     if len(ids) > MAX_KEYED:
         raise CommandError(f"more than {MAX_KEYED} messages have this key: add --since, or select their route", 2)
-    return ids or [name]
+    return {**selection, "ids": ids or [name], "row_key": name}
 
 
 def _read_preview(config: BusConfig, fields: Mapping[str, Any], limit: int | None) -> AgainPreview:
