@@ -65,15 +65,14 @@ def run_release(file: Path | None, as_json: bool, request: Mapping[str, Any], ov
     response: Released = call_api(file, "POST", "/held/{kind}/release", {**careful, **request})
     print_response(response, as_json, _print_released)
     outdated, responses = response.get("outdated", []), [response]
-    response["held_again"] = [item for item in response.get("held_again", ()) if item["id"] not in outdated]
     if outdated and not can_ask:
-        check_setbacks(request["kind"], response["held_again"], outdated)
+        check_setbacks(request["kind"], response.get("held_again", []), outdated)
     if outdated:
         responses += _release_outdated(file, {**careful, **request}, outdated)
     undecided = [item["id"] for one in responses for item in one.get("undecided", ())]
     if not undecided:
         check_setbacks(request["kind"], [item for one in responses for item in one.get("held_again", ())], [])
-        has_found = response["released"] or outdated or response.get("dropped") or response["held_again"]
+        has_found = response["released"] or outdated or response.get("dropped")
         if not has_found and (request.get("ids") or request.get("group")):
             raise CommandError(_describe_none(request["kind"], request.get("ids")), 1)
         print_next(response)

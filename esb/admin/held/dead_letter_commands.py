@@ -106,7 +106,7 @@ class Released(WithNext, Setbacks):
     """`undecided` are messages that stay held until a choice is made. `repeated` are the known writes that the
     choice sends again, `kept` those whose old answers are used. The kind `held` does not count an item if it is
     held again, or a part of it. The other kinds count it in `released`, and in `failed_again`. No kind counts an
-    item that was dropped as a whole, or is held again as a whole because of a newer value."""
+    item that was dropped as a whole."""
 
     released: int
     failed_again: NotRequired[int]
@@ -252,11 +252,10 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
     response["released"], response["warnings"] = release.count, release.list_warnings()
     response["released"] -= await release.report_dropped(response)
     response["warnings"] += repeats
-    outdated = await release.note_outdated_again()
-    uncounted = count if kind == "held" else outdated
-    response["released"] -= uncounted
-    if count > uncounted:
-        response["failed_again"] = count - uncounted
+    if kind == "held":
+        response["released"] -= count
+    elif count:
+        response["failed_again"] = count
     release.report(response, again)
     return response
 

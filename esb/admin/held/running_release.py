@@ -131,14 +131,6 @@ class RunningRelease:
             again.append({"id": item.id, "kind": QUEUE_OF_STATE[item.state], "reason": reason})
         return again, count
 
-    async def note_outdated_again(self) -> int:
-        """Notes the messages that have turned out to be outdated only in their route. Returns their number."""
-        if not self._guard.targets:
-            return 0
-        outdated = await self.control.query(released_items.read_outdated_again, self._watched)
-        self._guard.left_alone += [uid for uid, is_held in outdated.items() if is_held]
-        return len(outdated)
-
     async def report_dropped(self, response: Setbacks) -> int:
         """Adds the items that have ended unsent by now. Returns of how many released ones nothing else is left."""
         items, count = await self.control.query(released_items.read_dropped, self._watched)

@@ -28,13 +28,6 @@ WHERE stage <> '' AND state = 'open' AND {IS_NOT_IN_TURN} UNION ALL SELECT 1 FRO
 WHERE state = 'due' AND attempts = 0 AND due <= :now AND target NOT IN (SELECT value FROM json_each(:halted)) LIMIT 1"""
 _HELD: Final = f"""{_WATCHED} SELECT 'message', id, released FROM family JOIN message ON id = member WHERE {IS_HELD}
 UNION ALL SELECT 'delivery', id, released FROM sent JOIN delivery ON id = member WHERE state IN ('dead', 'parked')"""
-# A called message goes on in its old row, so it is not in `family`.
-_OUTDATED: Final = f"""{_WATCHED}, called (member, released) AS (SELECT member, released FROM family
-UNION SELECT id, released FROM called JOIN message ON parent = member WHERE made = 'call')
-SELECT uid, ({IS_HELD}) FROM message WHERE id IN (SELECT released FROM called CROSS JOIN delivery ON message = member
-WHERE +id > :last_delivery AND cause = 'outdated') AND (({IS_HELD}) OR id NOT IN (
-SELECT released FROM sent JOIN delivery ON id = member WHERE cause IS NOT 'outdated'
-UNION ALL SELECT released FROM family JOIN message ON id = member WHERE state = 'open' OR made = 'event'))"""
 _MESSAGE_END: Final = Columns("released, uid, made, state, reason, trace")
 _MESSAGE_ENDS: Final = f"""{_WATCHED} SELECT {_MESSAGE_END} FROM family JOIN message m ON id = member
 WHERE made NOT IN ('call', 'tap') AND (stage <> '' OR state = 'split' OR {IS_HELD} OR NOT {HAS_RECIPIENTS}
@@ -82,13 +75,6 @@ def read_held_again(db: sqlite3.Connection, watched: Watched) -> tuple[list[Dead
     found = db.execute(_HELD, watched.as_parameters()).fetchall()
     letters = [letter for kind, row, _ in found[:MAX_HELD_AGAIN] if (letter := read_by_row(db, kind, row))]
     return letters, len({released for _, _, released in found})
-
-
-def read_outdated_again(db: sqlite3.Connection, watched: Watched) -> dict[str, bool]:
-    """The ids of the released messages that a newer value has kept from all their recipients.
-
-    True means that the message itself is held again, and False that its parts or deliveries are."""
-    return {uid: bool(is_held) for uid, is_held in db.execute(_OUTDATED, watched.as_parameters())}
 
 
 def read_dropped(db: sqlite3.Connection, watched: Watched) -> tuple[list[DroppedItem], int]:

@@ -240,7 +240,7 @@ async def test_a_repair_overwrites_a_newer_value_only_if_the_operator_insists(wa
 
 @pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("way", WAYS)
-async def test_a_release_sends_and_counts_only_the_row_that_equals_the_newest_value(way):
+async def test_a_release_sends_only_the_row_that_equals_the_newest_value(way):
     only_price = """{ set = { "body.id" = "0" } }, { write"""
     async with open_job(config_text(WAYS[way]).replace("{ write", only_price)) as job:
         await job.send("1,A,X,1", "2,B,X,1")
@@ -249,9 +249,8 @@ async def test_a_release_sends_and_counts_only_the_row_that_equals_the_newest_va
         await OutdatedWatch(job.harness.bus).check()
         response = await job.release("quarantine")
         assert (job.prices(), len(job.erp.bodies)) == ({"A": 2, "B": 1}, 3)
-        if way != "copy" and "topic" not in way:  # there the row itself goes on
-            assert response["released"] == 1
-            assert response.get("outdated", []) == [it.id for it in await held_items.found(job.store, "quarantine")]
+        if way == "request":  # scripts rely on the count, and on the exit code 0, for an item that is held again
+            assert (response["released"], response["failed_again"], response.get("outdated")) == (2, 1, None)
 
 
 @pytest.mark.parametrize("way", ["to", "request", "call", "topic"])
