@@ -26,8 +26,6 @@ _TRACKING_HEADER: Final = re.compile(
     r"|x-request-start|sentry-trace|x-cloud-trace-context|.*\b(?:(?:request|correlation|message|span|trace)-?id|nonce)"
 )
 """Headers that only tell one message from the next. Any other may choose a response, also a day or a country."""
-_NOT_SENT: Final = frozenset({"keys", "log", "once", "order_by"})
-"""Options whose values reach no target."""
 _POSITIONS: Final = frozenset({"offset", "line", "row", "message_id", "correlation_id", "timestamp"})
 """The same among the fields of `source`."""
 
@@ -78,19 +76,6 @@ class InputFinder:
             headers=frozenset(headers),
             fields=frozenset(name for variable, name in reads if variable == "source"),
         )
-
-    def uses_file_name(self, route: str) -> bool:
-        """Whether the name of a file can shape what this route sends, or a route behind it."""
-        reached = called_routes(self._config, [f"route:{route}"])
-        return any(spec.name in self._with_file_name for spec in reached)
-
-    @cached_property
-    def _with_file_name(self) -> set[str]:
-        return {
-            route.name
-            for route, reading in route_readings(self._config)
-            if _NOT_SENT.isdisjoint(reading.place) and ("source", "name") in _list_reads([reading.subject])
-        }
 
     @cached_property
     def _readers(self) -> Mapping[str, Iterable[str | StepSpec]]:

@@ -227,8 +227,6 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     reads_before_sending: bool = False
     expects_body: bool = True
     reads_cookie: bool = True
-    uses_file_name: bool = False
-    """Whether the name of a split file can shape what its rows send."""
     is_unstored: bool = False
     """Whether a source keeps its requests only in memory."""
     passed_logins: frozenset[str] = frozenset()

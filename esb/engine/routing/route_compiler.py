@@ -147,7 +147,6 @@ class RouteCompiler:
             targets=self._find_backlogs(spec, routes, steps),
             reached_targets=frozenset(target.name for target in reached),
             is_ordered=any(map(has_order, routes)) or any(target.keeps_order for target in reached),
-            uses_file_name=split_index is not None and self._input_finder.uses_file_name(spec.name),
             has_trigger=split_index is not None and self._has_trigger(spec),
             reading=find_reading(self._config, spec),
             reads_before_sending=reads_before_sending(self._config, spec),

@@ -6,18 +6,15 @@ Equal rows are no proof of a repeat. They are therefore parked, and an operator 
 from __future__ import annotations
 
 import asyncio
-import re
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import islice
-from pathlib import PurePath
 from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.engine.routing.compiled_route import CompiledRoute
 from esb.engine.staged.part_reader import MOVED_PARTS, PartReader
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.row_likeness import Rows, as_numbers, is_reformatted, mark_repeats
@@ -77,6 +74,13 @@ class Correction(Struct, frozen=True):
             for new in parts
         ]
 
+    def note_drops(self, name: str, policy: DuplicatePolicy) -> None:
+        """Reports that rows of the file `name` are dropped for a file of another name, such as another shop's."""
+        has_drops = policy == "drop" and self.is_exact and any(self.repeated)
+        if has_drops and self.corrects and not faulty_files.is_same_name(self.name, name):
+            meaning = "a file seems to correct a faulty file of another name, so its equal rows were dropped"
+            note_guess(meaning, "if they were new, set once in the split and send them again", is_information=True)
+
     def _with_original(self, new: NewMessage) -> NewMessage:
         if self.written and new.state != "dropped":
             return new.ended("unmatched", self.written)
@@ -87,9 +91,7 @@ class Correction(Struct, frozen=True):
         return any(self.repeated[part - 1 : part])
 
 
-async def find_correction(
-    store: Store, route: CompiledRoute, row: OpenMessage, reader: PartReader, thread: ReaderThread
-) -> Correction:
+async def find_correction(store: Store, row: OpenMessage, reader: PartReader, thread: ReaderThread) -> Correction:
     """Compares a file with the faulty files of its folder. Raises MessageError when it is one of them, and an edit has
     moved the parts that are made already."""
     origin = faulty_files.origin_of(row.route, row.source)
@@ -110,11 +112,7 @@ async def find_correction(
     )
     if not ((uids := [uid for uid in uids if uid != row.uid]) or originals):
         return Correction()
-    rows = await thread.run(reader.read_rows)
-    if route.uses_file_name and not (route.spec.strict or returned or originals):
-        found = await _choose_by_name(store, uids, rows, file_name(row.source))
-    else:
-        found = await _choose(store, uids, rows, is_returned=bool(returned))
+    found = await _choose(store, uids, rows := await thread.run(reader.read_rows), is_returned=bool(returned))
     # Returned rows whose reasons were edited have only probable originals: they inherit no write, and repeat none.
     if originals and not found.name and (count := len(as_numbers(rows.digests))):
         found = Correction(file_name(row.source), repeated=bytes(count), faults=originals[:count])
@@ -171,24 +169,6 @@ async def _choose(store: Store, uids: Sequence[str], rows: Rows, *, is_returned:
             if (found := await _examine(store, uid, partial(_guard_shared, way=way))) is not None:
                 return found
     return Correction()
-
-
-async def _choose_by_name(store: Store, uids: Sequence[str], rows: Rows, name: str) -> Correction:
-    """Like `_choose`, where the name is data: the equal rows of another shop or day are other rows, and only warn."""
-    namesakes = [uid for uid in uids if await _examine(store, uid, partial(_is_named_in, name=name))]
-    found = await _choose(store, namesakes, rows, is_returned=False)
-    if not found.name:
-        similar = await _choose(store, [uid for uid in uids if uid not in namesakes], rows, is_returned=False)
-        if similar.name:
-            meaning = "a file seems to correct a faulty file of another name, and was sent as a new one"
-            note_guess(meaning, "if it was a correction, check the target for repeated rows", is_information=True)
-    return found
-
-
-def _is_named_in(file: FaultyFile, name: str) -> bool:
-    """`shop1.csv` is named in `shop1-new.csv`, but not in `shop10.csv`."""
-    stem = re.escape(PurePath(file.name).stem)
-    return re.search(rf"(?<![^\W_]){stem}(?![^\W_])", name, re.IGNORECASE) is not None
 
 
 def _guard_shared(file: FaultyFile, way: Callable[[FaultyFile], Correction | None]) -> Correction | None:

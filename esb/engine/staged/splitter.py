@@ -370,7 +370,9 @@ class Splitter:
             earlier = await store.staged.find(uid)
             if earlier is None or not earlier.stage:  # else its split goes on
                 await store.staged.save_digests(origin, uid, await self._read_earlier(planner, earlier, row.stage))
-        return await find_correction(store, planner.route, row, reader, thread)
+        correction = await find_correction(store, row, reader, thread)
+        correction.note_drops(file_name(row.source), planner.spec.duplicate)
+        return correction
 
     async def _read_earlier(self, planner: Planner, earlier: OpenMessage | None, stage: str) -> SplitFile:
         """The digests of a stored file whose rows were refused after its split; none when it is too old."""

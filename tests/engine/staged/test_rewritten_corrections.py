@@ -192,23 +192,18 @@ async def test_a_correction_is_parked_when_the_second_reading_of_the_faulty_file
         assert all("possible duplicate" in reason and "except line 3" in reason for reason in reasons)
 
 
-WITH_NAME = CONFIG.replace('"body.n" =', '"body.shop" = "source.name", "body.n" =')
+async def test_a_correction_of_another_name_repeats_no_row_where_the_name_is_recorded() -> None:
+    async with open_harness(CONFIG.replace('"body.n" =', '"body.file" = "source.name", "body.n" =')) as bus:
+        await drop(bus, rows("#", "many"))
+        await drop(bus, rows("#"), "fixed.csv")
+        assert (sent(bus), len(await parked(bus))) == ("abcd", 4)
 
 
-@pytest.mark.parametrize(
-    ("config", "name", "expected"),
-    [
-        (WITH_NAME, "shop10.csv", "aabccdd"),
-        (WITH_NAME, "Shop1_new.csv", "abcd"),
-        (f"{WITH_NAME}strict = true", "shop10.csv", "abcd"),
-        (CONFIG + 'keys.file = "{source.name}"', "shop10.csv", "abcd"),
-    ],
-    ids=["another shop", "same shop", "strict", "name is no data"],
-)
-async def test_equal_rows_of_another_shop_are_sent_with_a_notice(config, name, expected, caplog) -> None:
+@pytest.mark.parametrize(("name", "has_notice"), [("kiel.csv", True), ("ULM.csv", False)])
+async def test_rows_that_are_dropped_for_a_file_of_another_name_get_a_notice(name, has_notice, caplog) -> None:
     caplog.set_level("INFO")
-    async with open_harness(config) as bus:
-        await drop(bus, rows("#", "many"), "shop1.csv")
+    async with open_harness(f'{CONFIG}duplicate = "drop"') as bus:
+        await drop(bus, rows("#", "many"), "ulm.csv")
         await drop(bus, rows("#"), name)
-        assert sent(bus) == expected
-    assert ("of another name" in caplog.text) == (expected != "abcd")
+        assert sent(bus) == "abcd"
+    assert ("of another name" in caplog.text) == has_notice
