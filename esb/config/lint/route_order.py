@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import dropwhile
 from typing import Any, Final
 
@@ -12,20 +12,16 @@ from msgspec.structs import replace
 
 from esb.config.model import Config, Place, RouteSpec, SourceSpec, StepSpec, TargetSpec
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
-from esb.config.sections.overwrites import MESSAGE_ID, find_overwritten, key_values
+from esb.config.sections.overwrites import MESSAGE_ID, find_overwritten, key_values, place_of
 from esb.config.sections.part_keys import find_split, has_order
 from esb.config.sections.stateful import joins_parts
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import ways_aside, ways_of, with_inner_steps
-from esb.expressions.secret_references import BRACED_REFERENCE
 from esb.groups import group_pairs
 from esb.message.topic_names import topic_matches
-from esb.plugin.component import OverwrittenKey
 from esb.plugin.remote_steps import requested_route
 
 _FIELD: Final = re.compile(r"""(?<![\w.])(body|header|local|parent|part|raw|xpath)\b(?:\.\??|\[["'])?([\w-]*)""")
-_PLACEHOLDER: Final = re.compile(r"\{[^{}]+\}")
-_METHOD: Final = re.compile(r"^[A-Z]+ +")
 _SAME_FIELDS: Final = ("same", "read", "written", "parts")
 _ANY_ORDER: Final = 'or order_by = "none" if the order does not matter'
 ONE_NODE_HINT: Final = 'write the same node = "NAME" in the sources that lead here'
@@ -166,7 +162,7 @@ def _waits_for_nodes(config: Config, route: RouteSpec, targets: Iterable[str]) -
 def _check_shared_places(config: Config, diagnostics: Diagnostics) -> None:
     """Each target has its own order, so only a route can order a PUT and a DELETE for one address."""
     places = group_pairs(
-        (_place(target, key), target)
+        (place_of(target, key), target)
         for target in config.targets.values()
         if not (target.members or target.is_unordered) and (key := find_overwritten(config, target)) is not None
     )
@@ -182,17 +178,6 @@ def _check_shared_places(config: Config, diagnostics: Diagnostics) -> None:
             message = f'targets "{used[0].name}" and "{used[1].name}" change one place, and have no common order'
             hint = f"send to both from one route with order_by, {_ANY_ORDER}"
             diagnostics.warn(used[1].place, "W784", message, hint, key=True)
-
-
-def _place(target: TargetSpec, key: OverwrittenKey) -> Hashable:
-    """The address of a target, without a method and the names of its values."""
-    texts = [str(target.main_value), *([] if callable(key) else key)]
-    address = [_PLACEHOLDER.sub(_without_name, _METHOD.sub("", text)) for text in texts]
-    return target.component.name, key if callable(key) else None, *address
-
-
-def _without_name(placeholder: re.Match[str]) -> str:
-    return placeholder[0] if BRACED_REFERENCE.fullmatch(placeholder[0]) else "{}"
 
 
 def _target_key(target: TargetSpec) -> str | None:

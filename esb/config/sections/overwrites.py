@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -20,6 +20,7 @@ from esb.plugin.option_types import QUOTING, Template
 MESSAGE_ID: Final = "message.id"
 _BEFORE_QUERY: Final = re.compile(r"(?:[^?{]|\{[^{}]*\}|\{)*")
 _PLACEHOLDER: Final = re.compile(r"\{([^{}]+)\}")
+_METHOD: Final = re.compile(r"^[A-Z]+ +")
 _REQUEST: Final = re.compile(r"(?:PUT|PATCH|DELETE) ")
 _OWN_ID: Final = re.compile(r"(?:body|header|source\.path)\.id", re.IGNORECASE)
 
@@ -69,6 +70,17 @@ def _own_key(target: TargetSpec) -> OverwrittenKey | None:
     if not key or callable(key):
         return key or None
     return None if MESSAGE_ID in _path_values(key) or set(key_values(key)) == {MESSAGE_ID} else key
+
+
+def place_of(target: TargetSpec, key: OverwrittenKey) -> Hashable:
+    """The address of a target, without a method and the names of its values."""
+    texts = [str(target.main_value), *([] if callable(key) else key)]
+    address = [_PLACEHOLDER.sub(_without_name, _METHOD.sub("", text)) for text in texts]
+    return target.component.name, key if callable(key) else None, *address
+
+
+def _without_name(placeholder: re.Match[str]) -> str:
+    return placeholder[0] if BRACED_REFERENCE.fullmatch(placeholder[0]) else "{}"
 
 
 def may_name_many(key: OverwrittenKey) -> bool:

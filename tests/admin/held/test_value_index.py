@@ -180,6 +180,42 @@ async def test_a_write_that_equals_the_newest_value_is_released_and_is_no_proble
         assert response["released"] == is_equal
 
 
+WITH_DELETE = f"""{PUT}
+[target.gone]
+{PUT.replace("PUT", "DELETE")}
+[route.deletes]
+from = {{ memory = "deletes" }}
+do = [{{ read = "json" }}]
+to = ["gone"]"""
+
+
+@pytest.mark.parametrize(
+    ("later", "verdict"),
+    [
+        ([("r", OLD), ("deletes", OLD)], "outdated"),
+        ([("deletes", OLD), ("r", OLD), ("deletes", OTHER)], "newer"),
+    ],
+    ids=["deleted", "written again"],
+)
+async def test_an_equal_write_does_not_bring_back_what_another_target_has_deleted(tmp_path, later, verdict):
+    async with open_shop(tmp_path, WITH_DELETE) as shop:
+        await shop.send(OLD, "400")
+        for route, body in later:
+            await shop.send(body, route=route)
+        assert await shop.verdict() == verdict
+        await shop.prune()
+        assert await shop.verdict() == verdict
+
+
+async def test_an_equal_write_is_outdated_by_a_different_one_that_waits(tmp_path):
+    async with open_shop(tmp_path, PUT) as shop:
+        await shop.send(OLD, "400")
+        await shop.send(OLD)
+        await shop.send(NEW, "503")
+        response = await release_held(create_control_bus(shop.harness.bus), {"kind": "held", "all": True})
+        assert (response["released"], len(response["outdated"])) == (0, 1)
+
+
 async def test_a_request_is_a_newer_value_also_after_pruning_and_a_rotation(tmp_path):
     async with open_shop(tmp_path, PUT, OLD_KEY) as shop:
         await shop.send(OLD, "400")

@@ -1,4 +1,4 @@
-"""Format 24 changes no table. It keeps out the releases that name sources by their places."""
+"""Format 24 adds one column, and keeps out the releases that name sources by their places."""
 
 from __future__ import annotations
 

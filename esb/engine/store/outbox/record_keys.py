@@ -23,6 +23,7 @@ from esb.config.sections.overwrites import (
     has_key_in_query,
     may_name_many,
     names_of_values,
+    place_of,
     takes_repeats,
 )
 from esb.engine.store.outbox.ages import Age
@@ -273,6 +274,11 @@ class RecordKeys:
         self.config = config
         keys = {name: find_overwritten(config, target) for name, target in config.targets.items()}
         self.targets = {name: TargetRecords(config, config.targets[name], key) for name, key in keys.items() if key}
+        self._places = {name: place_of(config.targets[name], key) for name, key in keys.items() if key}
+
+    def list_neighbours(self, target: str) -> list[str]:
+        """Returns the other targets that change the records of this one, such as the DELETE for the URL of a PUT."""
+        return [name for name, place in self._places.items() if name != target and place == self._places.get(target)]
 
     def of_output(
         self,

@@ -15,7 +15,7 @@ import sys
 from bisect import bisect
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from functools import lru_cache
+from functools import cache, lru_cache
 from hashlib import blake2b
 from itertools import takewhile
 from operator import itemgetter
@@ -198,6 +198,7 @@ class ValueIndex:
 
     def __init__(self, records: RecordKeys, depth: int = sys.maxsize) -> None:
         self._targets = {name: _TargetValues(records, name, depth) for name in records.targets}
+        self._list_neighbours = cache(records.list_neighbours)
 
     def judge(self, db: sqlite3.Connection, writes: Sequence[Write], ignored: Collection[int] = ()) -> list[Verdict]:
         """Returns a verdict for each write. The deliveries in the rows `ignored` do not count."""
@@ -208,12 +209,38 @@ class ValueIndex:
         """Reads the later values for these writes at once, for several calls of `judge_loaded`."""
         by_target = defaultdict(list)
         for write in writes:
-            by_target[write.target].append(write)
+            for target in (write.target, *self._list_neighbours(write.target)):
+                by_target[target].append(write)
         for target, own in by_target.items():
             self._targets[target].load(db, own)
 
     def judge_loaded(self, db: sqlite3.Connection, writes: Sequence[Write], ignored: Collection[int]) -> list[Verdict]:
-        return [self._targets[write.target].judge(db, write, ignored) for write in writes]
+        return [self._judge_one(db, write, ignored) for write in writes]
+
+    def _judge_one(self, db: sqlite3.Connection, write: Write, ignored: Collection[int]) -> Verdict:
+        verdict = self._targets[write.target].judge(db, write, ignored)
+        if verdict is not NEWER and self._equals_newest(db, write, ignored):
+            return verdict._replace(is_equal=True)
+        return verdict
+
+    def _equals_newest(self, db: sqlite3.Connection, write: Write, ignored: Collection[int]) -> bool:
+        """Whether the record has this content, or will have it. Behind an unsure value the next one counts too."""
+        if not write.content:
+            return False
+        later = list(self._targets[write.target].list_later(write))
+        for name in self._list_neighbours(write.target):  # their contents and lines have another meaning
+            later += [(key, it._replace(content="", line="")) for key, it in self._targets[name].list_later(write)]
+        is_equal = False
+        for key, entry in sorted(later, key=itemgetter(1), reverse=True):
+            if entry.delivery in ignored or _compare(write, key, entry) == "none":
+                continue
+            fate = _read_fate(db, entry)
+            if fate == "unsent":
+                continue
+            is_equal = entry.content == write.content
+            if not is_equal or fate != "unsure":
+                break
+        return is_equal
 
     def count_read(self) -> int:
         """Returns how many deliveries were read."""
@@ -241,33 +268,11 @@ class _TargetValues:
         self._last = 0
 
     def judge(self, db: sqlite3.Connection, write: Write, ignored: Collection[int]) -> Verdict:
-        verdict = self._judge_by_age(db, write, ignored)
-        if verdict is not NEWER and self._equals_newest(db, write, ignored):
-            return verdict._replace(is_equal=True)
-        return verdict
-
-    def _equals_newest(self, db: sqlite3.Connection, write: Write, ignored: Collection[int]) -> bool:
-        """Whether the record has this content, or will have it. Behind an unsure value the next one counts too."""
-        if not write.content:
-            return False
-        is_equal = False
-        for key, entry in sorted(self._list_later(write), key=itemgetter(1), reverse=True):
-            if entry.delivery in ignored or _compare(write, key, entry) == "none":
-                continue
-            fate = _read_fate(db, entry)
-            if fate == "unsent":
-                continue
-            is_equal = entry.content == write.content
-            if not is_equal or fate != "unsure":
-                break
-        return is_equal
-
-    def _judge_by_age(self, db: sqlite3.Connection, write: Write, ignored: Collection[int]) -> Verdict:
         """Returns "outdated" if later writes leave nothing of this one, and "newer" if none can have met it."""
         verdict = NEWER
         left = write.columns
         has_arrived = True
-        for key, entry in self._list_later(write):
+        for key, entry in self.list_later(write):
             effect = "none" if entry.delivery in ignored else _compare(write, key, entry)
             if effect == "none":
                 continue
@@ -290,7 +295,7 @@ class _TargetValues:
             return self._judge_without_key(db, write.age, ignored)
         return verdict
 
-    def _list_later(self, write: Write) -> Iterator[tuple[str, Entry]]:
+    def list_later(self, write: Write) -> Iterator[tuple[str, Entry]]:
         age = pack_age(write.age)
         for key in keys_of(write):
             for entries in (self._stored, self._entries):

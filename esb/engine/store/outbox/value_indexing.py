@@ -252,10 +252,11 @@ class IndexPruning:
         return rows
 
     def _find_oldest(self, db: sqlite3.Connection, target: str, pruned: Sequence[int]) -> Age:
-        """Returns the age of the oldest item that can be sent to this target again."""
+        """Returns the age of the oldest item that can be sent again to this target, or to a neighbour."""
         age_of = age_reader(db)
         ages: list[Age] = [(sys.maxsize,)]
-        senders = [name for name, receivers in self._receivers.items() if target in receivers]
+        targets = {target, *self._records.list_neighbours(target)}
+        senders = [name for name, receivers in self._receivers.items() if targets.intersection(receivers)]
         for route in self._graph.feeding(senders):
             if route not in self._oldest_held:
                 # A row that has left its part is older than later rows of that part, so its whole file counts.
