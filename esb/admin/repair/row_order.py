@@ -44,7 +44,8 @@ def are_in_place(old: Columns, new: Columns) -> bool:
         values = set(after)
         if len(values) == 1:
             continue
-        for name in [path] if path in old else old.keys() - new.keys():  # a field may have been renamed
+        names = [path] if path in old else old.keys() - new.keys()  # a field may have been renamed
+        for name in names:
             kept = values.intersection(old[name]) - {0}
             if kept:
                 stays = all(was == now for was, now in zip(old[name], after, strict=True) if was in kept)
