@@ -158,10 +158,12 @@ class Contacts(TypedDict):
 
 
 class HoldJson(TypedDict, total=False):
-    """`hold` decides which actions can work, and `waivable` is the rule that a waiver would pass."""
+    """`hold` decides which actions can work, and `waivable` is the rule that a waiver would pass.
+    `is_reconfigured` means that the running configuration is not the one that planned the message."""
 
     hold: str
     waivable: str
+    is_reconfigured: bool
 
 
 class GroupJson(Contacts, HoldJson):

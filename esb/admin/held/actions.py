@@ -32,6 +32,7 @@ ACTIONS: Final[Mapping[str, tuple[HeldAction, ...]]] = {
     "changed-write": ("send-anyway", "correct", "discard"),
     "failed": ("try-again", "correct", "discard"),
     "invalid": ("correct", "try-again", "discard"),
+    "parked-by-case": ("try-again", "correct", "discard"),
     "replaced": ("discard", "correct", "send-anyway"),
     "seems-duplicate": ("correct", "send-anyway", "discard"),
     "undecided": ("try-again", "correct", "send-anyway", "discard"),

@@ -456,7 +456,7 @@ def details_reader(control: ControlBus) -> DeadLetterDetails:
         bytes_at_failure,
         partial(named_encoding, control.config),
         partial(read_csv_form, control.config),
-        control.config.routes,
+        control.config,
     )
 
 

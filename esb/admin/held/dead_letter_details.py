@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import TypedDict
 
@@ -30,7 +30,7 @@ from esb.admin.store.dead_letter_queries import DeadLetterBody, DeadLetterRecord
 from esb.admin.store.failed_calls import FailedCall
 from esb.admin.store_access import StoreAccess
 from esb.config.contracts.waivers import FINDING_CODES, broken_rules, rule_name
-from esb.config.model import RouteSpec
+from esb.config.model import Config, RouteSpec
 from esb.config.sections.part_keys import part_once
 from esb.engine.staged.part_reader import TooManyBadParts
 from esb.engine.store.outbox.newer_values import Outdated
@@ -120,7 +120,7 @@ class DeadLetterDetails(Struct, frozen=True):
     replay_to_failure: ReplayToFailure
     named_encoding: NamedEncoding
     csv_form: Callable[[str], CsvForm | None]
-    routes: Mapping[str, RouteSpec]
+    config: Config
 
     async def describe(self, item: dead_letter_queries.DeadLetter, cut: int | None, redactor: Redactor) -> HeldDetails:
         """The details of one item. Each body is cut after `cut` bytes; None shows it whole."""
@@ -147,7 +147,10 @@ class DeadLetterDetails(Struct, frozen=True):
     async def read_hold(self, name: str, outdated: Outdated | None = None) -> HoldJson:
         """The facts that decide on the actions for an item. `outdated` tells of a newer value that has passed it."""
         record = await self.access.query(dead_letter_queries.read_details, name)
-        return {} if record is None else _describe_hold(record, outdated, self.routes.get(record.letter.route))
+        if record is None:
+            return {}
+        hold = _describe_hold(record, outdated, self.config.routes.get(record.letter.route))
+        return {**hold, "is_reconfigured": record.journey.config_hash != self.config.stable_hash}
 
     async def read_answer(self, name: str, redactor: Redactor) -> str:
         """The beginning of the target's last response to a delivery, on one line; "" when there was none."""
@@ -237,6 +240,8 @@ def _describe_hold(record: DeadLetterRecord, outdated: Outdated | None, route: R
     hold = name_hold(
         letter.cause, letter.state, error_class_of(record), code=record.code, rule=rule, maybe_sent=record.maybe_sent
     )
+    if hold == "undecided" and record.step == "cases":
+        hold = "parked-by-case"  # it has no target to which it could be sent anyway
     is_row_of_file = record.journey.message.made == "part" and file_name(record.journey.source)
     if hold == "duplicate" and is_row_of_file and (route is None or part_once(route) is None):
         hold = "seems-duplicate"  # without a key it is a guess, which must not advise a discard

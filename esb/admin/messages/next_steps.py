@@ -30,6 +30,7 @@ _CLASS_OF_CODE = {
 _REMEDIES = {
     "no-case": "add a case to route {route}",
     "no-target": "add the target {target} again",
+    "parked-by-case": "remove the cause that its reason names",
     "resembled": "compare it with the later file; if its rows have not arrived, remove the cause",
     "undecided": "remove the cause that its reason names",
     "undeleted": "remove what refers to the row",

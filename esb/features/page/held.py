@@ -119,8 +119,8 @@ def _describe_dropped(found: Setbacks) -> str:
 
 
 def _show_held_again(visit: Visit, again: list[HeldAgain], text: str) -> web.Response:
-    notice = Notice("attention", f"{text} Now: {without_commands(again[0]['reason'])}.")
-    return visit.redirect(url("/ui/held", again[0]["kind"], "item", again[0]["id"]), notice)
+    """The page of the first such item shows its new reason."""
+    return visit.redirect(url("/ui/held", again[0]["kind"], "item", again[0]["id"]), Notice("attention", text))
 
 
 def _change(selection: HeldSelection) -> dict[str, Any]:

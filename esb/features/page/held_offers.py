@@ -19,7 +19,7 @@ from esb.groups import group_by
 MAX_SHOWN: Final = 50
 """Causes, and items, on one page."""
 MAX_SEARCHED: Final = 10
-"""Causes on one page whose example is planned again, to find a table that lacks a row."""
+"""Causes on one page whose example is planned again, to find the best action."""
 
 
 class Offer(Struct, frozen=True, kw_only=True):
@@ -32,6 +32,7 @@ class Offer(Struct, frozen=True, kw_only=True):
     advised: HeldAction | None
     hold: str = ""
     rule: str = ""
+    is_reconfigured: bool = False
     correction: Correction | None = None
 
     @property
@@ -60,24 +61,30 @@ def make_offer(
         advised=actions[0],
         hold=hold,
         rule=first.get("waivable", ""),
+        is_reconfigured=first.get("is_reconfigured", False),
     )
 
 
-async def with_correction(visit: Visit, offer: Offer) -> Offer:
-    """Lets Correct lead to the place that a feature knows, such as the table that lacks a row."""
-    if not offer.hold or offer.advised not in ("correct", "try-again") or "correct" not in offer.actions:
+async def with_advice(visit: Visit, offer: Offer) -> Offer:
+    """Advises a place that a feature knows, such as the table that lacks a row, or else Try again if the
+    configuration has been corrected."""
+    if offer.overwrites or "correct" not in offer.actions:
         return offer
-    for part in list_parts():
-        correction = await part.held_correction(visit, offer.example) if part.held_correction else None
-        if correction is not None:
-            return replace(offer, correction=correction, advised="correct")
+    if offer.hold and offer.advised in ("correct", "try-again"):
+        for part in list_parts():
+            if part.held_correction and (correction := await part.held_correction(visit, offer.example)):
+                return replace(offer, correction=correction, advised="correct")
+    if offer.is_reconfigured and offer.advised != "try-again" and "try-again" in offer.actions:
+        for part in list_parts():
+            if part.has_new_result and await part.has_new_result(visit, offer.example):
+                return replace(offer, advised="try-again")
     return offer
 
 
 async def offer_causes(visit: Visit, selection: HeldSelection, groups: Sequence[GroupJson]) -> list[Offer]:
     """One offer for each cause."""
     offers = [make_offer(selection.of_cause(group), [group], group["count"], group["example"]) for group in groups]
-    searched = [await with_correction(visit, offer) for offer in offers[:MAX_SEARCHED]]
+    searched = [await with_advice(visit, offer) for offer in offers[:MAX_SEARCHED]]
     return searched + offers[MAX_SEARCHED:]
 
 
@@ -85,7 +92,7 @@ async def offer_items(visit: Visit, kind: str, items: Sequence[HeldItemJson]) ->
     """One offer for exactly these items."""
     ids = [item["id"] for item in items]
     offer = make_offer(HeldSelection(kind, {"ids": ids}), items, count=len(ids), example=ids[0])
-    return await with_correction(visit, offer)
+    return await with_advice(visit, offer)
 
 
 async def needs_consent(visit: Visit, selection: HeldSelection, *, as_stored: bool) -> bool:

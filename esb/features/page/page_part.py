@@ -49,6 +49,8 @@ class PagePart(Struct, frozen=True, kw_only=True):
     """Shown on the pages of the held message with this id."""
     held_correction: Callable[[Visit, str], Awaitable[Correction | None]] | None = None
     """The place that Correct opens for the held item with this id, if its body is not at fault."""
+    has_new_result: Callable[[Visit, str], Awaitable[bool]] | None = None
+    """Whether another try of the held item with this id would send something new."""
     message_actions: Callable[[Visit, MessageDetails], Section] | None = None
     """Forms on the page of this message."""
     message_causes: Callable[[Visit, str], Awaitable[Section]] | None = None

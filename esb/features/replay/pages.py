@@ -81,7 +81,8 @@ async def _render_dry_run(
 async def start(visit: Visit) -> web.Response:
     selection, form = await read_selection(visit), await visit.form()
     fields = {name: form.get(name) for name in ("name", "through", "rate", "wait", "reason", "configuration", "total")}
-    if form.get("overwrite") and not form.get("reason", "").strip():
+    is_anyway = form.get("overwrite") or await needs_consent(visit, selection, as_stored=form.get("through") == "sent")
+    if is_anyway and not form.get("reason", "").strip():
         return await _render_dry_run(visit, selection, form, Refused(400, {"title": "sending anyway needs a reason"}))
     is_filter = bool(selection.fields) and "ids" not in selection.fields
     try:
@@ -148,6 +149,14 @@ async def _show_running(visit: Visit, kind: str, groups: object) -> Section:
     return visit.render_section("replay/running.html", running=running)
 
 
+async def _has_new_result(visit: Visit, name: str) -> bool:
+    try:
+        found = await visit.get(ReplayPreview, "/held/{kind}/preview", kind="held", ids=[name], through=KEEPING_EDITS)
+    except Refused:
+        return False  # the list must stay in reach; Try again shows the refusal
+    return found["ready"] > 0 and "same" not in found["counts"]
+
+
 PAGE_PART: Final = PagePart(
     pages=(
         Page("POST", "/ui/messages/{id}/again", send_again),
@@ -161,6 +170,7 @@ PAGE_PART: Final = PagePart(
     menu=[MenuEntry("Replays", "/ui/replays", "replay", rank=42, under="/ui/held")],
     target_section=again_pages.link_from_target,
     route_facts=again_pages.link_from_route,
+    has_new_result=_has_new_result,
     queue_notice=_show_running,
     message_actions=lambda visit, message: visit.render_section(
         "replay/again_at_message.html", message=message, repeatable=list_repeatable(message)

@@ -123,6 +123,48 @@ async def test_send_anyway_passes_a_doubt_and_journals_the_reason(browser: Brows
             assert f"checked the {name}" in await bus.text("/ui/audit")
 
 
+async def read_advice(bus: PageBus, address: str) -> str:
+    bar = (await bus.text(address)).split('class="row held-actions"')[1]
+    return re.findall(r'class="button primary".*?</svg>([\w ]+)', bar)[0]
+
+
+async def test_try_again_is_advised_once_the_configuration_gives_another_result(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG, FILES) as bus:
+        bus.harness.targets["erp"].answer("422")
+        refused = await send(bus, "lists", "sku,n\nA,5\n")
+        await send(bus, "lists", "sku,n\nA,5\nB,2\nTotal,7\n")
+        pages = ("/ui/held/dead", f"/ui/held/dead/item/{refused}.erp", "/ui/held/quarantine")
+        await bus.harness.apply_config(CONFIG.replace("Sales IT", "Sales"))
+        assert [await read_advice(bus, page) for page in pages] == ["Correct", "Correct", "Send anyway"]
+        cured = '{ read = "csv", foot = 0, types = { n = "int" } }, { write'
+        await bus.harness.apply_config(CONFIG.replace('{ read = "csv" }, { write', cured))
+        assert [await read_advice(bus, page) for page in pages] == ["Try again"] * 3
+
+
+async def test_try_again_passes_no_doubt_without_a_reason(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG, FILES) as bus:
+        bus.harness.targets["erp"].answer("timeout")
+        form = {"ids": f"{await send(bus, 'files', 'report')}.erp", "through": "sent", "name": "0123456789ab"}
+        for reason, status in ((" ", 400), ("it has not arrived", 200)):
+            assert (await bus.client.post("/ui/held/parked/replay", data={**form, "reason": reason})).status == status
+
+
+@pytest.mark.parametrize(
+    "cases",
+    [
+        """{ table = "ways.csv", on = '"UL"', otherwise = "park" }""",
+        """[{ when = 'message.id != ""', park = "ask sales" }, { otherwise = true, to = ["erp"] }]""",
+    ],
+)
+async def test_a_message_that_its_cases_park_cannot_be_sent_anyway(tmp_path: Path, cases: str) -> None:
+    config = f'{CONFIG}[route.ways]\nfrom = {{ memory = "ways" }}\ncases = {cases}\n'
+    async with open_page_bus(tmp_path, config, {**FILES, "lookups/ways.csv": "key,to\nHH,erp\n"}) as bus:
+        form = {"ids": await send(bus, "ways", "report"), "reason": "urgent"}
+        page = await (await bus.client.post("/ui/held/parked/send-anyway", data=form)).text()
+        assert "1 failed again" in page
+        assert "Send anyway" not in page
+
+
 async def test_a_file_with_too_many_bad_rows_is_sent_anyway(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG.replace('split = "rows"', 'split = "rows", max_bad = 0'), FILES) as bus:
         file = await send(bus, "rows", "sku,n\nA,5\nB,x\n")
