@@ -292,13 +292,13 @@ class Demo:
         say("   The shop has refused a wrong order. It is sent again with the right customer (esb held replay).")
 
     def dead_letter(self) -> None:
-        (group,) = json.loads(esb("held", "list", "--json"))["groups"]
+        (group,) = json.loads(esb("held", "list", "--target", "shop", "--json"))["groups"]
         say("7. The shop also refused an order of a new customer. The order is held (esb held list):")
         say(f"       the shop {group['reason']}: {json.loads(group['answer'])['error']}")
         if "X5" in self.taken(self.shop):
             raise SystemExit("the order of an unknown customer should have been refused")
         call(f"http://127.0.0.1:{self.shop}/learn", b"")
-        esb("held", "replay", "--target", "shop")
+        esb("held", "replay", "--group", group["group"])
         self.wait(lambda: "X5" in self.taken(self.shop), "the replayed order")
         say("   The customer is added to the shop, and the order is sent again. It arrives.")
         self.wait(lambda: json.loads(esb("account", "--json"))["balanced"], "the accounting to balance")
