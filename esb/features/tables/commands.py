@@ -268,6 +268,9 @@ def _report_outcome(file: Path | None, outcome: Outcome, as_json: bool) -> None:
         with suppress(CommandError):  # the change is applied, also if no hint can be given
             found: TableHistory = _call(file, "GET", "/tables/history", table=outcome["table"])
             output.print_question(found, outcome["change"])
+            left: Affected = _call(file, "GET", "/tables/affected", table=outcome["table"], change=outcome["change"])
+            if left["held"] or left["outdated"]:
+                _suggest("replay", outcome["table"], outcome["change"], "--dry-run")
 
 
 @_subcommand('apply DRAFT --why "Hamburg has moved" --update')

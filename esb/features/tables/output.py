@@ -146,9 +146,10 @@ def print_question(response: TableHistory, change: str) -> None:
         return
     since = replaced_rows_since(response["history"], change)
     options = f" --since {since}" if since else ""
-    print_line("were the old rows a mistake? Only then, look at the earlier messages:", err=True)
+    print_line("were the old rows a mistake? Only then, an operator looks at the earlier messages:", err=True)
     for route in table["routes"]:
         print_line(f"  esb messages replay --route {route}{options} --process-again --diff", err=True)
+    print_line("  An editor finds them on the web page, in the history of the table.", err=True)
 
 
 def print_finished(response: Finished) -> None:

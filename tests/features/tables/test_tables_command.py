@@ -64,6 +64,14 @@ def test_a_row_is_changed_reviewed_applied_and_undone(bus: CommandBus) -> None:
     assert file.read_text() == PARTNERS
 
 
+def test_an_edit_leads_to_the_deliveries_that_wait_with_old_values(bus: CommandBus) -> None:
+    bus.json("pause", "target", "erp", "--why", "upkeep")
+    bus.accepted("returns", '{"id": 8, "partner": "acme"}')
+    draft = draft_of(bus, "edit partners.csv key=acme to=wms")
+    printed = run(bus, f"apply {draft} --why moved --yes")
+    assert "with old values: 1" in run(bus, printed.partition("next: esb tables")[2]), printed
+
+
 def test_a_workbook_is_uploaded_merged_submitted_and_withdrawn(bus: CommandBus) -> None:
     first, book = draft_of(bus, "edit plants.csv --row 2 plant=1100"), bus.folder / "mine.xlsx"
     run(bus, f"download plants.csv {book} --draft {first}")
