@@ -129,6 +129,8 @@ class ProblemJson(TypedDict):
     code: NotRequired[str]
     title: NotRequired[str]
     command: NotRequired[str]
+    commands: NotRequired[list[str]]
+    """The commands that the reason of a notice advises."""
     paused: NotRequired[bool]
     """A source is down only because its route is paused."""
     cause: NotRequired[str]
@@ -149,6 +151,7 @@ class InformationJson(TypedDict):
     title: str
     reason: Identity[str]
     command: str
+    commands: NotRequired[list[str]]
 
 
 class Contacts(TypedDict):

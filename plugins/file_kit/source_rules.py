@@ -19,10 +19,10 @@ MARKER_AFTER_S = 25 * 3600.0
 """The age at which files are reported that wait for one marker file together, which often comes once a day."""
 
 
-def report_problems(context: Context, problems: Sequence[str]) -> None:
+def report_problems(context: Context, problems: Sequence[str], code: str = "") -> None:
     """Sets the health of a source by the problems of its last poll."""
     if problems:
         more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
-        context.health("degraded", problems[0] + more)
+        context.health("degraded", problems[0] + more, code=code)
     else:
         context.health("up")

@@ -37,7 +37,7 @@ EXCEPTIONS = {
         Scanner._decode message.html supersede_failures read_failed_calls _with_line with_place
         _ListWriter._read_bodies""",
     "adapters report their health as text, and one outage is shown once": "_is_unreachable _root_cause",
-    "adapters advise commands in their health, and the page shows them as links": "_translate_advice",
+    "a code or a stored notice decides on a button, and the text only completes it": "_of_code with_source_notices",
     "the words of a target are found for lists and notifications": "has_words cause_mark",
     "the value is `KIND NAME` or `KIND: TEXT`, and the bus writes the kind": """past_pauses _MENDED erase_from_journal
         audit.html merge_findings format_syslog failed_reply_for count_repairs""",

@@ -11,7 +11,12 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.client_certificates import certificate_information, certificate_problems
 from esb.admin.monitoring.concurrency_limits import ConcurrencyLimits
 from esb.admin.monitoring.notice_entries import notice_information, notice_problems
-from esb.admin.monitoring.source_problems import list_hanging_polls, list_source_information, list_source_problems
+from esb.admin.monitoring.source_problems import (
+    list_hanging_polls,
+    list_source_information,
+    list_source_problems,
+    with_source_notices,
+)
 from esb.admin.monitoring.subscription_lag import overdue_problems
 from esb.admin.operation.backup import backup_problems
 from esb.admin.request_types import NoParameters
@@ -78,7 +83,7 @@ def _component_problems(control: ControlBus) -> list[ProblemJson]:
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
     """The problems of the status."""
-    return [
+    problems = [
         *(() if control.bus is None else [*_component_problems(control), *_peer_problems(control)]),
         *_login_problems(control),
         *_maintenance_problems(control),
@@ -92,6 +97,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *await certificate_problems(control),
         *[problem for part in call_hook(esb_status) for problem in await part.problems(control)],
     ]
+    return await with_source_notices(control, problems)
 
 
 async def list_information(control: ControlBus) -> list[InformationJson]:

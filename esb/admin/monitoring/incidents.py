@@ -59,6 +59,7 @@ class Incident(Struct, frozen=True):
     is_repeat: bool = False
     parts: tuple[str, ...] = ()
     code: str = ""
+    commands: tuple[str, ...] = ()
 
     def concerns(self, route: RouteStatus) -> bool:
         """Whether it is about this route, one of its sources, or a target that it sends to."""
@@ -265,17 +266,29 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
     for problem in status["problems"]:
         if problem.get("paused") and route_of(problem["component"]) not in by_bus:
             continue
+        commands = tuple(problem.get("commands", ()))
         if "title" in problem:
             title, reason, severity = problem["title"], problem["reason"], _severity_of(problem["state"])
             reason += _name_messages(problem)
             line, cause = f"{title}: {reason}", problem.get("cause", "")
-            yield Incident(severity, problem["component"], title, reason, problem["command"], line=line, cause=cause)
+            yield Incident(
+                severity,
+                problem["component"],
+                title,
+                reason,
+                problem["command"],
+                line=line,
+                cause=cause,
+                commands=commands,
+            )
             continue
         component, state, reason = problem["component"], problem.get("state", "down"), problem.get("reason", "")
         name, what = component_name(component), f"is {state} {describe_members(problem)}".rstrip()
         title = f"{name[:1].upper()}{name[1:].replace('.', ' ', 1)} {what}"
         line = "" if component in paused or reason in restored else f"{name} {what}: {reason}"
-        yield Incident(_severity_of(state), component, title, reason, line=line, code=problem.get("code", ""))
+        yield Incident(
+            _severity_of(state), component, title, reason, line=line, code=problem.get("code", ""), commands=commands
+        )
 
 
 def _name_messages(problem: ProblemJson) -> str:

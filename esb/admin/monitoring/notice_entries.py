@@ -50,7 +50,8 @@ async def notice_problems(control: ControlBus) -> list[ProblemJson]:
     for item in stored:
         if item.is_problem and item.warning is not None:
             problem = _as_problem(_describe(control.config, item.made, item.warning))
-            problem["reason"] += f"; {_describe_repair(item, control.config)}"
+            advice, problem["commands"] = _describe_repair(item, control.config)
+            problem["reason"] += f"; {advice}"
             problem["messages"] = item.uids
             problem["message_count"] = item.row.named
             problems.append(problem)
@@ -66,7 +67,8 @@ async def notice_information(control: ControlBus) -> list[InformationJson]:
         if item.warning is not None:
             entry = _describe(control.config, item.made, item.warning)
             why = "the field is back" if item.row.is_over else "the configuration has changed since"
-            entry["reason"] = f"{item.warning.message}; {why}; {_describe_repair(item, control.config)}"
+            advice, entry["commands"] = _describe_repair(item, control.config)
+            entry["reason"] = f"{item.warning.message}; {why}; {advice}"
             entries.append(entry)
     entries += list_notices(control, is_information=True, without=ended)
     return entries[:MAX_SHOWN_NOTICES]
@@ -114,18 +116,21 @@ def _describe(config: Config, made: MadeGuess, warning: Problem) -> InformationJ
     }
 
 
-def _describe_repair(item: _Stored, config: Config) -> str:
-    """The commands that send the messages again, and that end the notice."""
+def _describe_repair(item: _Stored, config: Config) -> tuple[str, list[str]]:
+    """The advice, and its commands: those that send the messages again, and that end the notice."""
     row = item.row
-    acknowledge = f"to acknowledge: esb resume notice {row.name}"
+    resume = f"esb resume notice {row.name}"
+    acknowledge = f"to acknowledge: {resume}"
     if not item.can_replay:
-        return acknowledge
+        return acknowledge, [resume]
     is_of_delivery = item.made.within == ("target", item.made.target)
     if is_of_delivery and _is_only_asked(item.made, config):
-        return f"a replay would use the same response, so get the messages again from their sender; {acknowledge}"
+        advice = "a replay would use the same response, so get the messages again from their sender"
+        return f"{advice}; {acknowledge}", [resume]
     which = f"--target {item.made.target}" if is_of_delivery else "--process-again"
     bound = f"only the first {MAX_NAMED_MESSAGES} messages are known; " if row.named >= MAX_NAMED_MESSAGES else ""
-    return f"{bound}to send again: esb messages replay --group {row.name} {which}; {acknowledge}"
+    replay = f"esb messages replay --group {row.name} {which}"
+    return f"{bound}to send again: {replay}; {acknowledge}", [replay, resume]
 
 
 def _is_only_asked(made: MadeGuess, config: Config) -> bool:

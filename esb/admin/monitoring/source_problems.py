@@ -28,6 +28,17 @@ async def list_source_problems(control: ControlBus) -> list[ProblemJson]:
     ]
 
 
+async def with_source_notices(control: ControlBus, problems: list[ProblemJson]) -> list[ProblemJson]:
+    """Gives the command for each stored notice of a source to the problem that advises it."""
+    notices = [item for item in await control.query(read_problems) if item.key.startswith("notice ")]
+    for notice in notices:
+        command = f"esb resume {notice.key}"
+        for problem in problems:
+            if problem["component"] == notice.source and command in problem["reason"]:
+                problem["commands"] = [command]
+    return problems
+
+
 def list_hanging_polls(control: ControlBus) -> list[ProblemJson]:
     """The sources whose poll makes no progress. The bus stays ready: its other sources work."""
     sources = [] if control.bus is None else control.bus.inbound.sources

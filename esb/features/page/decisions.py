@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 from uuid import uuid4
 
 from aiohttp import web
@@ -18,9 +18,11 @@ from esb.features.page.visit import Notice, Refused, Visit
 
 
 class _Decided(TypedDict):
-    """The responses of all decisions share this field."""
+    """The responses of all decisions share `next`. Only a replay has the other fields."""
 
     next: str
+    selected: NotRequired[int]
+    warnings: NotRequired[list[str]]
 
 
 def _find_decision(visit: Visit) -> Decision:
@@ -41,7 +43,13 @@ async def _render(visit: Visit, typed: Mapping[str, str], **values: Any) -> web.
     overview = await read_overview(visit)
     problems = [item for item in overview.problems if any(remedy.address == address for remedy in item.remedies)]
     return visit.render(
-        "decision.html", kind=kind, decision=_find_decision(visit), problems=problems, typed=typed, **values
+        "decision.html",
+        kind=kind,
+        decision=_find_decision(visit),
+        problems=problems,
+        typed=typed,
+        token=uuid4().hex,
+        **values,
     )
 
 
@@ -56,6 +64,11 @@ async def decide(visit: Visit) -> web.Response:
         if isinstance(error, Refused) and error.status not in (400, 404):
             raise
         return await _render(visit, form, notice=Notice("failing", f"Nothing was done: {error}."), http_status=400)
+    if decision is DECISIONS["resend"]:
+        warnings = "".join(f" Warning: {warning}." for warning in response.get("warnings", ()))
+        if not response.get("selected"):
+            return visit.redirect("/", done(response, "Nothing is left to send.", ""))
+        return visit.redirect(url("/ui/replays", form["token"]), done(response, f"Sending has begun.{warnings}", ""))
     return visit.redirect("/", done(response, f"{decision.label}: done.", ""))
 
 
@@ -74,5 +87,10 @@ def _read_fields(kind: str, form: Mapping[str, str]) -> dict[str, object]:
             raise BadRequest("the next number must be an integer") from None
     if kind == "source":
         fields["id"] = uuid4().hex  # all workers and nodes must see one reset
-        fields["values"] = {form["key"]: value} if form.get("key") else {}
+        fields["values"] = {form.get("key", ""): value}
+    if kind == "resend":
+        if not (name and form.get("key")):
+            raise BadRequest("the notice or its target is missing")
+        fields["target"] = form["key"]
+        fields["name"] = form.get("token")  # a form that is posted twice starts one replay
     return fields

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.changes.config_view import RouteConfig, TargetConfig
-from esb.admin.messages.message_view import MessageList
+from esb.admin.messages.search import SearchResult
 from esb.admin.monitoring.part_activity import Activity
 from esb.admin.operation.pauses import Paused, Resumed
 from esb.admin.operation.targets import Probed
@@ -35,10 +35,10 @@ async def show_route(visit: Visit, **more: Any) -> web.Response:
     visit.routes = [name]
     values, recent, facts = await asyncio.gather(
         read_part(visit, "route"),
-        visit.get(MessageList, "/messages", route=name, limit=RECENT_MESSAGES),
+        visit.get(SearchResult, "/search", route=name, limit=RECENT_MESSAGES),
         _read_facts(visit, name),
     )
-    return visit.render("route.html", messages=recent["messages"], facts=facts, **values, **more)
+    return visit.render("route.html", messages=recent["found"], facts=facts, **values, **more)
 
 
 async def _read_facts(visit: Visit, route: str) -> list[tuple[str, Section]]:

@@ -69,16 +69,24 @@ class Problem(Struct, frozen=True, kw_only=True):
     answer: Answer | None = None
     parts: tuple[str, ...] = ()
     held: Mapping[str, int] = {}
+    code: str = ""
+    commands: Sequence[str] = ()
 
     @property
     def remedies(self) -> list[Remedy]:
         """The buttons beside the link to `page`. Held items have their actions on that page."""
-        return [] if self.held else list_remedies(self.component, self.reason, self.command)
+        return (
+            [] if self.held else list_remedies(self.component, self.code, self.reason, [self.command, *self.commands])
+        )
 
     @property
     def page_reason(self) -> str:
         """The reason keeps a command only if no button replaces it."""
-        return without_commands(self.reason) if self.held else without_remedies(self.reason)
+        return (
+            without_commands(self.reason)
+            if self.held
+            else without_remedies(self.reason, [self.command, *self.commands])
+        )
 
     @property
     def needs_shell(self) -> bool:
@@ -129,6 +137,7 @@ def list_notes(status: BusStatus) -> list[Problem]:
             since=None,
             routes=(),
             command=item["command"],
+            commands=item.get("commands", ()),
             page=_SYSTEM_PAGE,
         )
         for item in status.get("information", ())
@@ -190,6 +199,8 @@ def _from_incident(
         since=incident.since or since.get(incident.component),
         routes=hit,
         command=next_command,
+        commands=incident.commands,
+        code=incident.code,
         page=page,
         advice=_CANARY_ADVICE if kind == "canary" else "",
     )

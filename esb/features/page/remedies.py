@@ -1,16 +1,17 @@
 """The buttons that do on the page what a problem advises for a terminal. Pure functions.
 
-The component of a problem decides where it can. Plugins and older nodes give advice only as a command in a text, so
-those commands are translated. A button only opens a page, and nothing is done before the person confirms there."""
+A reason can quote a partner or a message, so it never causes a button: the component, the code and the commands of a
+problem do. A button only opens a page, and nothing is done before the person confirms there."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
 
+from esb.admin.monitoring.incidents import route_of
 from esb.features.page.rendering import url
 
 
@@ -40,6 +41,14 @@ DECISIONS: Final = {
         path="/resume",
         name_field="name",
         fields={"scope": "notice"},
+    ),
+    "resend": Decision(
+        label="Send again",
+        effect="The target gets the messages of this notice once more, with new IDs. First check that it has not "
+        "processed them, and that they overwrite no newer value.",
+        path="/replays",
+        name_field="group",
+        fields={"kind": "delivered"},
     ),
     "restore": Decision(
         label="Resume the bus",
@@ -89,22 +98,23 @@ DECISIONS: Final = {
         name_field="name",
     ),
 }
-_NAME: Final = r"([\w:.-]*\w)"
-_NOTICE: Final = re.compile(rf"esb resume notice {_NAME}")
-_REPLAY: Final = re.compile(rf"esb messages replay --group {_NAME} --(?:process-again|changed)")
-_FOLDER: Final = re.compile(rf"accept that with esb resume (route|target) {_NAME}")
-_RESET: Final = re.compile(rf"esb sources reset(?: \S+ --set {_NAME}=)?")
-_COMMAND_CLAUSE: Final = re.compile(rf"; to (?:acknowledge: {_NOTICE.pattern}|send again: {_REPLAY.pattern})")
+_LOST_SHARE: Final = "D475"
+_DOUBTED_POSITIONS: Final = ("D544", "D552")
+_POSITION_KEY: Final = re.compile(r" --set ([^=]+)=VALUE")
 
 
-def list_remedies(component: str, reason: str, command: str) -> list[Remedy]:
+def list_remedies(component: str, code: str, reason: str, commands: Sequence[str]) -> list[Remedy]:
     """The buttons of a problem or a note: first those that look, then those that decide."""
-    return [*_translate_command(command), *_translate_advice(component, reason), *_of_component(component)]
+    translated = [remedy for command in dict.fromkeys(commands) for remedy in _translate_command(command)]
+    return [*translated, *_of_code(component, code, reason), *_of_component(component)]
 
 
-def without_remedies(reason: str) -> str:
-    """The reason of a notice without the clauses that its buttons replace."""
-    return _COMMAND_CLAUSE.sub("", reason)
+def without_remedies(reason: str, commands: Sequence[str]) -> str:
+    """The reason of a notice without the clauses that the buttons for its commands replace."""
+    for command in filter(None, commands):
+        for purpose in ("send again", "acknowledge"):
+            reason = reason.replace(f"; to {purpose}: {command}", "")
+    return reason
 
 
 def _decide(kind: str, name: str = "", key: str = "") -> Remedy:
@@ -130,15 +140,17 @@ def _translate_command(command: str) -> Iterator[Remedy]:
             yield Remedy("Show the held items", url("/ui/held", **{option.removeprefix("--"): name}))
         case ["resume", "bus"]:
             yield _decide("restore")
+        case ["resume", "notice", name]:
+            yield _decide("notice", name)
+        case ["messages", "replay", "--group", group, "--process-again"]:
+            yield Remedy("Process again", url("/ui/process-again", group=group), ("GET", "/process-again"))
+        case ["messages", "replay", "--group", group, "--target", target]:
+            yield _decide("resend", group, target)
 
 
-def _translate_advice(component: str, reason: str) -> Iterator[Remedy]:
-    for group in _REPLAY.findall(reason):
-        yield Remedy("Process again", url("/ui/process-again", group=group), ("GET", "/process-again"))
-    for name in _NOTICE.findall(reason):
-        yield _decide("notice", name)
-    for scope, name in _FOLDER.findall(reason):
-        yield _decide(f"{scope}-folder", name)
-    if component.startswith("route."):
-        for key in _RESET.findall(reason):
-            yield _decide("source", component.removeprefix("route."), key)
+def _of_code(component: str, code: str, reason: str) -> Iterator[Remedy]:
+    kind, _, name = component.partition(".")
+    if code == _LOST_SHARE and kind in ("route", "target"):
+        yield _decide(f"{kind}-folder", route_of(component) or name)
+    elif code in _DOUBTED_POSITIONS and (key := _POSITION_KEY.search(reason)):
+        yield _decide("source", name, key[1])

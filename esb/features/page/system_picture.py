@@ -18,7 +18,7 @@ from esb.config.tools.systems import ASKING, Arrow, System, SystemMap
 from esb.features.page.figures import Overview, State
 from esb.features.page.formats import format_count, format_short_number, wrap_address
 from esb.features.page.problems import Problem
-from esb.features.page.ring_layout import Curve, Layout, Pair, Rectangle, lay_out
+from esb.features.page.ring_layout import LABEL_HEIGHT, LABEL_WIDTH, Curve, Layout, Pair, Rectangle, lay_out
 from esb.groups import group_by, group_pairs
 from esb.redaction import printable
 
@@ -56,6 +56,17 @@ class Bundle(Struct, frozen=True, kw_only=True):
     only_asks: bool
     curve: Curve | None
     label: complex | None
+
+    @property
+    def symbols(self) -> list[str]:
+        """The signs before the count: that of a loop, and that of a problem."""
+        loop = [] if self.curve else ["replay"]
+        return loop if self.tone in ("flowing", "idle") else [*loop, self.tone]
+
+    @property
+    def label_width(self) -> int:
+        padding = 12 if self.count else 6
+        return padding + 6 * len(self.count) + 12 * len(self.symbols)
 
 
 class Picture(Struct, frozen=True):
@@ -115,10 +126,22 @@ def draw_picture(graph: GraphJson, systems: SystemMap, overview: Overview) -> Pi
     senders = Counter(arrow.end for arrow in systems.arrows for _ in arrow.last_routes)
     return Picture(
         boxes=[_draw_box(system, labels[system.name], systems, overview, layout) for system in shown],
-        bundles=bundles,
+        bundles=fit_labels(bundles, layout.boxes.values()),
         height=layout.height,
         most_used=max(senders, key=senders.__getitem__, default=""),
     )
+
+
+def fit_labels(bundles: Sequence[Bundle], boxes: Collection[Rectangle]) -> list[Bundle]:
+    """A warning can be wider than the layout expects. If it would touch a label or a box, only its sign is shown."""
+    areas = [Rectangle(item.label, item.label_width, LABEL_HEIGHT) for item in bundles if item.label is not None]
+    fitted = list(bundles)
+    for index, bundle in enumerate(bundles):
+        if bundle.curve and bundle.label is not None and bundle.label_width > LABEL_WIDTH:
+            others = [area for area in (*areas, *boxes) if area.middle != bundle.label]
+            if any(area.grow(bundle.label_width + 1, LABEL_HEIGHT).contains(bundle.label) for area in others):
+                fitted[index] = msgspec.structs.replace(bundle, count="")
+    return fitted
 
 
 def _find_main_ways(systems: SystemMap, links: Sequence[RouteLinks]) -> set[tuple[str, str]]:

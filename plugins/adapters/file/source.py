@@ -94,6 +94,7 @@ class FileSource:
         self._open_ended: set[tuple[Path, FileState]] = set()
         self._unchanged_since: dict[tuple[Path, FileState], float] = {}
         self._blocked: dict[str, str] = {}
+        self._has_lost_share = False
         self._special: dict[str, str] = {}
         self._unread: dict[str, str] = {}
         self._next_search = 0.0
@@ -111,6 +112,7 @@ class FileSource:
         while True:
             self._handover.stuck_files.clear()
             self._blocked.clear()
+            self._has_lost_share = False
             self._special.clear()
             self._siblings = self._context.siblings()
             try:
@@ -138,7 +140,7 @@ class FileSource:
         problems += filter(None, [self._handover.return_problem])
         if self._lock.is_overdue:
             problems.append(f"another node works in {self._folder} and holds its lock")
-        source_rules.report_problems(self._context, problems)
+        source_rules.report_problems(self._context, problems, "D475" if self._has_lost_share else "")
 
     async def _poll(self, accept: Accept) -> None:
         self._line_wait.begin_poll()
@@ -356,6 +358,7 @@ class FileSource:
                 if folder == self._folder:
                     raise
                 lost.add(folder)
+                self._has_lost_share = True
                 self._pass_over(folder.parent, folder.name, str(error))
         return [folder for folder in folders if folder not in lost]
 

@@ -10,12 +10,14 @@ from support.file_bus import file_bus
 from support.waiting import until
 
 from esb.admin.control_bus import create_control_bus
+from esb.admin.monitoring.status import read_status
 from esb.admin.operation.targets import probe_target
 from esb.clock import SystemClock
 from esb.engine.bus import Bus
 from esb.engine.mounts import guard, mount_table
 from esb.engine.mounts.mount_table import ROOT, has_lost_share, parse_mounts
 from esb.engine.store.opening import open_store
+from esb.features.page.problems import list_problems
 
 DISK = "1 0 8:1 / / rw - ext4 /dev/sda rw\n"
 NFS = "2 1 0:50 / /mnt/my\\040nas rw - nfs4 nas:/ rw\n"
@@ -107,6 +109,11 @@ def reason(bus: Bus, component: str) -> str:
     return "" if health is None else health.reason
 
 
+async def list_buttons(bus: Bus) -> set[str]:
+    problems = list_problems(await read_status(create_control_bus(bus), {}), (), {})
+    return {remedy.address for problem in problems for remedy in problem.remedies}
+
+
 async def until_one_waits(bus: Bus) -> None:
     query = "SELECT 1 FROM delivery WHERE state = 'due' AND cause = 'unmounted' AND attempts = 0"
 
@@ -157,6 +164,7 @@ async def test_a_deleted_folder_is_created_again_and_a_move_is_accepted_for_good
         await bus.pauses.resume("target", "out")
         put(tmp_path / "drop", "c")
         await until_one_waits(bus)
+        assert await list_buttons(bus) == {"/ui/problems/target-folder?name=out"}
         await bus.pauses.resume("target", "out")
         await until(lambda: share.content() == ["c"] and not reason(bus, "target.out"))
     async with file_bus(tmp_path, config(ON_SHARE)):
@@ -191,6 +199,7 @@ async def test_a_source_misses_its_share_after_a_restart(tmp_path: Path, share: 
     async with file_bus(tmp_path, text) as bus:
         await until(lambda: "esb resume route files" in reason(bus, "route.files"))
         assert not list(share.point.iterdir())
+        assert await list_buttons(bus) == {"/ui/problems/route-folder?name=files"}
         await bus.pauses.resume("route", "files")
         put(tmp_path / folder, "b")
         await until(lambda: (tmp_path / "out/b.txt").exists() and not reason(bus, "route.files"))

@@ -8,9 +8,12 @@ from pathlib import Path
 from typing import Any, get_args
 
 import pytest
+from esb_plugins.adapters.sql.position import Position
 from lxml import html
+from support.http_peer import answer, peer
 from support.page_bus import PageBus, open_page_bus
 from support.users import USERS, bearer
+from support.waiting import until
 
 from esb.engine.store.records import DeliveryState, MessageState
 from esb.features.page.remedies import DECISIONS, list_remedies
@@ -75,7 +78,7 @@ async def test_a_notice_leads_to_its_messages_and_is_acknowledged_within_rights(
 @pytest.mark.slow
 async def test_each_decision_reaches_its_endpoint(bus: PageBus) -> None:
     refusals = {"notice": "there is no notice", "ack": "no such interchange", "source": "position"}
-    for kind in DECISIONS:
+    for kind in DECISIONS.keys() - {"resend"}:
         name = "erp" if kind == "target-folder" else "orders"
         [form] = (await read(bus, f"/ui/problems/{kind}?name={name}&key=id")).forms
         typed = {**form.fields, "reason": "checked", "value": "7"}
@@ -86,19 +89,62 @@ async def test_each_decision_reaches_its_endpoint(bus: PageBus) -> None:
 
 
 @pytest.mark.parametrize(
-    ("component", "reason", "address"),
+    ("component", "address"),
     [
-        ("clock", "", "clock"),
-        ("restore", "", "restore"),
-        ("counters", "", "counters"),
-        ("drift.orders", "", "drift?name=orders"),
-        ("ack.edi.4f", "", "ack?name=4f"),
-        ("target.out", "accept that with esb resume target out", "target-folder?name=out"),
-        ("route.rows", "`esb sources reset rows --set id=VALUE` reads from a value on", "source?name=rows&key=id"),
+        ("clock", "clock"),
+        ("restore", "restore"),
+        ("counters", "counters"),
+        ("drift.orders", "drift?name=orders"),
+        ("ack.edi.4f", "ack?name=4f"),
     ],
 )
-def test_a_problem_has_the_button_that_ends_it(component: str, reason: str, address: str) -> None:
-    assert [remedy.address for remedy in list_remedies(component, reason, "")] == [f"/ui/problems/{address}"]
+def test_a_problem_has_the_button_that_ends_it(component: str, address: str) -> None:
+    assert [remedy.address for remedy in list_remedies(component, "", "", ())] == [f"/ui/problems/{address}"]
+
+
+def test_a_doubted_position_has_a_button_for_its_column() -> None:
+    [remedy] = list_remedies("route.rows", "D544", Position(is_doubtful=True).problem("id", "rows"), ())
+    assert remedy.address == "/ui/problems/source?name=rows&key=id"
+
+
+@pytest.mark.slow
+async def test_a_text_that_names_commands_stays_text(bus: PageBus) -> None:
+    text = "see; to acknowledge: esb resume notice 4f, accept that with esb resume target erp, esb sources reset"
+    pause = {"scope": "route", "name": "orders", "reason": text}
+    await bus.client.post("/pause", json=pause, headers=bearer("otto"), raise_for_status=True)
+    assert list(await read_buttons(bus)) == ["Open the route"]
+    assert text in (await read(bus, "/")).text_content()
+
+
+@pytest.mark.slow
+async def test_the_messages_of_a_notice_about_a_target_are_sent_again_once(tmp_path: Path) -> None:
+    async with peer() as there:
+        booked = answer(200, '{"id": 1}', content_type="application/json")
+        login = answer(200, "<html><body>Please sign in</body></html>", content_type="text/html")
+        there.script = [booked, login, booked, booked]
+        config = CONFIG.replace("http://127.0.0.1:1/orders", there.url()) + USERS
+        async with open_page_bus(tmp_path, config, sources=True, real=["erp"]) as bus:
+            await send(bus, RIGHT, '{"at": 1799999998}')
+            assert "Send again…" not in await read_buttons(bus, "vera")
+            [form] = (await read(bus, (await read_buttons(bus))["Send again…"])).forms
+            for _ in range(2):
+                await bus.client.post(
+                    form.action, data=dict(form.fields), headers=bearer("otto"), raise_for_status=True
+                )
+                await until(lambda: len(there.seen) > 2)
+                await bus.harness.settled()
+    _, doubted, again = there.seen
+    assert again.body == doubted.body
+
+
+@pytest.mark.slow
+async def test_a_recent_message_with_a_parked_delivery_is_held(bus: PageBus) -> None:
+    parking = CONFIG.replace('/orders" }', '/orders", retry = "r" }\nretry.r.fault = { attempts = 1, then = "park" }')
+    await bus.harness.apply_config(parking + USERS)
+    bus.harness.targets["erp"].answer(RuntimeError("a fault"))
+    await send(bus, RIGHT, RIGHT)
+    cells = (await read(bus, "/ui/routes/orders")).xpath("//*[@id='recent']//td[2]")
+    assert [cell.text_content() for cell in cells] == ["done", "held"]
 
 
 def test_an_operator_meets_six_states() -> None:

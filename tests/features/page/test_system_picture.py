@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import combinations
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from support.page_bus import PageBus, check_accessibility, open_page_bus, open_t
 
 from esb.features.page.formats import format_short_number, wrap_address
 from esb.features.page.ring_layout import LABEL_HEIGHT, LABEL_WIDTH, WIDTH, Rectangle, lay_out
+from esb.features.page.system_picture import Bundle, fit_labels
 
 in_module_loop = pytest.mark.asyncio(loop_scope="module")
 
@@ -174,6 +176,17 @@ async def test_a_paused_group_pauses_the_arrows_to_its_members(tmp_path: Path) -
     async with open_page_bus(tmp_path, config, sources=True) as bus:
         await bus.client.post("/pause", json={"scope": "target", "name": "either", "reason": "upkeep"})
         assert (await read(bus)).xpath("//*[@class='tally paused']/@data-to") == ["erp", "folder stock"]
+
+
+@pytest.mark.parametrize(("neighbour", "count"), [(55, ""), (90, "120 held"), (55 + 18j, "120 held")])
+def test_a_warning_that_would_touch_another_label_is_only_a_sign(neighbour: complex, count: str) -> None:
+    layout = lay_out(("a", "b"), (("a", "b"),))
+    arrow = partial(Bundle, start="a", end="b", description="", width=1, only_asks=False, curve=layout.curves["a", "b"])
+    bundles = [
+        arrow(count="120 held", tone="attention", label=0j),
+        arrow(count="≤1.2k", tone="flowing", label=neighbour),
+    ]
+    assert [bundle.count for bundle in fit_labels(bundles, ())] == [count, "≤1.2k"]
 
 
 @in_module_loop

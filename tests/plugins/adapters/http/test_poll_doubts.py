@@ -115,6 +115,8 @@ class Shop:
 
     async def confirm(self) -> None:
         (name,) = await self.notices()
+        commands = {line for problem in await list_problems(self.control) for line in problem.get("commands", ())}
+        assert commands == {f"esb resume notice {name}"}
         response = await resume(self.control, {"scope": "notice", "name": name})
         assert "as empty" in response["resumed"]
 
