@@ -13,7 +13,7 @@ ACTIONS: Final[Mapping[str, tuple[HeldAction, ...]]] = {
     # Stored causes. Where every release counts as consent, there is no "try-again".
     "conflict": ("send-anyway", "correct", "discard"),
     "corrected": ("discard", "send-anyway"),
-    "doubted": ("send-anyway", "correct", "try-again", "discard"),
+    "doubted": ("correct", "send-anyway", "try-again", "discard"),
     "duplicate": ("discard", "send-anyway"),
     "no-case": ("try-again", "correct", "discard"),
     "no-target": ("try-again", "discard"),
@@ -67,3 +67,8 @@ def name_hold(
 def list_actions(hold: str) -> tuple[HeldAction, ...]:
     """The actions that can work, the advised one first. A node of another release may name no hold, or a new one."""
     return ACTIONS.get(hold, ACTIONS["undecided"])
+
+
+def advise(hold: str) -> HeldAction | None:
+    """The action to highlight. A list that seems too short has none, since either action can lose rows."""
+    return None if hold == "unconfirmed" else list_actions(hold)[0]

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.held.actions import OVERWRITING_HOLDS, HeldAction, list_actions
+from esb.admin.held.actions import OVERWRITING_HOLDS, HeldAction, advise, list_actions
 from esb.admin.held.dead_letter_commands import HeldList, HeldRow
 from esb.admin.serializers import GroupJson, HeldItemJson
 from esb.features.page.held_selection import HeldSelection
@@ -52,13 +52,12 @@ def make_offer(
     hold = first.get("hold", "")
     if hold == "replaced" and count > len(members) and first.get("outdated") != count:
         hold = "failed"  # the example of this group is outdated, but others are not
-    actions = list_actions(hold)
     return Offer(
         selection=selection,
         count=count,
         example=example,
-        actions=actions,
-        advised=actions[0],
+        actions=list_actions(hold),
+        advised=advise(hold),
         hold=hold,
         rule=first.get("waivable", ""),
         is_reconfigured=first.get("is_reconfigured", False),

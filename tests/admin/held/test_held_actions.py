@@ -6,7 +6,7 @@ from typing import get_args
 
 import pytest
 
-from esb.admin.held.actions import ACTIONS, list_actions, name_hold
+from esb.admin.held.actions import ACTIONS, advise, name_hold
 from esb.message.causes import Cause, DeliveryCause, MessageCause
 
 NEVER_HELD = {"circuit-open", "discarded", "erased", "replayed", "unmounted", "unnumbered"}
@@ -30,9 +30,9 @@ def test_each_cause_of_a_hold_has_its_own_actions(cause: Cause) -> None:
     ],
 )
 def test_without_a_cause_the_error_class_decides(state: str, error_class: str, advised: str) -> None:
-    assert list_actions(name_hold("", state, error_class))[0] == advised
+    assert advise(name_hold("", state, error_class)) == advised
 
 
 def test_a_guess_never_advises_a_discard() -> None:
-    advising = {hold for hold, actions in ACTIONS.items() if actions[0] == "discard"}
-    assert advising == {"corrected", "duplicate", "replaced", "unstored"}
+    advising = {hold for hold in ACTIONS if advise(hold) == "discard"}
+    assert advising == {"corrected", "duplicate", "replaced", "unstored", "whole-list"}

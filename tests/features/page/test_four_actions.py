@@ -114,7 +114,12 @@ async def test_send_anyway_passes_a_doubt_and_journals_the_reason(browser: Brows
         places = {"conflict": "/ui/held?route=checked", "doubt": f"/ui/messages/{doubted}", "lost": "/ui/held"}
         for name, address in places.items():
             before = len(erp.bodies)
-            await follow_advice(tab, address, "Send anyway", name)
+            if name == "doubt":
+                assert await read_advice(bus, address) == "Correct"
+                await tab.goto(address)
+                await tab.locator(".held-actions .button:visible", has_text="Send anyway").click()
+            else:
+                await follow_advice(tab, address, "Send anyway", name)
             if name == "lost":
                 await check_accessibility(tab)
             await type_and_send(tab, f"checked the {name}", "Send it")
@@ -135,7 +140,7 @@ async def test_try_again_is_advised_once_the_configuration_gives_another_result(
         await send(bus, "lists", "sku,n\nA,5\nB,2\nTotal,7\n")
         pages = ("/ui/held/dead", f"/ui/held/dead/item/{refused}.erp", "/ui/held/quarantine")
         await bus.harness.apply_config(CONFIG.replace("Sales IT", "Sales"))
-        assert [await read_advice(bus, page) for page in pages] == ["Correct", "Correct", "Send anyway"]
+        assert [await read_advice(bus, page) for page in pages] == ["Correct", "Correct", "Correct"]
         cured = '{ read = "csv", foot = 0, types = { n = "int" } }, { write'
         await bus.harness.apply_config(CONFIG.replace('{ read = "csv" }, { write', cured))
         assert [await read_advice(bus, page) for page in pages] == ["Try again"] * 3
