@@ -8,14 +8,17 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from esb.config.model import Config, RouteSpec
+from esb.config.sections.case_file import find_compared
 from esb.message.masking import Mask
 
 
 def find_hidden_comparison(config: Config, route: str) -> str | None:
-    """The `on` of the route's table, if it reads a hidden field."""
+    """The first expression of the route's table that reads a hidden field."""
     cases = config.raw_values.get("route", {}).get(route, {}).get("cases")
-    is_hidden = isinstance(cases, Mapping) and Mask(config.hidden_fields).hidden_field_in(cases["on"]) is not None
-    return str(cases["on"]) if is_hidden else None
+    if not isinstance(cases, Mapping):
+        return None
+    mask = Mask(config.hidden_fields)
+    return next((text for text in find_compared(cases).values() if mask.hidden_field_in(text) is not None), None)
 
 
 def name_row(index: int) -> str:

@@ -259,7 +259,9 @@ class RecipientSpec(Struct, frozen=True, kw_only=True):
 
 
 class CaseSpec(Struct, frozen=True, kw_only=True):
-    """One case. `when` is None for `otherwise`. It ends either in `to` or in `outcome`."""
+    """One case. `when` is None for `otherwise`. It ends either in `to` or in `outcome`.
+
+    In a route with a `decision`, `when` only describes the row. `RouteSpec.conditions` has the expressions."""
 
     place: Place
     name: str
@@ -314,6 +316,7 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
     call_reply: ReplySpec = ReplySpec()  # for requests of other routes, when no `reply` step gives one
     do: tuple[StepSpec, ...] = ()
     cases: tuple[CaseSpec, ...] = ()
+    decision: Decision | None = None  # of a routing table with `when`: each rule belongs to the case with its index
     to: tuple[RecipientSpec, ...] = ()  # for every message, whatever its case
     match: Literal["first", "all"] = "first"
     once: Template | None = None
@@ -339,6 +342,13 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
     def has_no_body(self) -> bool:
         """Whether all its messages come from sources without a body."""
         return bool(self.sources) and not self.from_route and all("no body" in item.traits for item in self.sources)
+
+    @property
+    def conditions(self) -> Mapping[Place, str]:
+        """The expressions that choose among its cases."""
+        if self.decision is not None:
+            return {(*self.place, "cases", "when", column): text for column, text in self.decision.when.items()}
+        return {(*case.place, "when"): case.when for case in self.cases if case.when is not None}
 
     @property
     def recipients(self) -> tuple[RecipientSpec, ...]:

@@ -126,6 +126,9 @@ class ExplainWriter(PlanListener):
         self.lines.append(ExplainLine("step", "order_by", shown, True))
 
     def on_cases(self, route: CompiledRoute, scope: MessageScope, taken: Sequence[int]) -> None:
+        if route.spec.decision is not None:
+            self._add_matching_rows(route, scope, taken)
+            return
         add = self._choose_case_writer(route)
         for index in range(len(route.cases)):
             add(route, scope, index, taken=index in taken)
@@ -136,8 +139,30 @@ class ExplainWriter(PlanListener):
             add(route, scope, index, failed=index == failed)
 
     def _choose_case_writer(self, route: CompiledRoute) -> Callable[..., None]:
-        on = find_hidden_comparison(self._config, route.spec.name)
-        return self._add_hidden_row if on is not None and self._mask.hidden_field_in(on) else self._add_case
+        return self._add_hidden_row if self._hides_rows(route) else self._add_case
+
+    def _hides_rows(self, route: CompiledRoute) -> bool:
+        compared = find_hidden_comparison(self._config, route.spec.name)
+        return compared is not None and bool(self._mask.hidden_field_in(compared))
+
+    def _add_matching_rows(self, route: CompiledRoute, scope: MessageScope, taken: Sequence[int]) -> None:
+        """Adds the values that a routing table with `when` has compared, and the rows that they meet."""
+        values = []
+        for program in route.router.programs:
+            trace = without_guesses(program.trace, scope)
+            if trace.error is None:
+                values.append(f"{program.text} is {self._format(program.text, trace.value)}")
+            else:
+                values.append(self._mask.text(trace.error))
+        self.lines.append(ExplainLine("step", "cases", ", ".join(values), True))
+        for index in taken:
+            case = route.spec.cases[index]
+            if case.when is None:
+                self.lines.append(ExplainLine("case", case.name, "otherwise", True))
+            elif self._hides_rows(route):
+                self.lines.append(ExplainLine("case", name_row(index), "true", True))
+            else:
+                self.lines.append(ExplainLine("case", case.name, f"{name_row(index)} matches", True))
 
     def _add_hidden_row(
         self, route: CompiledRoute, scope: MessageScope, index: int, *, taken: bool = False, failed: bool = False

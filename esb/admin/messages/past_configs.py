@@ -177,11 +177,13 @@ class PastConfigs(Struct, frozen=True):
                 self.routers.clear()
             self.routers[key] = await self._build_router(*key)
         router, has_hidden_rows = self.routers[key]
-        cases = () if router is None else router.restore(decisions.cases, decisions.missing, decisions.leaves)
+        if router is None:
+            return []
+        cases = router.restore(decisions.cases, decisions.missing, decisions.leaves)
+        if has_hidden_rows:
+            return [_hide_row(router.indexes[case.case], case) for case in cases]
         mask = Mask(self.config.hidden_fields)
-        return [
-            _hide_row(at, case) if has_hidden_rows else _hide_constants(case, mask) for at, case in enumerate(cases)
-        ]
+        return [_hide_constants(case, mask) for case in cases]
 
     async def _build_router(self, name: str, route: str) -> tuple[Router | None, bool]:
         """The router, and whether the keys of its table are hidden values."""

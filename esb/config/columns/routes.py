@@ -92,8 +92,9 @@ class _Flow:
         self._add_keys(route, scope)
         scope = self._follow(route.do[leading:], scope, owner)
         self._send(route.to, scope, owner)
+        for text in route.conditions.values():
+            self.columns.add_expression(text, scope)
         for case in route.cases:
-            self.columns.add_expression(case.when, scope)
             self._send(case.to, self._follow(case.do, scope, owner), owner)
         self._within.pop()
 

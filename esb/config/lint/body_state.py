@@ -24,7 +24,6 @@ from esb.config.lint.unknown_fields import FieldAccessChecker, LocatedText
 from esb.config.lint.written_fields import Output
 from esb.config.map_fields import Computed, Each, MapEntry, expressions_of
 from esb.config.model import (
-    CaseSpec,
     ComponentSpec,
     Config,
     Place,
@@ -122,15 +121,12 @@ class BodyFlow:
         body = self._apply_steps(route.do, BodyState())
         self._check_keys()
         self._check_recipients(route.to, body)
+        for place, text in route.conditions.items():
+            self._check_text(text, place, body, template=False)
+            if route.decision is None:
+                self._check_condition(text, place)
         for case in route.cases:
-            self._check_case(case, body)
-
-    def _check_case(self, case: CaseSpec, body: BodyState) -> None:
-        if case.when is not None:
-            self._check_text(case.when, (*case.place, "when"), body, template=False)
-            self._check_condition(case.when, (*case.place, "when"))
-        body = self._apply_steps(case.do, body)
-        self._check_recipients(case.to, body)
+            self._check_recipients(case.to, self._apply_steps(case.do, body))
 
     def _check_recipients(self, items: Sequence[RecipientSpec], body: BodyState) -> None:
         """Checks a whole `to`. A choice among several of its items is checked once."""

@@ -24,11 +24,12 @@ class CaseReachability(Struct, frozen=True):
         for route in self.config.routes.values():
             if not self._has_table(route):
                 self._check_contradictions(route)
-            self._check_repeated(route)
+            if route.decision is None:  # its rules were compared when they were read
+                self._check_repeated(route)
             self._check_unmatched(route)
 
     def _has_table(self, route: RouteSpec) -> bool:
-        """Rows of a table each compare one key: they can repeat, but neither contradict nor cover each other."""
+        """Rows that each compare one key can repeat, but neither contradict nor cover each other."""
         return isinstance(self.config.raw_values["route"][route.name].get("cases"), Mapping)
 
     def _check_contradictions(self, route: RouteSpec) -> None:
@@ -88,9 +89,14 @@ class CaseReachability(Struct, frozen=True):
         """Warns when messages may match no case, and `unmatched` is not set."""
         places = [(*route.place, "unmatched"), ("defaults", "unmatched")]
         open_ended = bool(route.cases) and all(case.when is not None for case in route.cases)
-        if open_ended and not any(map(self.diagnostics.source_map.has, places)):
+        if open_ended and not _has_row_for_all(route) and not any(map(self.diagnostics.source_map.has, places)):
             message = (
                 f'route "{route.name}": a message that matches no case is parked by default, and waits for a person'
             )
             hint = 'add { name = "rest", otherwise = true, ... }, or write unmatched = "park" if that is meant'
             self.diagnostics.warn((*route.place, "cases"), "W321", message, hint, key=True)
+
+
+def _has_row_for_all(route: RouteSpec) -> bool:
+    rules = () if route.decision is None else route.decision.rules
+    return any(all(condition.is_empty for condition in rule.conditions) for rule in rules)

@@ -86,7 +86,7 @@ class RouteLoops:
 
     def _only_compares_values(self, route: RouteSpec) -> bool:
         """Whether the cases beside an otherwise only compare with values: then some message matches none of them."""
-        programs = [self._expressions.parse_expression(case.when) for case in route.cases if case.when is not None]
+        programs = [self._expressions.parse_expression(text) for text in route.conditions.values()]
         return all(program is not None and literal_comparison(program.tree) is not None for program in programs)
 
     def _warn(self, loop: list[Handover]) -> None:

@@ -68,7 +68,7 @@ class UnsentValues:
         if use is None:
             return
         selectors = [Template(to.choice.selector) for to in route.recipients if to.choice is not None]
-        conditions = [case.when for case in route.cases]
+        conditions = route.conditions.values()
         self._check_steps(route.do, _join([use, self._use_by_texts([*selectors, *conditions])]))
         making = [step for step in route.do if not step.effect.is_leading]
         if len(making) == 1 and making[0].effect.body == "written":

@@ -38,7 +38,7 @@ def reads_status(config: Config, name: str) -> bool:
     routes = RouteGraph(config.routes, ("handover",)).reached([name]) if name in config.routes else ()
     places = {place for route in routes for place in required_places(route, config.targets, config.maps)}
     sections = [config.raw_values.get(str(kind), {}).get(section) for kind, section, *_ in places]
-    return _SOURCE_STATUS.search(repr([sections, [case.when for route in routes for case in route.cases]])) is not None
+    return _SOURCE_STATUS.search(repr([sections, [list(route.conditions.values()) for route in routes]])) is not None
 
 
 def request_recipients(config: Config) -> Mapping[str, Any]:

@@ -32,7 +32,7 @@ def routes_without_cookie(config: Config, registry: Registry) -> frozenset[str]:
     readers = [
         spec
         for name, spec in config.routes.items()
-        if _may_read([routes.get(name), [case.when for case in spec.cases]], code)
+        if _may_read([routes.get(name), list(spec.conditions.values())], code)
     ]
     shared = [*map(config.raw_values.get, _SHARED_SECTIONS), *_contract_rules(config)]
     if any(map(_follows_routes, readers)) or _may_read(shared, code):

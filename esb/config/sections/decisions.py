@@ -59,12 +59,23 @@ def read_decision(folder: Path, name: str, value: Mapping[str, Any], diagnostics
     )
     if file is None or file.has_errors() or not _check_columns(file, options, place, diagnostics):
         return None
-    rules = [_build_rule(file, row, options) for row in file.rows]
+    results = [column for column in file.columns if column not in options.when]
+    rules = read_rules(file, options, results)
     if file.has_errors():
         return None
-    results = [column for column in file.columns if column not in options.when]
     warn_about_cells(file, results, is_only_result=len(results) == 1)
     warn_about_thousands(file, [name for name in results if name not in options.types])
+    return build_decision(name, file, rules, options)
+
+
+def read_rules(file: CsvFile, options: DecisionOptions, results: Sequence[str]) -> list[Rule]:
+    """One rule for each row, which gives the columns `results`. Wrong cells are reported."""
+    others = [column for column in file.columns if column not in results]
+    return [_build_rule(file, row, options, others) for row in file.rows]
+
+
+def build_decision(name: str, file: CsvFile, rules: Sequence[Rule], options: DecisionOptions) -> Decision:
+    """The table of valid rules. Warns of rows that do not fit together."""
     texts = frozenset(column for column, kind in options.types.items() if kind == "text")
     for at, (column, compared) in enumerate(options.when.items()):
         if column in texts or compared.startswith("string("):
@@ -89,7 +100,7 @@ def _check_columns(file: CsvFile, options: DecisionOptions, place: Place, diagno
     return False
 
 
-def _build_rule(file: CsvFile, row: CsvRecord, options: DecisionOptions) -> Rule:
+def _build_rule(file: CsvFile, row: CsvRecord, options: DecisionOptions, without: Sequence[str]) -> Rule:
     tests: list[Condition] = []
     for column in options.when:
         index = file.columns.index(column)
@@ -97,7 +108,7 @@ def _build_rule(file: CsvFile, row: CsvRecord, options: DecisionOptions) -> Rule
             tests.append(parse_condition(row.cells[index], file.parse_number))
         except ValueError as error:
             file.report_fault(row, index, "E354", f"{column}: {error}")
-    values_given = file.convert_row(row, options.types, tuple(options.when))
+    values_given = file.convert_row(row, options.types, without)
     return Rule(tuple(tests), values_given, row.line, (options.delimiter or ",").join(row.cells))
 
 

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import date
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from msgspec.structs import replace
 
@@ -21,6 +21,7 @@ from esb.config.sections.section_reader import SectionReader
 from esb.config.sections.steps import read_steps
 from esb.config.sections.targets import read_recipients
 from esb.config.sections.windows import read_window
+from esb.config.tables.decision import Decision
 from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import message_prefix, suggest_name
@@ -91,7 +92,8 @@ def read_route(context: ParseContext, name: str, value: Mapping[str, Any]) -> Ro
     section = SectionReader(value, place, context.diagnostics)
     sources, from_route, once = _read_sources(context, value, place)
     answer = _read_call_reply(context, value.get("from"), place)
-    cases = _read_cases(context, value.get("cases", []), place)
+    match = section.choice("match", ("first", "all"), "first")
+    cases, decision = _read_cases(context, value.get("cases", []), (*place, "cases"), match)
     to = read_recipients(context, value.get("to", []), (*place, "to"))
     do = read_steps(context, value.get("do", []), (*place, "do"))
     if not (value.get("cases") or value.get("to") or can_end_route(do)):
@@ -113,8 +115,9 @@ def read_route(context: ParseContext, name: str, value: Mapping[str, Any]) -> Ro
         call_reply=answer,
         do=do,
         cases=cases,
+        decision=decision,
         to=to,
-        match=section.choice("match", ("first", "all"), "first"),
+        match=match,
         once=context.read_template(section, place, "once") or once,
         once_for=section.quantity("once_for", Duration, context.defaults.once_for),
         duplicate=section.choice("duplicate", ("answer", "drop", "park"), "answer"),
@@ -304,13 +307,15 @@ def _read_reply(context: ParseContext, value: Mapping[str, Any], place: Place) -
     return spec
 
 
-def _read_cases(context: ParseContext, value: Any, route: Place) -> tuple[CaseSpec, ...]:
-    place: Place = (*route, "cases")
+def _read_cases(
+    context: ParseContext, value: Any, place: Place, match: Literal["first", "all"]
+) -> tuple[tuple[CaseSpec, ...], Decision | None]:
+    decision = None
     if isinstance(value, Mapping):
-        value = read_case_file(context, value, place)
+        value, decision = read_case_file(context, value, place, match)
     if not isinstance(value, list):
         context.report_invalid(place, "cases must be a list", "write cases = [{ name = ..., when = ..., to = [...] }]")
-        return ()
+        return (), None
     result: list[CaseSpec] = []
     names: set[str] = set()
     otherwise = False
@@ -320,11 +325,13 @@ def _read_cases(context: ParseContext, value: Any, route: Place) -> tuple[CaseSp
             context.report_invalid(here, "a case must be { ... }", 'write { name = "big", when = ..., to = [...] }')
             continue
         case = _read_case(context, item, here, index)
+        if decision is None:
+            context.add_expression(case.when, (*here, "when"))
         _check_case_order(context, case, names, otherwise)
         otherwise = otherwise or item.get("otherwise") is True
         names.add(case.name)
         result.append(case)
-    return tuple(result)
+    return tuple(result), decision
 
 
 def _check_case_order(context: ParseContext, case: CaseSpec, names: set[str], otherwise: bool) -> None:
@@ -344,11 +351,10 @@ def _read_case(context: ParseContext, value: Mapping[str, Any], place: Place, in
         )
     section = SectionReader(value, place, context.diagnostics)
     name = section.text("name", "") or f"case-{index + 1}"
-    when = context.add_expression(_read_condition(context, section, place, name), (*place, "when"))
     return CaseSpec(
         place=place,
         name=name,
-        when=when,
+        when=_read_condition(context, section, place, name),
         do=read_steps(context, value.get("do", []), (*place, "do")),
         to=read_recipients(context, value.get("to", []), (*place, "to")),
         outcome=_read_case_outcome(context, value, place, name),

@@ -200,9 +200,11 @@ def describe_sources(route: RouteSpec) -> dict[str, dict[str, Fact]]:
 
 def describe_route(route: RouteSpec) -> dict[str, Fact]:
     """The steps, cases (by name, and their order), recipients and all settings of a route."""
-    facts = describe_struct(route, {*_IDENTITY_FIELDS, "sources", "do", "cases", "to", "keys"})
+    facts = describe_struct(route, {*_IDENTITY_FIELDS, "sources", "do", "cases", "decision", "to", "keys"})
     facts |= {f"key {key}": str(text) for key, text in route.keys.items()}
     facts |= {f"case {case.name}": describe_case(case) for case in route.cases}
+    if route.decision is not None:
+        facts["text columns"] = tuple(sorted(route.decision.text_columns))
     facts["cases"] = tuple(case.name for case in route.cases)
     return {**facts, "do": _describe_steps(route.do), "to": _describe_recipients(route.to)}
 

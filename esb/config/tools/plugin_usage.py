@@ -72,7 +72,7 @@ def _names_with_reason(reason_text: str, reasons: Mapping[str, str]) -> Sequence
 
 def _components_of_route(route: RouteSpec, functions: Sequence[str]) -> set[str]:
     steps = steps_of(route, {})  # `_components_of_target` has the others
-    texts = [route.once, route.order_by, *route.keys.values(), *(case.when for case in route.cases)]
+    texts = [route.once, route.order_by, *route.keys.values(), *route.conditions.values()]
     return {*_component_names([*route.sources, *steps]), *_function_names([*route.sources, *steps, *texts], functions)}
 
 

@@ -42,16 +42,16 @@ from esb.config.tables.rule_finder import RuleFinder
 from esb.engine.logins.registry import Logins
 from esb.engine.routing.masked_text import fill_masked
 from esb.engine.routing.purpose import PURPOSE
-from esb.engine.routing.row_use import RowCounter, note_missed, observe_lookup
+from esb.engine.routing.row_use import RowCounter, observe_lookup
+from esb.engine.routing.table_rules import TableRules
 from esb.engine.store import claim_check
-from esb.errors import MessageError, MissingField, OptionError, Problem, Unavailable
+from esb.errors import MissingField, OptionError, Problem, Unavailable
 from esb.expressions import Environment, ExpressionProblems, TemplateProgram
 from esb.expressions import Program as Compiled
 from esb.expressions.case_list import Cases
 from esb.expressions.key_template import KeyTemplate, value_or_null
 from esb.expressions.missing_fields import refuse_misspelt
 from esb.expressions.secret_references import SecretWriter
-from esb.expressions.tree_access import refuse_repeated
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import operand_text
 from esb.message.item_scope import ONE_ITEM, ItemScope
@@ -234,10 +234,10 @@ class ScopedDecision(DecisionTable):
         self.name = decision.name
         self.every = decision.match == "all"
         self.columns = decision.columns
-        self._finder = RuleFinder(decision, services.format, services.zone)
-        self._columns = tuple(decision.when)
         self._uses = services.row_counters[f"decision.{decision.name}"]
         self._when = [services.expression(text).program for text in decision.when.values()]
+        finder = RuleFinder(decision, services.format, services.zone)
+        self._rules = TableRules(decision, ("decision", decision.name), self._when, finder)
         self._services = services
         self._evaluate = value_or_null if services.format.applies("no value in tables") else Compiled.evaluate
 
@@ -245,25 +245,9 @@ class ScopedDecision(DecisionTable):
         """Yields the rules that are true for the message, in order."""
         scope = self._services.scope(message)
         values = [operand_text(self._evaluate(program, scope)) for program in self._when]
-        if list in map(type, values):
-            for index, (program, value) in enumerate(zip(self._when, values, strict=True)):
-                if type(value) is list and (not message.tree_rules.numbered or self._depends_on_items(values, index)):
-                    refuse_repeated(scope, value, str(program.text), None)
-        rule = None
-        for rule in self._finder.matching_rules(values, message.key_mark, message.typed_from):
+        for rule in self._rules.matching(values, scope):
             self._uses.count(rule.text)
             yield rule
-        if rule is None:
-            note_missed(("decision", self.name), dict(zip(self._columns, values, strict=True)))
-
-    def _depends_on_items(self, values: list[Any], index: int) -> bool:
-        """Whether one item of the list at this index would choose other rules than the list."""
-        find = self._finder.matching_rules
-        try:
-            rules = list(find(values))
-            return any(list(find([*values[:index], item, *values[index + 1 :]])) != rules for item in values[index])
-        except MessageError:
-            return True
 
 
 class CounterService:

@@ -9,8 +9,10 @@ from msgspec import Struct
 
 from esb.config.model import CaseSpec, RouteSpec
 from esb.engine.routing.row_use import RowCounter
+from esb.engine.routing.table_rules import RuleCases
 from esb.errors import MissingField
 from esb.expressions import Environment
+from esb.message.message import MessageScope
 
 
 class CaseMatch(Protocol):
@@ -33,13 +35,13 @@ class CaseMatch(Protocol):
 
 
 class Cases(Protocol):
-    """A compiled case list (esb.expressions.case_list.Cases)."""
+    """A compiled case list: esb.expressions.case_list.Cases, or `RuleCases`."""
 
     is_strict: bool
 
-    def choose(self, scope: Mapping[str, Any], /) -> CaseMatch: ...
+    def choose(self, scope: MessageScope, /) -> CaseMatch: ...
 
-    def matching(self, scope: Mapping[str, Any], /) -> CaseMatch: ...
+    def matching(self, scope: MessageScope, /) -> CaseMatch: ...
 
     def decided(self, index: int, leaves: int, /, *, held: bool) -> tuple[Leaf, ...]: ...
 
@@ -94,11 +96,12 @@ class Router:
         self.programs = cases.programs
         self.uses = RowCounter()
         self._names = tuple(spec.name for spec in specs)
+        self.indexes = {name: index for index, name in enumerate(self._names)}
         self._matches_all = match == "all"
         self._match = cases.matching if self._matches_all else cases.choose
         self._usual: dict[CaseMatch, RoutingDecision] = {}
 
-    def route(self, scope: Mapping[str, Any]) -> RoutingDecision:
+    def route(self, scope: MessageScope) -> RoutingDecision:
         """Finds the true cases, and counts their use.
 
         Raises ExpressionError, with the index of the case in its attribute `case`, when a case fails for any other
@@ -127,12 +130,14 @@ class Router:
         """Restores an earlier decision from its stored form: every case that was evaluated.
 
         The result is empty if other cases have made the decision."""
-        if any(name not in self._names for name in names):
+        if any(name not in self.indexes for name in names):
             return ()
         bits = int.from_bytes(leaves, "little")
-        last = len(self._names) if self._matches_all or not names else self._names.index(names[0]) + 1
+        last = len(self._names) if self._matches_all or not names else self.indexes[names[0]] + 1
         indexes: Sequence[int] = range(last)
-        if self.cases.is_strict and missing and not names:  # the search has stopped, and no other result has counted
+        if isinstance(self.cases, RuleCases):  # an index has found the rows, and the others were not evaluated
+            indexes = [self.indexes[name] for name in (*missing, *names) if name in self.indexes]
+        elif self.cases.is_strict and missing and not names:  # the search has stopped, and no other result has counted
             indexes = [index for index in indexes if self._names[index] in missing]
         return tuple(self._restore_case(index, names, missing, bits) for index in indexes)
 
@@ -146,5 +151,7 @@ class Router:
 
 def build_router(spec: RouteSpec, environment: Environment) -> Router:
     """Compiles the cases of a route."""
+    if spec.decision is not None:
+        return Router(RuleCases(spec, spec.decision, environment), spec.cases, spec.match)
     cases = environment.compile_cases([case.when for case in spec.cases], is_strict=spec.missing is not None)
     return Router(cases, spec.cases, spec.match)

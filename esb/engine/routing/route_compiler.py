@@ -470,7 +470,7 @@ def _find_stops(steps: Sequence[CompiledStep], split_index: int | None) -> tuple
 def _decides_by_body(spec: RouteSpec) -> bool:
     """Whether a key, a case or a choice of recipients reads the body."""
     keys = [spec.once or "", spec.order_by or "", *spec.keys.values()]
-    conditions = [case.when or "" for case in spec.cases]
+    conditions = spec.conditions.values()
     choices = [to.choice.selector for to in spec.recipients if to.choice is not None]
     return mentions_body(keys) or mentions_body([*conditions, *choices])
 

@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from esb.config.loader import expand_sections
 from esb.config.model import ComponentSpec, Defaults, Place
+from esb.config.sections.case_file import find_compared
 from esb.config.sections.component_options import ComponentReader
 from esb.config.sections.config_files import ConfigFiles
 from esb.config.sections.parse_context import DefinedNames, ExpressionText, ParseContext
@@ -71,6 +72,7 @@ def _without_rows(context: ParseContext, name: str, route: Mapping[str, Any]) ->
     cases, place, source_map = route.get("cases"), ("route", name, "cases"), context.diagnostics.source_map
     if not isinstance(cases, Mapping):
         return route
-    context.add_expression(str(cases.get("on", "")), (*place, "on"))
+    for within, text in find_compared(cases).items():
+        context.add_expression(text, (*place, *within))
     source_map.add((*place, 0), *source_map.require_location((*place, "otherwise")))
     return {**route, "cases": [{"name": "otherwise", "otherwise": True, **section_of(cases, "otherwise")}]}

@@ -1,0 +1,158 @@
+"""Finds the rows with conditions that a message meets, in a decision table or in a routing table with `when`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Any
+
+from msgspec.structs import replace
+
+from esb.config.hidden_rows import name_row
+from esb.config.model import Place, RouteSpec
+from esb.config.tables.decision import Condition, Decision, Rule
+from esb.config.tables.rule_finder import RuleFinder
+from esb.engine.routing.row_use import note_missed
+from esb.errors import MessageError, MissingField
+from esb.expressions import Environment, Program
+from esb.expressions.case_list import Choice
+from esb.expressions.evaluation_trace import LeafResult
+from esb.expressions.key_template import value_or_null
+from esb.expressions.missing_fields import check_missing, refuse_misspelt
+from esb.expressions.tree_access import refuse_repeated
+from esb.message.element_text import operand_text
+from esb.message.message import MessageScope
+from esb.message.tree_rules import TreeRules
+from esb.message.value_rules import has_no_value
+
+
+class TableRules:
+    """The rules of the table of one `section`. `programs` give the values of its columns."""
+
+    def __init__(self, decision: Decision, section: Place, programs: Sequence[Program], finder: RuleFinder) -> None:
+        self._columns = tuple(decision.when)
+        self._section = section
+        self._programs = programs
+        self._finder = finder
+
+    def matching(self, values: list[Any], scope: MessageScope) -> Iterator[Rule]:
+        """Yields the rules that these values of a message meet, in order. Raises MessageError."""
+        if list in map(type, values):
+            self._check_lists(values, scope)
+        rule = None
+        for rule in self._finder.matching_rules(values, scope.key_mark, scope.typed_from):
+            yield rule
+        if rule is None:
+            note_missed(self._section, dict(zip(self._columns, values, strict=True)))
+
+    def _check_lists(self, values: list[Any], scope: MessageScope) -> None:
+        is_numbered = TreeRules.of(scope.format).numbered
+        for index, (program, value) in enumerate(zip(self._programs, values, strict=True)):
+            if type(value) is list and (not is_numbered or self._depends_on_items(values, index)):
+                refuse_repeated(scope, value, str(program.text), None)
+
+    def _depends_on_items(self, values: list[Any], index: int) -> bool:
+        """Whether one item of the list at this index would choose other rules than the list."""
+        find = self._finder.matching_rules
+        try:
+            rules = list(find(values))
+            return any(list(find([*values[:index], item, *values[index + 1 :]])) != rules for item in values[index])
+        except MessageError:
+            return True
+
+
+class RuleCases:
+    """The cases of a routing table with `when`. `programs` has one expression for each column, not for each case.
+
+    A table that `is_strict` chooses nothing if its choice depends on a field without a value."""
+
+    def __init__(self, route: RouteSpec, decision: Decision, environment: Environment) -> None:
+        self.programs = [environment.compile(text) for text in decision.when.values()]
+        self.is_strict = route.missing is not None
+        self._cases = route.cases
+        self._decision = decision
+        self._environment = environment
+        self._rules = TableRules(decision, route.place, self.programs, self._build_finder(decision))
+        self._index_by_line = {rule.line: index for index, rule in enumerate(decision.rules)}
+        self._otherwise = tuple(range(len(decision.rules), len(route.cases)))
+        self._usual = [Choice((index,), usual=True) for index in range(len(route.cases))]
+        self._needed_by = dict(_find_needed_columns(decision))
+        self._finders_without: dict[tuple[int, ...], RuleFinder] = {}
+
+    def _build_finder(self, decision: Decision) -> RuleFinder:
+        return RuleFinder(decision, self._environment.format, self._environment.zone)
+
+    def choose(self, scope: MessageScope) -> Choice:
+        """Finds the first row that matches. Raises MessageError."""
+        return self._choose(scope, limit=1)
+
+    def matching(self, scope: MessageScope) -> Choice:
+        """Finds all rows that match. Raises MessageError."""
+        return self._choose(scope, limit=None)
+
+    def decided(self, index: int, leaves: int, *, held: bool) -> tuple[LeafResult, ...]:
+        """The number and the conditions of a row. An `otherwise` has none."""
+        when = self._cases[index].when
+        return () if when is None else (LeafResult(f"{name_row(index)} ({when})", held),)
+
+    def _choose(self, scope: MessageScope, limit: int | None) -> Choice:
+        try:
+            values = [self._evaluate(program, scope) for program in self.programs]
+        except MissingField as error:  # a key that a lookup lacks
+            return Choice(self._otherwise, ((0, error),))
+        empty = tuple([column for column in self._needed_by if has_no_value(values[column])])
+        if empty and self.is_strict:
+            for index, column in self._find_undecided(values, empty, scope, limit):
+                return Choice((), self._missing(index, column), lacks=self.programs[column].text)
+        rules = islice(self._rules.matching(values, scope), limit)
+        rows = tuple([self._index_by_line[rule.line] for rule in rules])
+        if empty and not rows:
+            return Choice(self._otherwise, self._missing(self._needed_by[empty[0]], empty[0]))
+        cases = rows or self._otherwise
+        return self._usual[cases[0]] if len(cases) == 1 else Choice(cases)
+
+    def _evaluate(self, program: Program, scope: MessageScope) -> Any:
+        """The value of a column. An absent field is null, and its name is checked as in any other case."""
+        value = value_or_null(program, scope)
+        if value is None:
+            try:
+                program.evaluate(scope)
+            except MissingField as error:
+                refuse_misspelt(error)
+                if not self.is_strict:
+                    check_missing(error, scope, program.tree)
+        return operand_text(value)
+
+    def _missing(self, index: int, column: int) -> tuple[tuple[int, MissingField]]:
+        text = self.programs[column].text
+        return ((index, MissingField(f"{text} has no value", place=text)),)
+
+    def _find_undecided(
+        self, values: Sequence[Any], empty: tuple[int, ...], scope: MessageScope, limit: int | None
+    ) -> Iterator[tuple[int, int]]:
+        """The rows that could apply if the columns `empty` had values, each with such a column that it tests."""
+        if empty not in self._finders_without:
+            self._finders_without[empty] = self._build_finder(_without_conditions(self._decision, empty))
+        rules = self._finders_without[empty].matching_rules(values, scope.key_mark, scope.typed_from)
+        for rule in islice(rules, limit):
+            index = self._index_by_line[rule.line]
+            conditions = self._decision.rules[index].conditions
+            yield from ((index, column) for column in empty if not conditions[column].is_empty)
+
+
+def _find_needed_columns(decision: Decision) -> Iterator[tuple[int, int]]:
+    """The columns that need a value, each with the first row that tests it. One with a cell `(empty)` needs none."""
+    for column in range(len(decision.when)):
+        conditions = [rule.conditions[column] for rule in decision.rules]
+        testing = [index for index, condition in enumerate(conditions) if not condition.is_empty]
+        if testing and not any("" in condition.values for condition in conditions):
+            yield column, testing[0]
+
+
+def _without_conditions(decision: Decision, columns: Sequence[int]) -> Decision:
+    """The table with empty cells in these columns."""
+    rules = []
+    for rule in decision.rules:
+        conditions = (Condition() if column in columns else test for column, test in enumerate(rule.conditions))
+        rules.append(replace(rule, conditions=tuple(conditions)))
+    return replace(decision, rules=tuple(rules))
