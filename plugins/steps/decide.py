@@ -20,7 +20,7 @@ class Row(Protocol):
     def gives(self) -> Mapping[str, Any]: ...
 
     @property
-    def line(self) -> int: ...
+    def number(self) -> int: ...
 
 
 class Decision(Protocol):
@@ -61,10 +61,10 @@ class Decide:
         return (message.with_fields([(self._into, found)], "decide"),)
 
     def explain_result(self, message: Message) -> str:
-        """Names the lines of the rows that apply, for `esb explain`."""
-        lines = [str(row.line) for row in self._decision.matching_rules(message)]
-        applied = lines if self._decision.every else lines[:1]
-        return f"{self._decision.name}, line {', '.join(applied)}" if applied else "no row fits: miss applies"
+        """Names the rows that apply, for `esb explain`."""
+        numbers = [str(row.number) for row in self._decision.matching_rules(message)]
+        applied = numbers if self._decision.every else numbers[:1]
+        return f"{self._decision.name}, row {', '.join(applied)}" if applied else "no row fits: miss applies"
 
 
 def _open(options: DecideOptions, context: Context) -> AbstractAsyncContextManager[Decide]:

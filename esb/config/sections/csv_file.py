@@ -7,8 +7,10 @@ the traces that a spreadsheet or its user leaves in a table of the configuration
 from __future__ import annotations
 
 import re
+from bisect import bisect_right
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from decimal import Decimal
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final
 
@@ -94,7 +96,7 @@ def warn_about_equal_keys(file: CsvFile, column: str, cells: Iterable[tuple[CsvR
     for row, text in cells:
         above, other = first.setdefault(key_of(text, file.mark_of_keys), (row, text))
         if other != text and row is not above:
-            message = f'{column}: "{text}" is the same number as "{other}" in line {above.line}; {effect}'
+            message = f'{column}: "{text}" is the same number as "{other}" in row {file.number_of(above)}; {effect}'
             hint = "write both alike, or compare string(...) if they are codes"
             file.report_fault(row, file.columns.index(column), "W460", message, hint, severity="warning")
 
@@ -296,6 +298,10 @@ class CsvFile:
             place = f"{self.name}:{line}"
             problem = Problem(code, message, hint, str(self._path), line, column, place, severity=severity)
             self._diagnostics.problems.append(problem)
+
+    def number_of(self, row: CsvRecord) -> int:
+        """The number of a row as the web UI shows it: from 1, without the header and blank lines."""
+        return bisect_right(self.rows, row.line, key=attrgetter("line"))
 
     def position_of(self, row: CsvRecord, index: int) -> tuple[int, int]:
         """The line and the column of a cell, both from 1."""

@@ -18,14 +18,17 @@ from esb.config.sections.csv_file import (
 from esb.config.sections.lookups import check_columns
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import CellType, Mark
-from esb.config.tables.decision import Condition, Decision, Rule, find_gaps, find_unreachable
+from esb.config.tables.decision import Condition, Decision, Rule
+from esb.config.tables.rule_checks import find_gaps, find_unreachable
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.message.csv_reader import CsvRecord
 from esb.plugin.option_types import Expression
 
-MAX_COMPARED_ROWS: Final = 500
+MAX_COMPARED_ROWS: Final = 20_000
 """Rows are compared with each other up to this number. In longer files only the cells are checked."""
+MAX_ROWS_WITH_GAPS: Final = 500
+"""A longer table is not searched for gaps."""
 
 
 class DecisionOptions(FileForm, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -104,12 +107,13 @@ def _build_rule(file: CsvFile, row: CsvRecord, options: DecisionOptions, without
     tests: list[Condition] = []
     for column in options.when:
         index = file.columns.index(column)
+        is_text = options.types.get(column) == "text"
         try:
-            tests.append(parse_condition(row.cells[index], file.parse_number))
+            tests.append(parse_condition(row.cells[index], file.parse_number, is_text=is_text))
         except ValueError as error:
             file.report_fault(row, index, "E354", f"{column}: {error}")
     values_given = file.convert_row(row, options.types, without)
-    return Rule(tuple(tests), values_given, row.line, (options.delimiter or ",").join(row.cells))
+    return Rule(tuple(tests), values_given, row.line, (options.delimiter or ",").join(row.cells), file.number_of(row))
 
 
 def _warn_about_gaps(file: CsvFile, rules: Sequence[Rule], options: DecisionOptions) -> None:
@@ -117,9 +121,11 @@ def _warn_about_gaps(file: CsvFile, rules: Sequence[Rule], options: DecisionOpti
     rows = {row.line: row for row in file.rows}
     if options.match == "first":
         for rule, above in find_unreachable(rules):
-            message = f"this row never matches: line {above.line} matches the same messages first"
+            message = f"this row never matches: row {above.number} matches the same messages first"
             hint = "move the more specific row up, or remove it"
             file.report_fault(rows[rule.line], 0, "W350", message, hint, severity="warning")
+    if len(rules) > MAX_ROWS_WITH_GAPS:
+        return
     for rule, column, gap in find_gaps(rules):
         name = list(options.when)[column]
         index = file.columns.index(name)

@@ -31,6 +31,7 @@ from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, message_prefix, suggest_name
 from esb.errors import DecodeError
 from esb.message.config_format import ConfigFormat
+from esb.message.csv_reader import CsvRecord
 from esb.network.tls import Tls
 from esb.plugin.option_types import Duration, Secret, decode_option
 from esb.plugin.registry import Registry
@@ -242,14 +243,14 @@ def first_fault(file: Path, query: LookupQuery) -> str:
 def _index_rows(file: CsvFile, key: tuple[str, ...], options: LookupOptions) -> dict[Key, Any]:
     """The rows by their key. Two rows with the same key are an error, since it is unknown which one is meant."""
     at = [file.columns.index(column) for column in key]
-    lines: dict[Key, int] = {}
+    first: dict[Key, CsvRecord] = {}
     rows: dict[Key, Any] = {}
     for row in file.rows:
         found = tuple([row.cells[index].strip() for index in at])
-        if found in lines:
-            message = f'the key "{", ".join(found)}" is already in line {lines[found]}'
+        if found in first:
+            message = f'the key "{", ".join(found)}" is already in row {file.number_of(first[found])}'
             file.report_fault(row, at[0], "E352", message, "keep one of the two rows")
-        lines.setdefault(found, row.line)
+        first.setdefault(found, row)
         whole = file.convert_row(row, options.types)
         rows[found] = whole.get(options.value) if options.value else whole
     return rows

@@ -7,6 +7,8 @@ from collections.abc import Callable
 from decimal import Decimal
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from esb.config.tables.csv_cells import find_boolean
 from esb.config.tables.decision import Bound, Condition, type_name
 
@@ -25,9 +27,18 @@ _SIGNS: Final = str.maketrans({"\u2265": ">=", "\u2264": "<=", "\u2260": "!=", "
 """Word processors and spreadsheets replace `>=` by one sign."""
 
 
-def parse_condition(text: str, parse_number: ParseNumber) -> Condition:
+def parse_condition(text: str, parse_number: ParseNumber, *, is_text: bool = False) -> Condition:
     """Reads a cell: `DE`, `DE | AT`, `! DE | AT`, `>= 100`, `>= 100 < 500`, `100-500`, `*`, `(empty)`. Raises
-    ValueError."""
+    ValueError. `is_text` says that its column has the type text."""
+    condition = _parse_cell(text, parse_number)
+    if is_text and condition.low and condition.high:
+        low, high = str(condition.low), str(condition.high)
+        if len(low) == len(high) and (low + high).isdecimal():
+            return replace(condition, code_length=len(low))
+    return condition
+
+
+def _parse_cell(text: str, parse_number: ParseNumber) -> Condition:
     text = text.translate(_SIGNS).strip()
     if text in ("", "*"):
         return Condition()
@@ -67,15 +78,23 @@ def _values_of(name: str, parse_number: ParseNumber) -> list[Any]:
 def _dash_range(text: str, parse_number: ParseNumber) -> tuple[Bound | None, Bound | None]:
     """The limits of `100-500`. A code such as `2026-01` has none."""
     found = _DASH_RANGE.fullmatch(text)
-    low, high = (None, None) if found is None else (parse_number(found[1]), parse_number(found[2]))
-    return (None, None) if low is None or high is None or low > high else (Bound(low, True), Bound(high, True))
+    if found is None:
+        return None, None
+    low, high = parse_number(found[1]), parse_number(found[2])
+    if low is None or high is None or low > high:
+        return None, None
+    return Bound(low, True, _padded_to(found[1])), Bound(high, True, _padded_to(found[2]))
+
+
+def _padded_to(limit: str) -> int:
+    return len(limit) if limit.startswith("0") and limit.isdecimal() and limit != "0" else 0
 
 
 def _parse_comparisons(text: str, parse_number: ParseNumber) -> Condition:
     ends: dict[str, Bound] = {}
     position = 0
     while (match := _COMPARISON.match(text, position)) is not None and match[1][0] not in ends:
-        ends[match[1][0]] = Bound(_limit(match[2], parse_number), match[1].endswith("="))
+        ends[match[1][0]] = Bound(_limit(match[2], parse_number), match[1].endswith("="), _padded_to(match[2]))
         position = match.end()
     if position < len(text):
         raise ValueError(f'"{text}" is not a range; write >= 100, or >= 100 < 500')

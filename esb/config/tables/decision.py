@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final, Literal
 
@@ -23,12 +23,16 @@ class Bound(Struct, frozen=True):
 
     value: Any
     included: bool
+    padded_to: int = 0
+    """The number of digits of a limit with leading zeros."""
+
+    def __str__(self) -> str:
+        return str(self.value).zfill(self.padded_to)
 
 
-_EMPTY_BOUND: Final = Bound("", False)
 NO_VALUE: Final = object()
 """The value of a field that has none. It lies in no range."""
-OrderKeys = Callable[[Any, Any, str], Sequence[Any]]
+OrderKeys = Callable[[Any, Bound, str], Sequence[Any]]
 """Takes a value, a limit and the name of the column. Returns the first two in a form that Python orders, or raises
 MessageError."""
 
@@ -42,16 +46,16 @@ def type_name(value: Any) -> str:
     return "a number" if is_number else f"a {type(value).__name__}"
 
 
-def as_written(value: Any, limit: Any, name: str) -> Sequence[Any]:
+def as_written(value: Any, limit: Bound, name: str) -> Sequence[Any]:
     """The `OrderKeys` of format 1: numbers have an order with numbers, and texts with texts."""
-    if type_name(value) != type_name(limit):
+    if type_name(value) != type_name(limit.value):
         hint = f"; write {name} = 'decimal(...)'" if isinstance(value, str) else ""
         text = f"{name} is compared with {limit}, but its value is {type_name(value)}{hint}"
         raise MessageError(text, code="M353", place=name)
-    if isinstance(value, str) and _LOCAL_DATE.fullmatch(value) and _ISO_DATE.fullmatch(limit):
+    if isinstance(value, str) and _LOCAL_DATE.fullmatch(value) and _ISO_DATE.fullmatch(limit.value):
         text = f"{name} is compared with {limit}, but its value is not written as year-month-day"
         raise MessageError(f"{text}; write {name} = 'date(...)'", code="M353", place=name)
-    return value, limit
+    return value, limit.value
 
 
 class Condition(Struct, frozen=True):
@@ -63,6 +67,8 @@ class Condition(Struct, frozen=True):
     negated: bool = False
     low: Bound | None = None
     high: Bound | None = None
+    code_length: int = 0
+    """In a column of texts, `01000-09999` has only codes of five digits. 0 stands for any length."""
 
     @property
     def is_range(self) -> bool:
@@ -74,14 +80,20 @@ class Condition(Struct, frozen=True):
         """Whether every value meets the condition."""
         return not self.values and not self.is_range
 
+    @property
+    def padded_to(self) -> int:
+        """The number of digits of a range that begins with leading zeros; else 0."""
+        return self.low.padded_to if self.low else 0
+
     def holds(self, value: Any, name: str, order_keys: OrderKeys = as_written) -> bool:
         """Whether a value meets the condition. Raises MessageError when its type cannot be compared."""
         if self.is_range:
             if value is NO_VALUE:
                 return False
-            if self.values and isinstance(value, str) and not _NUMBER_TEXT.fullmatch(value):
+            if self.values and is_label(value):
                 return value.strip() in self.values
-            return _is_between(value, self.low, self.high, name, order_keys)
+            is_between = _is_between(value, self.low, self.high, name, order_keys)
+            return is_between and not has_other_length(value, self.code_length)
         return not self.values or (normalize(value) in self.values) is not self.negated
 
     def covers(self, other: Condition) -> bool:
@@ -90,9 +102,37 @@ class Condition(Struct, frozen=True):
             return True
         if other.is_empty or self.negated or other.negated:
             return False
-        if other.values:
-            return not other.is_range and other.values <= self.values
-        return self.is_range and _bound_covers(other.low, self.low, 1) and _bound_covers(other.high, self.high, -1)
+        if not other.is_range:
+            return other.values <= self.values or self._covers_numbers(other.values)
+        if not self.is_range or self.code_length not in (0, other.code_length):
+            return False
+        if self.may_be_one_code and other.may_be_one_code:
+            return False
+        return _bound_covers(other.low, self.low, 1) and _bound_covers(other.high, self.high, -1)
+
+    def _covers_numbers(self, values: Collection[Any]) -> bool:
+        """Whether a cell lists only numbers, and all lie in this range. It has each of them as a text too."""
+        numbers = [Bound(value, True) for value in values if type(value) is Decimal]
+        if not self.is_range or 2 * len(numbers) != len(values):
+            return False
+        if any(has_other_length(value, self.code_length) for value in values):
+            return False
+        return all(_bound_covers(number, self.low, 1) and _bound_covers(number, self.high, -1) for number in numbers)
+
+    @property
+    def may_be_one_code(self) -> bool:
+        """The Polish postcode `00-950` is written like a range."""
+        return bool(self.values) and self.is_range and 1 < len(str(self.low)) < len(str(self.high))
+
+
+def is_label(value: Any) -> bool:
+    """Whether a value meets the cell `100-500` only by being written like it."""
+    return isinstance(value, str) and not _NUMBER_TEXT.fullmatch(value)
+
+
+def has_other_length(value: Any, length: int) -> bool:
+    """Whether a length is given, and the value is a text of more or fewer digits. A number has no length."""
+    return length > 0 and isinstance(value, str) and value.strip().isdecimal() and len(value.strip()) != length
 
 
 def normalize(value: Any) -> Any:
@@ -107,7 +147,7 @@ def _is_between(value: Any, low: Bound | None, high: Bound | None, name: str, or
         if end is None:
             continue
         are_numbers = type(end.value) is Decimal and type(value) in (int, Decimal)
-        one, limit = (value, end.value) if are_numbers else order_keys(value, end.value, name)
+        one, limit = (value, end.value) if are_numbers else order_keys(value, end, name)
         if one == "":
             return False
         order = (one > limit) - (one < limit)
@@ -133,6 +173,8 @@ class Rule(Struct, frozen=True):
     gives: Mapping[str, Any]
     line: int
     text: str = ""
+    number: int = 0
+    """The number that users see. Rows count from 1, without the header and blank lines."""
 
 
 class Decision(Struct, frozen=True):
@@ -159,131 +201,3 @@ class Decision(Struct, frozen=True):
             return self
         rules = (replace(rule, gives=dict(zip(columns, rule.gives.values(), strict=True))) for rule in self.rules)
         return replace(self, header=header, rules=tuple(rules))
-
-
-ActiveRule = tuple[Rule, tuple[tuple[int, Condition], ...]]
-"""A rule with its conditions that are not empty, each with its column."""
-
-
-class RuleIndex:
-    """Finds the matching rules of a decision table.
-
-    The column that lists values in most rows (a country, a partner) is the index: only the rules for the message's own
-    value are tested, so that a thousand rules cost as much as ten.
-    """
-
-    def __init__(self, decision: Decision, order_keys: OrderKeys = as_written) -> None:
-        self._order_keys = order_keys
-        self._names = tuple(decision.when)
-        self._index_column = _choose_index_column(decision)
-        self._unindexed: list[ActiveRule] = []
-        self._by_value: dict[Any, list[ActiveRule]] = {}
-        for rule in decision.rules:
-            active = (
-                rule,
-                tuple(
-                    (column, condition) for column, condition in enumerate(rule.conditions) if not condition.is_empty
-                ),
-            )
-            if _lists_values(rule.conditions[self._index_column]):
-                for value in rule.conditions[self._index_column].values:
-                    self._by_value.setdefault(value, []).append(active)
-            else:
-                self._unindexed.append(active)
-
-    def matching_rules(self, values: Sequence[Any]) -> Iterator[Rule]:
-        """The rules whose conditions all hold, in the order of the file. `values` are the results of the `when`
-        expressions. Raises MessageError."""
-        return self.match([normalize(value) for value in values], values)
-
-    def match(self, normalized: Sequence[Any], values: Sequence[Any]) -> Iterator[Rule]:
-        """Like `matching_rules`. Cells that list values get the `normalized` ones, and ranges get the `values`."""
-        indexed, others = self._by_value.get(normalized[self._index_column], []), self._unindexed
-        for rule, conditions in _merge_in_order(indexed, others) if indexed and others else indexed or others:
-            for column, test in conditions:
-                if test.values and test.low is None:
-                    if (normalized[column] in test.values) is test.negated:
-                        break
-                elif not test.holds(values[column], self._names[column], self._order_keys):
-                    break
-            else:
-                yield rule
-
-
-def _merge_in_order(indexed: Sequence[ActiveRule], others: Sequence[ActiveRule]) -> Iterator[ActiveRule]:
-    """Both lists in the order of the file."""
-    index = 0
-    for active in indexed:
-        while index < len(others) and others[index][0].line < active[0].line:
-            yield others[index]
-            index += 1
-        yield active
-    yield from others[index:]
-
-
-def _lists_values(condition: Condition) -> bool:
-    return bool(condition.values) and not condition.negated and not condition.is_range
-
-
-def _choose_index_column(decision: Decision) -> int:
-    """The column that lists values in most rows."""
-    counts = [
-        sum(_lists_values(rule.conditions[column]) for rule in decision.rules) for column in range(len(decision.when))
-    ]
-    return counts.index(max(counts))
-
-
-def find_unreachable(rules: Sequence[Rule]) -> Iterator[tuple[Rule, Rule]]:
-    """Rules that can never apply, each with the earlier rule that covers it."""
-    for index, rule in enumerate(rules):
-        earlier = next((other for other in rules[:index] if _all_covered(rule.conditions, other.conditions)), None)
-        if earlier is not None:
-            yield rule, earlier
-
-
-def _all_covered(conditions: Sequence[Condition], covering: Sequence[Condition]) -> bool:
-    return all(one.covers(other) for one, other in zip(covering, conditions, strict=True))
-
-
-def find_gaps(rules: Sequence[Rule]) -> Iterator[tuple[Rule, int, str]]:
-    """Gaps between the ranges of rules that are the same otherwise: the rule after the gap, its column, and the values
-    that no rule covers."""
-    for column in range(len(rules[0].conditions) if rules else 0):
-        similar: dict[Any, list[Rule]] = {}
-        for rule in rules:
-            test = rule.conditions[column]
-            if test.is_range:
-                kind = type_name((test.low or test.high or _EMPTY_BOUND).value)
-                similar.setdefault((kind, *rule.conditions[:column], *rule.conditions[column + 1 :]), []).append(rule)
-        for others in similar.values():
-            for rule, gap in _gaps_between(others, column):
-                conditions = (*rule.conditions[:column], gap, *rule.conditions[column + 1 :])
-                if not any(_all_covered(conditions, other.conditions) for other in rules):
-                    yield rule, column, _format_gap(gap)
-
-
-def _gaps_between(rules: Sequence[Rule], column: int) -> Iterator[tuple[Rule, Condition]]:
-    """The gaps between the ranges of these rules, the lowest first, each with the rule after it."""
-    ordered = sorted(rules, key=lambda rule: _sort_key(rule.conditions[column].low))
-    end = ordered[0].conditions[column].high
-    for rule in ordered[1:]:
-        low, high = rule.conditions[column].low, rule.conditions[column].high
-        if end is None:
-            return
-        if low is not None and (end.value, end.included) < (low.value, not low.included):
-            yield rule, Condition(low=Bound(end.value, not end.included), high=Bound(low.value, not low.included))
-        if high is None or (high.value, high.included) > (end.value, end.included):
-            end = high
-
-
-def _sort_key(low: Bound | None) -> tuple[Any, ...]:
-    return (0,) if low is None else (1, low.value, not low.included)
-
-
-def _format_gap(gap: Condition) -> str:
-    """`100`, or `>= 100 < 200`."""
-    assert gap.low is not None and gap.high is not None
-    if gap.low.value == gap.high.value:
-        return str(gap.low.value)
-    ends = ((">", gap.low), ("<", gap.high))
-    return " ".join(f"{mark}{'=' if end.included else ''} {end.value}" for mark, end in ends)

@@ -14,7 +14,17 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from esb.config.tables.csv_cells import cell_number
-from esb.config.tables.decision import NO_VALUE, Condition, Decision, Rule, RuleIndex, as_written, normalize
+from esb.config.tables.decision import (
+    NO_VALUE,
+    Bound,
+    Condition,
+    Decision,
+    Rule,
+    as_written,
+    has_other_length,
+    normalize,
+)
+from esb.config.tables.rule_index import RuleIndex
 from esb.errors import ExpressionError, MessageError
 from esb.message.config_format import ConfigFormat
 from esb.message.days import day_in
@@ -100,11 +110,11 @@ class Column:
         return listed
 
 
-def _by_readings(zone: tzinfo, value: Any, limit: Any, name: str) -> Sequence[Any]:
+def _by_readings(zone: tzinfo, value: Any, limit: Bound, name: str) -> Sequence[Any]:
     """The `OrderKeys` of format 2: a limit is compared as `<` compares it."""
-    if isinstance(value, str) and is_limit_of_letters(limit):
-        return value.strip(), limit
-    pair = (value, limit)
+    if isinstance(value, str) and is_limit_of_letters(limit.value):
+        return value.strip(), limit.value
+    pair = (value, limit.value)
     try:
         keys = order_keys(pair, zone, name)
     except ExpressionError as error:
@@ -138,6 +148,11 @@ class RuleFinder:
         self._format = format
         self._names = tuple(decision.when)
         self._text_columns = decision.text_columns
+        self._padded_columns = [
+            at
+            for at, name in enumerate(self._names)
+            if name not in decision.text_columns and any(rule.conditions[at].padded_to for rule in rules)
+        ]
         self._place = f"decision.{decision.name}"
         self._compared_rules = 1 if decision.match == "first" else None
         self._columns = [Column([rule.conditions[at] for rule in rules], zone) for at in range(len(decision.when))]
@@ -172,7 +187,18 @@ class RuleFinder:
                 read.append(column.read(DeclaredText(value) if is_text else value, mark))
             except ExpressionError as error:
                 raise MessageError(f"{name}: {error}", code="M353", place=name) from None
-        return self._index.match(*zip(*read, strict=True))
+        rules = self._index.match(*zip(*read, strict=True))
+        return self._noting_lengths(rules, values) if self._padded_columns else rules
+
+    def _noting_lengths(self, rules: Iterator[Rule], values: Sequence[Any]) -> Iterator[Rule]:
+        """Without a type, "1067" may have lost its zero, or be the postcode of another country."""
+        for rule in rules:
+            for at in self._padded_columns:
+                if rule.conditions[at].high and has_other_length(values[at], rule.conditions[at].padded_to):
+                    meaning = "a string matches a range of codes of another length, such as 1067 in 01000-09999"
+                    remedy = f'write types = {{ {self._names[at]} = "text" }}, or int(x) in when'
+                    note_guess(meaning, remedy, is_information=True)
+            yield rule
 
     def _lines(self, match: Callable[[], Iterator[Rule]]) -> list[int] | None:
         """The lines of the rules that apply; None for a refusal."""

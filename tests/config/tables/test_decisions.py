@@ -13,7 +13,7 @@ from support.small_configs import find_problems
 
 from esb.config.loader import load
 from esb.config.tables.condition_parser import parse_condition
-from esb.config.tables.decision import RuleIndex
+from esb.config.tables.rule_index import RuleIndex
 from esb.errors import MessageError
 from esb.plugin.registry import load_plugins
 

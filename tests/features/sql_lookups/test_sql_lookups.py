@@ -164,7 +164,7 @@ async def test_rows_that_the_lookup_cannot_use_change_nothing(folder: Path) -> N
         before = (folder / "lookups" / "products.sql.csv").read_bytes()
         sells(folder, BOLT, BOLT)
         await until(lambda: lookup_problem(bus))
-        assert 'the key "A-1" is already in line' in lookup_problem(bus)
+        assert 'the key "A-1" is already in row' in lookup_problem(bus)
         assert (folder / "lookups" / "products.sql.csv").read_bytes() == before
         assert {file.name for file in (folder / "lookups").iterdir()} == {"products.sql.csv", "products.origin.sql.csv"}
 

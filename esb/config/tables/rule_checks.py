@@ -1,0 +1,90 @@
+"""Finds the rules of a table that never match, and the values that no rule covers. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from decimal import Decimal
+from typing import Any
+
+from msgspec.structs import replace
+
+from esb.config.tables.decision import Bound, Condition, Rule
+from esb.config.tables.rule_index import ColumnIndex, limit_type, positions_in
+
+
+def find_unreachable(rules: Sequence[Rule]) -> Iterator[tuple[Rule, Rule]]:
+    """Rules that can never apply, each with the first earlier rule that covers it."""
+    columns = [ColumnIndex(cells) for cells in zip(*(rule.conditions for rule in rules), strict=True)]
+    for position, rule in enumerate(rules):
+        earlier = (1 << position) - 1
+        for column, condition in zip(columns, rule.conditions, strict=True):
+            earlier &= column.may_cover(condition)
+        for above in positions_in(earlier):
+            if _all_covered(rule.conditions, rules[above].conditions):
+                yield rule, rules[above]
+                break
+
+
+def _all_covered(conditions: Sequence[Condition], covering: Sequence[Condition]) -> bool:
+    return all(one.covers(other) for one, other in zip(covering, conditions, strict=True))
+
+
+def find_gaps(rules: Sequence[Rule]) -> Iterator[tuple[Rule, int, str]]:
+    """Gaps between the ranges of rules that are the same otherwise: the rule after the gap, its column, and the values
+    that no rule covers."""
+    for column in range(len(rules[0].conditions) if rules else 0):
+        cells = [rule.conditions[column] for rule in rules]
+        has_codes = any(cell.padded_to or cell.code_length for cell in cells)
+        similar: dict[Any, list[Rule]] = {}
+        for rule in rules:
+            test = rule.conditions[column]
+            if test.is_range:
+                kind = (limit_type(test), test.code_length)
+                similar.setdefault((kind, *rule.conditions[:column], *rule.conditions[column + 1 :]), []).append(rule)
+        for others in similar.values():
+            for rule, gap in _gaps_between(others, column):
+                if has_codes and _is_between_neighbours(gap):
+                    continue
+                conditions = (*rule.conditions[:column], gap, *rule.conditions[column + 1 :])
+                if not any(_all_covered(conditions, other.conditions) for other in rules):
+                    yield rule, column, _format_gap(gap)
+
+
+def _gaps_between(rules: Sequence[Rule], column: int) -> Iterator[tuple[Rule, Condition]]:
+    """The gaps between the ranges of these rules, the lowest first, each with the rule after it."""
+    ordered = sorted(rules, key=lambda rule: _sort_key(rule.conditions[column].low))
+    end = ordered[0].conditions[column].high
+    for rule in ordered[1:]:
+        low, high = rule.conditions[column].low, rule.conditions[column].high
+        if end is None:
+            return
+        if low is not None and (end.value, end.included) < (low.value, not low.included):
+            code_length = rule.conditions[column].code_length
+            yield rule, Condition(low=_inverted(end), high=_inverted(low), code_length=code_length)
+        if high is None or (high.value, high.included) > (end.value, end.included):
+            end = high
+
+
+def _inverted(end: Bound) -> Bound:
+    return replace(end, included=not end.included)
+
+
+def _sort_key(low: Bound | None) -> tuple[Any, ...]:
+    return (0,) if low is None else (1, low.value, not low.included)
+
+
+def _format_gap(gap: Condition) -> str:
+    """`100`, or `>= 100 < 200`."""
+    assert gap.low is not None and gap.high is not None
+    if gap.low.value == gap.high.value:
+        return str(gap.low)
+    ends = ((">", gap.low), ("<", gap.high))
+    return " ".join(f"{mark}{'=' if end.included else ''} {end}" for mark, end in ends)
+
+
+def _is_between_neighbours(gap: Condition) -> bool:
+    """Whether a gap has no whole number, like that between 01999 and 02000."""
+    assert gap.low is not None and gap.high is not None
+    if gap.low.included or gap.high.included or limit_type(gap) is not Decimal:
+        return False
+    return bool(gap.high.value - gap.low.value == 1)

@@ -1,0 +1,214 @@
+"""Finds the rules of a table that match, without testing the others. Pure.
+
+Each column gives the rows that a value may meet. Only the rows that all columns give are tested, so that thousands of
+rules cost about as much as ten. A column may give too many rows, but never too few.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import date
+from decimal import Decimal
+from typing import Any, Final
+
+from esb.config.tables.decision import (
+    NO_VALUE,
+    Bound,
+    Condition,
+    Decision,
+    OrderKeys,
+    Rule,
+    as_written,
+    is_label,
+    normalize,
+)
+from esb.errors import MessageError
+from esb.message.readings import read_day
+
+Rows = int
+"""A set of rows. The lowest bit stands for the first row."""
+Point = tuple[Any, int]
+"""A value, and -1, 0 or 1 for the place just below it, at it or just above it."""
+
+MAX_LIMIT_BITS: Final = 100_000_000
+"""The memory for the lower or the upper limits of a column. Beyond it, neighbouring limits share a set of rows."""
+_MAX_RARE_ROWS: Final = 8
+"""The set of so few rows is built on demand: a set for each of 100,000 keys would take too much memory."""
+_ANY_NUMBER: Final = Bound(Decimal(0), True)
+
+
+def positions_in(rows: Rows) -> Iterator[int]:
+    """The positions of the rows, in the order of the file."""
+    while rows:
+        first = rows & -rows
+        yield first.bit_length() - 1
+        rows ^= first
+
+
+def limit_type(condition: Condition) -> type | None:
+    """Decimal or str for a range; else None."""
+    end = condition.low or condition.high
+    return None if end is None else type(end.value)
+
+
+def _rows_at(positions: Iterable[int]) -> Rows:
+    rows = 0
+    for position in positions:
+        rows |= 1 << position
+    return rows
+
+
+def _is_day(limit: str) -> bool:
+    day = read_day(limit)
+    return type(day) is date and day.isoformat() == limit
+
+
+class _Limits:
+    """The points at which the ranges of a column begin, or those at which they have ended."""
+
+    def __init__(self, positions: dict[Point, list[int]], row_count: int) -> None:
+        self._points = sorted(positions)
+        self._step = 1 + len(positions) * row_count // MAX_LIMIT_BITS
+        self._passed = [0]
+        for start in range(0, len(positions), self._step):
+            points = self._points[start : start + self._step]
+            self._passed.append(self._passed[-1] | _rows_at(at for point in points for at in positions[point]))
+        self.rows = self._passed[-1]
+
+    def certainly_passed(self, point: Point) -> Rows:
+        return self._passed[bisect_right(self._points, point) // self._step]
+
+    def possibly_passed(self, point: Point) -> Rows:
+        return self._passed[(bisect_right(self._points, point) + self._step - 1) // self._step]
+
+
+class _Ranges:
+    """The ranges of a column whose limits have one type."""
+
+    def __init__(self, cells: Sequence[Condition], kind: type) -> None:
+        starts: dict[Point, list[int]] = defaultdict(list)
+        ends: dict[Point, list[int]] = defaultdict(list)
+        for position, cell in enumerate(cells):
+            if cell.low and type(cell.low.value) is kind:
+                starts[cell.low.value, 0 if cell.low.included else 1].append(position)
+            if cell.high and type(cell.high.value) is kind:
+                ends[cell.high.value, 1 if cell.high.included else 0].append(position)
+        self._starts = _Limits(starts, len(cells))
+        self._ends = _Limits(ends, len(cells))
+        self.rows = self._starts.rows | self._ends.rows
+        self._without_start = self.rows ^ self._starts.rows
+        self.are_days = kind is str and all(_is_day(limit) for limit, _ in (*starts, *ends))
+
+    def containing(self, value: Any) -> Rows:
+        return self.spanning((value, 0), (value, 0))
+
+    def spanning(self, first: Point | None, last: Point | None) -> Rows:
+        """The ranges that may contain both points. None stands for an open end."""
+        begun = self._starts.possibly_passed(first) if first else 0
+        ended = self._ends.certainly_passed(last) if last else self._ends.rows
+        return (begun | self._without_start) & ~ended
+
+
+class ColumnIndex:
+    """The cells of one column of conditions, by the values that they list and by their limits."""
+
+    def __init__(self, cells: Sequence[Condition]) -> None:
+        self._empty = _rows_at(at for at, cell in enumerate(cells) if cell.is_empty)
+        self._negated = _rows_at(at for at, cell in enumerate(cells) if cell.negated)
+        self._comparisons = _rows_at(at for at, cell in enumerate(cells) if cell.is_range and not cell.values)
+        self._codes = _rows_at(at for at, cell in enumerate(cells) if cell.may_be_one_code)
+        self._numbers = _Ranges(cells, Decimal)
+        self._texts = _Ranges(cells, str)
+        self._ranges = self._numbers.rows | self._texts.rows
+        self._positions: dict[Any, list[int]] = {}
+        for position, cell in enumerate(cells):
+            for value in cell.values:
+                self._positions.setdefault(value, []).append(position)
+        self._frequent = {
+            value: _rows_at(positions)
+            for value, positions in self._positions.items()
+            if len(positions) > _MAX_RARE_ROWS
+        }
+
+    def may_match(self, normalized: Any, value: Any, order_keys: OrderKeys) -> Rows:
+        """The rows that a value may meet, and those that cannot be compared with it."""
+        rows = self._empty | (self._negated ^ self._listing(normalized))
+        if not self._ranges or value is NO_VALUE:
+            return rows
+        return rows | self._ranges_for(value, order_keys)
+
+    def may_cover(self, cell: Condition) -> Rows:
+        """The rows that may cover a cell of this column."""
+        if cell.is_empty:
+            return self._empty
+        if cell.is_range:
+            first = (cell.low.value, 0 if cell.low.included else 1) if cell.low else None
+            last = (cell.high.value, 0 if cell.high.included else -1) if cell.high else None
+            ranges = self._numbers if limit_type(cell) is Decimal else self._texts
+            rows = self._empty | ranges.spanning(first, last)
+            return (rows & ~self._codes) | self._listing(min(cell.values, key=str)) if cell.may_be_one_code else rows
+        listing = -1  # all rows
+        containing = 0
+        for value in cell.values:
+            listing &= self._listing(value)
+            if type(value) is Decimal:
+                containing = self._numbers.containing(value)
+        return self._empty | listing | containing
+
+    def _listing(self, value: Any) -> Rows:
+        return self._frequent.get(value) or _rows_at(self._positions.get(value, ()))
+
+    def _ranges_for(self, value: Any, order_keys: OrderKeys) -> Rows:
+        if is_label(value):
+            return self._comparisons | self._listing(value.strip())
+        if type(value) is date and self._texts.are_days:
+            return self._texts.containing(value.isoformat()) | self._numbers.rows
+        number = _as_number(value, order_keys)
+        return self._ranges if number is None else self._numbers.containing(number) | self._texts.rows
+
+
+def _as_number(value: Any, order_keys: OrderKeys) -> Decimal | None:
+    """The number that limits are compared with, if the value has one."""
+    if isinstance(value, (str, float)):
+        try:
+            value = order_keys(value, _ANY_NUMBER, "")[0]
+        except MessageError:
+            return None
+    if type(value) not in (int, float, Decimal):
+        return None
+    number = Decimal(value)
+    return number if number.is_finite() else None
+
+
+class RuleIndex:
+    """Finds the matching rules of a decision table."""
+
+    def __init__(self, decision: Decision, order_keys: OrderKeys = as_written) -> None:
+        self._order_keys = order_keys
+        self._names = tuple(decision.when)
+        self._rules = decision.rules
+        self._all_rows = (1 << len(self._rules)) - 1
+        self._columns = [ColumnIndex([rule.conditions[at] for rule in self._rules]) for at in range(len(self._names))]
+
+    def matching_rules(self, values: Sequence[Any]) -> Iterator[Rule]:
+        """The rules whose conditions all hold, in the order of the file. `values` are the results of the `when`
+        expressions. Raises MessageError."""
+        return self.match([normalize(value) for value in values], values)
+
+    def match(self, normalized: Sequence[Any], values: Sequence[Any]) -> Iterator[Rule]:
+        """Like `matching_rules`. Cells that list values get the `normalized` ones, and ranges get the `values`."""
+        rows = self._all_rows
+        for at, column in enumerate(self._columns):
+            rows &= column.may_match(normalized[at], values[at], self._order_keys)
+        for position in positions_in(rows):
+            rule = self._rules[position]
+            for at, test in enumerate(rule.conditions):
+                if test.is_range:
+                    if not test.holds(values[at], self._names[at], self._order_keys):
+                        break
+                elif test.values and (normalized[at] in test.values) is test.negated:
+                    break
+            else:
+                yield rule

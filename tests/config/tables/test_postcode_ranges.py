@@ -1,0 +1,101 @@
+"""Ranges of codes keep their leading zeros, and warnings name rows by the numbers of the web UI."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from openpyxl import Workbook
+from support.small_configs import find_problems
+
+from esb.config.loader import load
+from esb.config.tables.rule_finder import RuleFinder
+from esb.errors import MessageError
+from esb.message.config_format import ConfigFormat
+from esb.message.guesses import LISTENER, Guess
+from esb.plugin.registry import load_plugins
+
+REGISTRY = load_plugins()
+CONFIG = """esb = 2
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[route.orders]
+from = { memory = "in" }
+do = [{ read = "json" }, { decide = "depots", into = "body.depot" }, { write = "json" }]
+to = ["erp"]
+[decision.depots]
+when = { postcode = 'body.zip' }
+"""
+TEXT = 'types = { postcode = "text" }'
+NEVER = "this row never matches: row {} matches the same messages first"
+
+
+def write_table(folder: Path, cells: list[str], types: str = "", suffix: str = "csv") -> Path:
+    """An empty cell gives a blank line. Each other row has a cell of two lines."""
+    rows = [["postcode", "depot"], *([cell, "two\nlines"] if cell else [] for cell in cells)]
+    path = folder / "lookups" / f"depots.{suffix}"
+    path.parent.mkdir()
+    if suffix == "csv":
+        path.write_text("\n".join(",".join(f'"{cell}"' for cell in row) for row in rows))
+    else:
+        book = Workbook()
+        for row in rows:
+            book.worksheets[0].append(row)
+        book.save(path)
+    (folder / "routes.toml").write_text(f'{CONFIG}csv = "{path.name}"\n{types}')
+    return folder / "routes.toml"
+
+
+def open_finder(file: Path) -> RuleFinder:
+    return RuleFinder(load(file, REGISTRY).decisions["depots"], ConfigFormat(2))
+
+
+@pytest.mark.parametrize("suffix", ["csv", "xlsx"])
+@pytest.mark.parametrize("cell", ["01000-09999", "01000..09999", ">= 01000 < 10000"])
+def test_a_text_matches_the_range_with_its_number_of_digits(cell: str, suffix: str, tmp_path: Path) -> None:
+    finder = open_finder(write_table(tmp_path, [cell, "", "1000-9999"], TEXT, suffix))
+    expected = {"01067": [1], " 09999 ": [1], "1067": [2], 1067: [1, 2], "00999": [], "10000": [], "": []}
+    assert {value: [rule.number for rule in finder.matching_rules([value])] for value in expected} == expected
+
+
+@pytest.mark.parametrize(("value", "notices"), [("01067", []), (1067, []), ("1067", [True])])
+def test_without_a_type_another_length_matches_with_information(
+    value: Any, notices: list[bool], tmp_path: Path
+) -> None:
+    finder = open_finder(write_table(tmp_path, ["01000-09999"]))
+    guesses: list[Guess] = []
+    token = LISTENER.set(guesses.append)
+    try:
+        assert list(finder.matching_rules([value]))
+    finally:
+        LISTENER.reset(token)
+    assert [guess.is_information for guess in guesses] == notices
+
+
+def test_a_refusal_names_the_limit_with_its_zeros(tmp_path: Path) -> None:
+    with pytest.raises(MessageError, match="compared with 01000"):
+        list(open_finder(write_table(tmp_path, ["01000..09999"])).matching_rules(["unknown"]))
+
+
+@pytest.mark.parametrize("suffix", ["csv", "xlsx"])
+@pytest.mark.parametrize(
+    ("cells", "types", "warnings"),
+    [
+        (["01000-01999", "02000-09999", "10000-19999", "20000-29999"], "", []),
+        (["01000-01999", "03000-03999"], "", ["no row covers postcode > 01999 < 03000"]),
+        (["1-5", "6-9"], "", ["no row covers postcode > 5 < 6"]),
+        (["10000-19999", "", "01000-09999", "02000-02999", "01067"], "", [NEVER.format(2)] * 2),
+        (["01000-09999", "1000-9999"], "", [NEVER.format(1)]),
+        (["01000-09999", "1067", "1000-9999"], TEXT, []),
+        (["00-950", "01-234"], "", []),
+        ([f"{area:03}00-{area:03}99" for area in range(600)] + ["01067"], "", [NEVER.format(11)]),
+    ],
+)
+def test_warnings_keep_zeros_and_count_rows(
+    cells: list[str], types: str, warnings: list[str], suffix: str, tmp_path: Path
+) -> None:
+    problems = find_problems(write_table(tmp_path, cells, types, suffix), REGISTRY)
+    assert [problem.message for problem in problems] == warnings
