@@ -10,7 +10,7 @@ from typing import Final, Literal, NamedTuple, Protocol, Self, TypeVar
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, RecipientSpec, RouteSpec, StepSpec, TargetSpec
+from esb.config.model import CaseSpec, Config, RecipientSpec, RouteSpec, StepSpec, TargetSpec
 from esb.plugin.effects import StepEffect
 
 Link = Literal["to", "copy", "request", "member", "question"]
@@ -124,6 +124,21 @@ def steps_after_do(route: RouteSpec, targets: Targets) -> list[StepSpec]:
     for to in route.recipients:
         steps += to.do + _steps_of_target(to.name, targets)
     return steps
+
+
+def with_distinct_rows(route: RouteSpec) -> RouteSpec:
+    """The route with one row of its table with `when` for each destination.
+
+    It has all ways, for checks. It cannot route, since its cases no longer fit the rules."""
+    if route.decision is None:
+        return route
+    row_count = len(route.decision.rules)
+    first_rows: dict[object, CaseSpec] = {}
+    for case in route.cases[:row_count]:
+        maps = tuple([step.effect.map for step in case.do])
+        recipients = tuple([to.name for to in case.to])
+        first_rows.setdefault((maps, recipients), case)
+    return replace(route, cases=(*first_rows.values(), *route.cases[row_count:]))
 
 
 def steps_of_routes(config: Config) -> list[StepSpec]:

@@ -71,7 +71,7 @@ from esb.config.toml import keys
 from esb.config.toml.date_formats import check_date_format
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.toml.structs import fields_of
-from esb.config.ways import OUTSIDE_TO, receivers_of, steps_of, steps_of_routes
+from esb.config.ways import OUTSIDE_TO, receivers_of, steps_of, steps_of_routes, with_distinct_rows
 from esb.errors import OptionError, Problem
 from esb.expressions.secret_references import REFERENCE
 from esb.expressions.syntax_tree import Constant
@@ -178,6 +178,8 @@ class Linter:
         diagnostics: Diagnostics,
         context: ParseContext,
     ) -> None:
+        routes = {name: with_distinct_rows(route) for name, route in config.routes.items()}
+        config = replace(config, routes=routes)
         self._config = config
         self._diagnostics = diagnostics
         self._context = context

@@ -105,8 +105,8 @@ class _Flow:
         self._has_split = self._is_whole = find_split(route) is not None
         known = self._follow(route.do, initial)
         self._send(route.to, known)
-        for place, text in route.conditions.items():
-            self._read(text, place, known)
+        for place, condition in route.conditions.items():
+            self._read(condition, place, known)
         for case in route.cases:
             self._send(case.to, self._follow(case.do, known))
 

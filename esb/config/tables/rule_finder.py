@@ -141,7 +141,7 @@ def _read_in_format_1(value: Any) -> Any:
 class RuleFinder:
     """Finds the matching rules of a decision table by the rules of a format. `zone` gives a timestamp its day."""
 
-    def __init__(self, decision: Decision, format: ConfigFormat, zone: tzinfo = UTC) -> None:
+    def __init__(self, decision: Decision, format: ConfigFormat, zone: tzinfo = UTC, section: str = "decision") -> None:
         rules = tuple(
             replace(rule, conditions=tuple(map(_without_padded_numbers, rule.conditions))) for rule in decision.rules
         )
@@ -153,7 +153,7 @@ class RuleFinder:
             for at, name in enumerate(self._names)
             if name not in decision.text_columns and any(rule.conditions[at].padded_to for rule in rules)
         ]
-        self._place = f"decision.{decision.name}"
+        self._place = f"{section}.{decision.name}"
         self._compared_rules = 1 if decision.match == "first" else None
         self._columns = [Column([rule.conditions[at] for rule in rules], zone) for at in range(len(decision.when))]
         self._index = RuleIndex(replace(decision, rules=rules), partial(_by_readings, zone))

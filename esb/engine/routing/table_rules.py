@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import islice
 from typing import Any
 
@@ -76,11 +77,11 @@ class RuleCases:
         self._index_by_line = {rule.line: index for index, rule in enumerate(decision.rules)}
         self._otherwise = tuple(range(len(decision.rules), len(route.cases)))
         self._usual = [Choice((index,), usual=True) for index in range(len(route.cases))]
-        self._needed_by = dict(_find_needed_columns(decision))
+        self._needed_columns = list(_find_needed_columns(decision))
         self._finders_without: dict[tuple[int, ...], RuleFinder] = {}
 
     def _build_finder(self, decision: Decision) -> RuleFinder:
-        return RuleFinder(decision, self._environment.format, self._environment.zone)
+        return RuleFinder(decision, self._environment.format, self._environment.zone, section="route")
 
     def choose(self, scope: MessageScope) -> Choice:
         """Finds the first row that matches. Raises MessageError."""
@@ -100,14 +101,15 @@ class RuleCases:
             values = [self._evaluate(program, scope) for program in self.programs]
         except MissingField as error:  # a key that a lookup lacks
             return Choice(self._otherwise, ((0, error),))
-        empty = tuple([column for column in self._needed_by if has_no_value(values[column])])
-        if empty and self.is_strict:
-            for index, column in self._find_undecided(values, empty, scope, limit):
-                return Choice((), self._missing(index, column), lacks=self.programs[column].text)
+        missing = self._find_undecided(values, scope, limit) if self.is_strict else ()
+        if missing:
+            _, lack = missing[0]
+            return Choice((), missing, lacks=str(lack.place))
         rules = islice(self._rules.matching(values, scope), limit)
         rows = tuple([self._index_by_line[rule.line] for rule in rules])
-        if empty and not rows:
-            return Choice(self._otherwise, self._missing(self._needed_by[empty[0]], empty[0]))
+        if not rows:
+            with suppress(MessageError):  # the search only explains the miss
+                return Choice(self._otherwise, self._find_undecided(values, scope, limit))
         cases = rows or self._otherwise
         return self._usual[cases[0]] if len(cases) == 1 else Choice(cases)
 
@@ -123,30 +125,30 @@ class RuleCases:
                     check_missing(error, scope, program.tree)
         return operand_text(value)
 
-    def _missing(self, index: int, column: int) -> tuple[tuple[int, MissingField]]:
-        text = self.programs[column].text
-        return ((index, MissingField(f"{text} has no value", place=text)),)
-
     def _find_undecided(
-        self, values: Sequence[Any], empty: tuple[int, ...], scope: MessageScope, limit: int | None
-    ) -> Iterator[tuple[int, int]]:
-        """The rows that could apply if the columns `empty` had values, each with such a column that it tests."""
+        self, values: Sequence[Any], scope: MessageScope, limit: int | None
+    ) -> tuple[tuple[int, MissingField], ...]:
+        """The first row that could apply if no value were missing, as in `Choice.missing`."""
+        empty = tuple([column for column in self._needed_columns if has_no_value(values[column])])
+        if not empty:
+            return ()
         if empty not in self._finders_without:
             self._finders_without[empty] = self._build_finder(_without_conditions(self._decision, empty))
         rules = self._finders_without[empty].matching_rules(values, scope.key_mark, scope.typed_from)
         for rule in islice(rules, limit):
             index = self._index_by_line[rule.line]
             conditions = self._decision.rules[index].conditions
-            yield from ((index, column) for column in empty if not conditions[column].is_empty)
+            fields = [str(self.programs[column].text) for column in empty if not conditions[column].is_empty]
+            if fields:
+                return ((index, MissingField(f"{fields[0]} has no value", place=fields[0])),)
+        return ()
 
 
-def _find_needed_columns(decision: Decision) -> Iterator[tuple[int, int]]:
-    """The columns that need a value, each with the first row that tests it. One with a cell `(empty)` needs none."""
+def _find_needed_columns(decision: Decision) -> Iterator[int]:
+    """The columns that need a value. One with a cell `(empty)` provides for messages without."""
     for column in range(len(decision.when)):
-        conditions = [rule.conditions[column] for rule in decision.rules]
-        testing = [index for index, condition in enumerate(conditions) if not condition.is_empty]
-        if testing and not any("" in condition.values for condition in conditions):
-            yield column, testing[0]
+        if not any("" in rule.conditions[column].values for rule in decision.rules):
+            yield column
 
 
 def _without_conditions(decision: Decision, columns: Sequence[int]) -> Decision:
