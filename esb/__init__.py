@@ -107,6 +107,7 @@ __all__ = [
     "Invalid",
     "Key",
     "Keys",
+    "KnownHeader",
     "Lag",
     "Leftover",
     "LengthPrefix",

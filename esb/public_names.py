@@ -54,6 +54,7 @@ from esb.message.element_text import element_text, key_text
 from esb.message.encoding import LineEncoding, as_declared, refuse_other_format
 from esb.message.guesses import GuessedRows, note_guess, replacing_guesses
 from esb.message.header_rule import HeaderRule
+from esb.message.known_header import KnownHeader
 from esb.message.message import (
     BadPart,
     CaselessHeaders,

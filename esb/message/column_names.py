@@ -15,6 +15,12 @@ class SetName(str):
     __slots__ = ()
 
 
+class UsedColumns(frozenset[str]):
+    """The named columns of rows whose other columns are certainly neither read nor passed on."""
+
+    __slots__ = ()
+
+
 def spell_columns(header: Sequence[str], named: Collection[str]) -> list[str]:
     """The names of a header in the letter case in which `named` has them. A name stays as it is if the header or
     `named` has it in several spellings."""

@@ -27,6 +27,8 @@ CAUSES = {
     "the number 100": ["such as 0100 for 100"],
     "the last line of CSV": ["the last line of a table"],
     "another line has": ["a line within a table"],
+    "a line repeats the header": ["repeats the header in another"],
+    "a skipped header": ["a skipped header"],
     "with `header = false`": ["the declared columns"],
     "`timestamp()`": ["timestamp() takes digits"],
     "`1.250`": ["such as 1.250"],

@@ -15,6 +15,7 @@ from esb.admin.request_parsing import BadRequest
 from esb.config.model import Config
 from esb.message.column_names import spell_columns
 from esb.message.header_rule import HeaderRule
+from esb.message.known_header import KnownHeader
 
 MAX_FIELDS: Final = 300
 _LINE_END: Final = re.compile(r"\r\n|\r|\n")
@@ -111,6 +112,9 @@ def find_bad_row(text: str, form: CsvForm, reason: str) -> BadRow | None:
     columns = form["columns"] or [_unquote(cell, form).strip() for cell in records[0].cells]
     if len(columns) < 2 or not any(columns[1:]) or max(len(columns), len(record.cells)) > MAX_FIELDS:
         return None
+    header = KnownHeader(columns)
+    if any(header.is_reordered_in(row.cells) for row in rows if row.line <= record.line):
+        return None  # the labels would be wrong, and a "corrected" second header would swap the values below it
     return BadRow(text, form, columns, record, len(rows) == 1)
 
 

@@ -26,6 +26,7 @@ from esb.expressions.syntax_tree import (
     Name,
     Select,
     Selector,
+    Ternary,
     children,
 )
 from esb.message.column_names import SetName
@@ -93,11 +94,35 @@ def _item_variable(node: Any) -> str:
     return ""
 
 
+def _only_hands_on(node: Any) -> bool:
+    """Whether a node uses no columns of its operands but those that it names."""
+    match node:
+        case Select() | Index(index=Constant() | Selector()) | Ternary() | ListLiteral():
+            return True
+        case MapLiteral(entries=entries):
+            return all(isinstance(key, Constant) for key, _ in entries)
+        case Call(name="in", arguments=(Constant(), _)):
+            return True
+        case Call(name=name) | Macro(name=name):
+            return name in ("size", "has", "default")
+    return False
+
+
 class ColumnCollector:
-    """Collects the `named` columns of each table. An invalid text names none: the linter reports it."""
+    """Collects the `named` columns of each table. An invalid text names none: the linter reports it.
+
+    `whole` are the tables of which other columns may be used too. `in_raw` are those that the variable `raw` has."""
 
     def __init__(self) -> None:
         self.named: dict[Place, set[str]] = defaultdict(set)
+        self.whole: set[Place] = set()
+        self.in_raw: set[Place] = set()
+
+    def add_whole(self, *values: Origin) -> None:
+        """Adds values that are passed on, or used in a way that names no columns."""
+        for value in values:
+            self.whole |= value.tables
+            self.add_whole(*value.fields.values())
 
     def add_field(self, owner: Origin, name: str) -> Origin:
         """Returns the origin of the field."""
@@ -126,6 +151,8 @@ class ColumnCollector:
             for token in template_tokens(text or ""):
                 if token.kind in ("value", "each", "if"):
                     value = self.add_expression(token.text, scopes[-1])
+                    if token.kind == "value":
+                        self.add_whole(value)
                     scopes += {"each": [scopes[-1].with_item(value)], "if": scopes[-1:]}.get(token.kind, [])
                 elif token.kind == "end":
                     scopes = scopes[:-1] or scopes
@@ -133,7 +160,7 @@ class ColumnCollector:
     def add_expression(self, text: str | None, scope: Origin) -> Origin:
         """Returns the origin of its result."""
         with suppress(ExpressionProblems):
-            if text and (scope.has_rows or "lookup" in text):
+            if text and (scope.has_rows or "lookup" in text or "raw" in text):
                 return self._add_node(parse(text), scope)
         return NO_ROW
 
@@ -151,9 +178,15 @@ class ColumnCollector:
             first, *others = children(node)
             items = self._add_node(first, scope)
             results = [self._add_node(part, scope.with_field([variable], items)) for part in others]
+            if node.name not in _CONVERTING:
+                self.add_whole(*results)
             return any_of(*results[-1:]) if node.name in _CONVERTING else items
         parts = [self._add_node(part, scope) for part in children(node)]
+        if not _only_hands_on(node):
+            self.add_whole(*parts)
         match node:
+            case Name(name="raw") if "raw" not in scope.fields:
+                self.whole |= self.in_raw
             case Name(name=name):
                 return scope.fields.get(name, NO_ROW)
             case Select(field=name) | Index(index=Constant(value=str(name))):

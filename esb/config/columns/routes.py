@@ -19,7 +19,7 @@ from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import each_of_step
 from esb.config.ways import steps_of_routes
 from esb.errors import OptionError
-from esb.message.column_names import SetName
+from esb.message.column_names import SetName, UsedColumns
 from esb.message.tree_path import TreePath
 from esb.plugin.option_types import Expression, RequestMap, Template
 from esb.plugin.remote_steps import requested_route
@@ -36,11 +36,15 @@ def with_named_columns(config: Config, folder: Path) -> Config:
         return config
     flow = _Flow(config, folder)
     for name in config.routes:
+        flow.columns.in_raw.clear()
         flow.enter_route(name, NO_ROW)
     named = flow.columns.named
     return replace(
         config,
-        named_columns={place: frozenset(names) for place, names in named.items()},
+        named_columns={
+            place: frozenset(names) if place in flow.columns.whole else UsedColumns(names)
+            for place, names in named.items()
+        },
         lookups={name: table.with_columns(named["lookup", name]) for name, table in config.lookups.items()},
         decisions={name: table.with_columns(named["decision", name]) for name, table in config.decisions.items()},
     )
@@ -52,6 +56,14 @@ def _has_columns(step: StepSpec) -> bool:
 
 def _reads_rows(step: StepSpec) -> bool:
     return _has_columns(step) and step.effect.body == "read"
+
+
+def _names_its_columns(step: StepSpec) -> bool:
+    """Whether a step uses only the columns in its options, its map or its table. Its requests are followed apart."""
+    effect = step.effect
+    if effect.map or effect.lookup or effect.decision or step.inner or step.component.name == "template":
+        return True
+    return effect.body in ("same", "parts") and effect.reads_only_options and not effect.contract
 
 
 def _keys_of(path: str) -> tuple[str, ...]:
@@ -109,6 +121,7 @@ class _Flow:
             self._deliver(to.name, sent)
             if (topic := self._config.topics.get(to.topic or "")) is not None:
                 self.columns.add_template(topic.partition_by, sent)
+                self.columns.add_whole(sent)
                 self._add_contract(topic.contract, sent)
 
     def _deliver(self, name: str, scope: Origin, request: Origin | None = None) -> None:
@@ -120,8 +133,11 @@ class _Flow:
         self._within.append(target.place)
         scope = self._follow(target.do, scope, f"target.{name}")
         self.columns.add_template(target.order_by, scope)
-        self._add_options([target.options, target.ask_first], scope)
+        self.columns.add_whole(*self._add_options([target.options, target.ask_first], scope).values())
         self._add_body_fields(target, request or scope.fields["body"])
+        takes_by_name = target.component.takes_fields is not None
+        if not (takes_by_name and self._body_fields(target, request or scope.fields["body"])):
+            self.columns.add_whole(request or scope)
         for other in target.linked_targets:
             self._deliver(other, scope, request)
         self._within.pop()
@@ -136,7 +152,10 @@ class _Flow:
 
     def _after_step(self, step: StepSpec, scope: Origin, owner: str) -> Origin:
         effect = step.effect
+        if not _names_its_columns(step):
+            self.columns.add_whole(scope)
         if _reads_rows(step):
+            self.columns.in_raw.add(step.place_in(owner))
             row = row_of(step.place_in(owner))
             scope = scope.with_field(_BODY, row.with_field(["rows"], row))
         values = self._add_step(step, scope)
@@ -157,6 +176,8 @@ class _Flow:
         """Adds the names in a step. Returns the result of `_add_options`."""
         effect, body = step.effect, scope.fields["body"]
         values = self._add_options(step.options, scope)
+        if effect.map is None:
+            self.columns.add_whole(*values.values())
         self._add_body_fields(step, body)
         self._add_contract(effect.contract or effect.shape, scope)
         self.columns.add_template(self._text_template(step), scope)
@@ -220,13 +241,17 @@ class _Flow:
             return self.columns.add_expression(value.text, scope) if isinstance(value, Computed) else NO_ROW
         scope = scope.with_item(self._add_value(value.items, scope))
         for key in value.by:
-            self._add_value(key, scope)
+            self.columns.add_whole(self._add_value(key, scope))
         return self._add_map(value.map, scope)
 
     def _add_body_fields(self, spec: ComponentSpec, body: Origin) -> None:
+        self.columns.add_columns(body, self._body_fields(spec, body))
+
+    def _body_fields(self, spec: ComponentSpec, body: Origin) -> list[str]:
         if spec.component.body_fields is not None and body.has_rows:
             with suppress(OptionError):
-                self.columns.add_columns(body, spec.component.body_fields(spec.options))
+                return list(spec.component.body_fields(spec.options))
+        return []
 
     def _add_contract(self, name: str | None, scope: Origin) -> None:
         if name is not None and scope.fields["body"].has_rows:

@@ -24,6 +24,7 @@ from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
 from esb.message.encoding import as_declared, refuse_other_format
 from esb.message.encoding_advice import advise_encoding
 from esb.message.header_rule import HeaderRule
+from esb.message.known_header import KnownHeader
 from esb.message.scalar_format import spell_number
 from esb.message.typed_values import DEFAULT_POINT, ComposedText, declared_text, with_decimal_mark
 from esb.message.value_rules import key_of
@@ -231,6 +232,7 @@ class CsvFile:
         if not self.columns:
             start = CsvRecord([], "", 1)
             self.report_fault(start, 0, "E351", "the file is empty", "the first line must have the column names")
+        self._refuse_second_header()
         self._warn_about_late_quotes()
         are_long = max(self._widths, default=0) > self._header_width
         are_all_split = are_long and all(row.may_have_split_number() for row in self.rows)
@@ -238,6 +240,15 @@ class CsvFile:
             hint = f'put quotes around a cell that contains "{self.delimiter}", or remove the empty cells at the end'
             message = "the row is longer than others or the header, so its cells may be shifted"
             self.report_fault(self._widths[max(self._widths)], 0, "W955", message, hint, severity="warning")
+
+    def _refuse_second_header(self) -> None:
+        header = KnownHeader(self.columns)
+        if not header.has_header_among([row.cells for row in self.rows], "".join([row.text for row in self.rows])):
+            return
+        for row in self.rows:
+            if header.is_reordered_in(row.cells):
+                hint = "give it and the rows below it the order of the first header"
+                self.report_fault(row, 0, "E351", "this is a second header, with the columns in other places", hint)
 
     def _warn_about_title(self, line: int) -> None:
         if not self._max_rows:  # a warning would refuse an upload

@@ -176,7 +176,7 @@ class CsvCodec:
 
     def with_columns(self, named: frozenset[str], /) -> CsvCodec:
         codec = copy(self)
-        codec._read_options = self._read_options.with_names(named)
+        codec._read_options = replace(self._read_options.with_names(named), of_route=named)
         return codec
 
     def decode(self, body: bytes, /) -> Decoded:

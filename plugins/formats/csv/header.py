@@ -6,12 +6,11 @@ import json
 import re
 from collections import Counter
 from collections.abc import Sequence
-from itertools import count
 from typing import Final
 
 from esb_plugins.formats.csv.read_options import ReadOptions
 
-from esb import CsvRecord, DecodeError
+from esb import CsvRecord, DecodeError, KnownHeader
 
 MAX_SHOWN_CHARS: Final = 40
 """Characters of a cell that an error message shows."""
@@ -23,27 +22,46 @@ _VALUE: Final = re.compile(r"\s*[+-]?\d[\d\s.,:/'+TZ-]*")
 _MARKUP: Final = re.compile(r"\s*<(\?xml|!doctype|html|table)\b", re.IGNORECASE)
 
 
-def check_names(
-    names: Sequence[str], header: CsvRecord, first: Sequence[CsvRecord], options: ReadOptions, *, skips_spaces: bool
-) -> None:
-    """Checks that the column names are unique, and equal to the names that the options declare. `first` are the first
-    records below the header."""
-    line = header.line
+def name_columns(names: list[str], header: CsvRecord, first: Sequence[CsvRecord], options: ReadOptions) -> list[str]:
+    """A different name for each column. One without a name of its own must be declared, or of no use to the route.
+    `first` are the first records below the header."""
+    is_clear = all(map(str.strip, names)) and len(set(names)) == len(names)
+    lacking = [""] * (len(options.columns) - len(names))
+    has_nameless_end = bool(lacking) and len(header.cells) >= len(options.columns)
+    if (has_nameless_end or not is_clear) and KnownHeader(names + lacking).is_declared_by(options.columns):
+        return list(options.columns)
+    if is_clear:
+        _check_declared(names, header.line, options)
+        return names
+    known = KnownHeader(names)
+    if not known.has_all_used(options.of_route) or _lacks_one_name(len(header.cells), first):
+        raise _unclear_error(names, header.line, first, options)
+    unclear = set(known.unclear_places())
+    _check_declared([name for at, name in enumerate(names) if at not in unclear], header.line, options)
+    return known.distinct_names()
+
+
+def _unclear_error(names: Sequence[str], line: int, first: Sequence[CsvRecord], options: ReadOptions) -> DecodeError:
     nameless = [index for index, name in enumerate(names, 1) if not name.strip()]
-    if nameless or len(set(names)) < len(names):
-        duplicates = [name for name, times in Counter(names).items() if times > 1]
-        message = f"the header names {_quote_names(duplicates)} twice (line {line})"
-        is_short = _lacks_one_name(len(names), first)
-        advice = _advise_columns([*names, ""] if is_short else names, header, options, skips_spaces)
-        if is_short:
-            advice = f"the rows have one more cell; if it is their first, move the last name to the front: {advice}"
-        if nameless:
-            message = f"column {nameless[0]} has no name in the header (line {line})"
-        if nameless == [1]:
-            advice = f"{ROW_NAMES_HINT}; else {advice}"
-        elif len(names) - len(nameless) == 1:
-            advice = f"is it a title? lines above the header are passed over by skip_first = {line}"
-        raise DecodeError(f"{message}; {advice}", code="M218" if nameless else "M211", line=line)
+    duplicates = [name for name, times in Counter(names).items() if times > 1]
+    message = f"the header names {_quote_names(duplicates)} twice (line {line})"
+    is_short = _lacks_one_name(len(names), first)
+    columns = KnownHeader([*names, ""] if is_short else names).distinct_names()[:_MAX_ADVISED_COLUMNS]
+    advice = f"write columns = {json.dumps(columns, ensure_ascii=False)}"
+    if options.columns:
+        advice = f"columns has other names or another order; check what each numbered name means now, then {advice}"
+    if nameless:
+        message = f"column {nameless[0]} has no name in the header (line {line})"
+    if is_short:
+        message += "; the rows have one more cell"
+    if is_short or nameless == [1]:
+        advice = f"{ROW_NAMES_HINT}; else {advice}"
+    if nameless != [1] and len(names) - len(nameless) == 1:
+        advice = f"is it a title? lines above the header are passed over by skip_first = {line}"
+    return DecodeError(f"{message}; {advice}", code="M218" if nameless else "M211", line=line)
+
+
+def _check_declared(names: Sequence[str], line: int, options: ReadOptions) -> None:
     if options.columns and set(options.columns) != set(names):
         missing = [name for name in options.columns if name not in names]
         unexpected = [name for name in names if name not in options.columns]
@@ -52,23 +70,6 @@ def check_names(
         raise _error(f"the header (line {line}) is not as declared in columns: it {' and '.join(faults)}", line)
     if missing := [name for name in options.types if name not in names]:
         raise _error(f"the header (line {line}) lacks {_quote_names(missing)}, which types names", line)
-
-
-def _advise_columns(names: Sequence[str], header: CsvRecord, options: ReadOptions, skips_spaces: bool) -> str:
-    """The options that replace this header by different names."""
-    taken = set(names)
-    columns: list[str] = []
-    for index, given in enumerate(names[:_MAX_ADVISED_COLUMNS], 1):
-        name = given
-        if not given.strip() or given in columns:
-            stem, first = (given, 2) if given.strip() else ("column", index)
-            name = next(f"{stem}_{number}" for number in count(first) if f"{stem}_{number}" not in taken)
-        taken.add(name)
-        columns.append(name)
-    last_line = header.line + len(re.findall(r"\r\n|\r|\n", header.text.rstrip("\r\n")))
-    skip = f"head = {options.head + 1}" if options.head else f"skip_first = {last_line}"
-    spaces = ', spaces = "skip"' if skips_spaces else ""
-    return f"write header = false, {skip}{spaces}, columns = {json.dumps(columns, ensure_ascii=False)}"
 
 
 def check_markup(header: CsvRecord) -> None:

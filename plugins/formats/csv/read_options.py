@@ -25,6 +25,8 @@ class ReadOptions(Struct, frozen=True, kw_only=True):
     columns: tuple[str, ...] = ()
     named: frozenset[str] = frozenset()
     """The columns that are found in any letter case."""
+    of_route: frozenset[str] = frozenset()
+    """The `Context.named_columns`, which also tell whether the route needs other columns."""
     rule: HeaderRule = HeaderRule()
     finds_delimiter: bool = False
     finds_encoding: bool = False

@@ -14,7 +14,7 @@ from typing import Final
 from esb_plugins.formats.csv.read_options import SAMPLE_BYTES, SAMPLE_ROWS, ReadOptions
 from msgspec.structs import replace
 
-from esb import CsvDialect, CsvReader, CsvRecord, DecodeError, HeaderRule
+from esb import CsvDialect, CsvReader, CsvRecord, DecodeError, HeaderRule, KnownHeader
 
 _ADDED_NAMES: Final = re.compile(r"line(_\d+|)\nreason\1", re.IGNORECASE)
 _HEADER_END: Final = re.compile(r'([^\w" ]) ?"?line(?:_\d+)?"?\1 ?"?reason', re.IGNORECASE)
@@ -79,6 +79,8 @@ def find_added_columns(header: CsvRecord, declared: Sequence[str], first: Sequen
         return 0
     has_reason = any(_ROW_END.search(row.text) if row.fault else _find_reason(row.cells) for row in first)
     is_added = len(names) == len(declared) + 2 if declared else has_reason
+    if has_reason and KnownHeader(names).unclear_places():  # such columns need not be declared
+        is_added = True
     return len(names) - 2 if is_added else 0
 
 

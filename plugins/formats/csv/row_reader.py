@@ -21,6 +21,7 @@ from esb import (
     CsvRecord,
     DecodeError,
     GuessedRows,
+    KnownHeader,
     as_declared,
     note_guess,
     spell_columns,
@@ -91,7 +92,9 @@ class RowReader:
         self.header_text = ""
         self._repeated_header: str | None = None
         self.columns: Sequence[str] = options.columns
+        self._known = None if is_part or options.header else KnownHeader(options.columns)
         self._unnamed_count = 0
+        self._has_unused_end = False
         self._long_rows: dict[int, array[int]] = {}  # the numbers of the rows, by their number of cells
         self._last_long_lines: dict[int, int] = {}
         self._bad_count = self._split_count = 0
@@ -222,6 +225,8 @@ class RowReader:
             return False
         if self._repeated_header is not None and self._repeated_header in text:
             return False
+        if self._known and self._known.has_header_among(cells, text):
+            return False
         return not self._dialect.may_have_late_quote(text) and all(map(str.strip, map("".join, cells)))
 
     def _records(self) -> Iterator[CsvRecord]:
@@ -254,6 +259,8 @@ class RowReader:
         first, records = _peek(records, 1)
         if self._above and not self.head:
             header.check_skipped_is_no_row(self._above[-1], len(self.columns), first)
+        if self._known and self._above:
+            self._known.note_skipped(self._above[-1].cells)
         return records
 
     def _read_header(self, records: Iterator[CsvRecord]) -> Iterator[CsvRecord]:
@@ -326,14 +333,28 @@ class RowReader:
         width = record.named_width()
         if width > 1:  # a single name is a title
             names = names[:width]
-        self._unnamed_count = len(record.cells) - len(names)
         names[0] = options.row_names or names[0]
         names = spell_columns(names, options.named)
-        header.check_names(names, record, first, options, skips_spaces=self._dialect != options.dialect)
-        self.columns = names
+        self.columns = header.name_columns(names, record, first, options)
+        if (lacking := len(self.columns) - len(record.cells)) > 0:
+            record = self._with_empty_end(record, len(record.cells), lacking)
+            self._reader.width = len(self.columns)
+        self._unnamed_count = len(record.cells) - len(self.columns)
+        self._known = None if self._is_part else KnownHeader(names)
+        if self._known and self._unnamed_count and first:
+            # Among shorter rows, a value in a nameless last column is a sign of shifted cells.
+            are_full = all(row.fault or not len(names) <= len(row.cells) < len(record.cells) for row in first)
+            self._has_unused_end = are_full and self._known.has_all_used(options.of_route)
         self.header_text = record.text
         if options.has_found_delimiter and not self._is_part:
             self.header_text = file_form.part_header(record.text, _names_of(record, self._dialect), options)
+
+    def _with_empty_end(self, record: CsvRecord, width: int, count: int) -> CsvRecord:
+        """The first `width` cells of a record, and `count` empty ones."""
+        dialect = self._dialect
+        empty = [" " * dialect.skip_spaces] * count
+        text = dialect.delimiter.join([*dialect.split_raw(record.text)[:width], *empty])
+        return CsvRecord(record.cells[:width] + [""] * count, f"{text}\n", record.line)
 
     def _check_delimiter(self, names: Sequence[str], record: CsvRecord) -> None:
         """Raises DecodeError when the header is one cell that contains another usual delimiter. Every row would be one
@@ -353,6 +374,9 @@ class RowReader:
 
     def _make_row(self, record: CsvRecord) -> Row | BadRow:
         self.row_count += 1
+        if self._known:
+            texts = record.cells or record.text.split(self._dialect.delimiter)
+            self._known.check_row(texts, record.line, self.row_count if self._options.header else 0)
         if record.fault:
             return BadRow(_record_error(record), record.text, record.line)
         cells, columns = record.cells, self.columns
@@ -360,6 +384,8 @@ class RowReader:
         if dialect.may_have_late_quote(record.text) and (late := _late_quote_error(record, dialect, keeps_spaces)):
             return BadRow(late, record.text, record.line)
         if len(cells) != len(columns):
+            if self._has_unused_end and len(cells) == len(columns) + self._unnamed_count and any(cells[len(columns) :]):
+                record = self._with_empty_end(record, len(columns), self._unnamed_count)
             if message := self._length_fault(record):
                 return BadRow(DecodeError(message, code="M217", line=record.line), record.text, record.line)
             if len(cells) > len(columns) + self._unnamed_count:

@@ -80,7 +80,7 @@ class XlsxCodec:
 
     def with_columns(self, named: frozenset[str], /) -> XlsxCodec:
         codec = copy(self)
-        codec._named = self._named | named
+        codec._named = type(named)(self._named | named)  # its type tells whether the route needs other columns
         return codec
 
     def decode(self, body: bytes, /) -> Decoded:

@@ -9,7 +9,7 @@ from collections import Counter, deque
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from io import BytesIO
-from itertools import chain, islice
+from itertools import chain, count, islice, repeat
 from tempfile import SpooledTemporaryFile
 from typing import IO, Any, Final
 
@@ -21,7 +21,7 @@ from esb_plugins.formats.xlsx.workbook import Cells, Line, Workbook, is_filled
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import DecodeError, HeaderRule, spell_columns, with_decimal_mark
+from esb import DecodeError, HeaderRule, KnownHeader, spell_columns, with_decimal_mark
 
 SAMPLE_ROWS: Final = 30
 """The first rows, among which the header is looked for and with which it is compared."""
@@ -47,6 +47,7 @@ def find_header(first: Sequence[Line], options: Options, named: Collection[str])
     if options.columns:
         widths = (len(filled_columns(cells)) for _, cells in first)
         at = next((index for index, width in enumerate(widths) if width >= len(options.columns)), 0)
+        at = next((index for index in range(at) if _declared_names(first[index][1], options.columns)), at)
     else:
         at = 0 if options.range else HeaderRule(named).count_titles(rows)
     if at:
@@ -54,6 +55,17 @@ def find_header(first: Sequence[Line], options: Options, named: Collection[str])
         filled = filled_columns(cells)
         HeaderRule.note_titles(rows[:at], len(filled), f'range = "{cell_name(filled[0], line)}"')
     return at
+
+
+def _declared_names(header: Cells, columns: Sequence[str]) -> Names:
+    """The `columns` by their numbers, if they are those of this header in their order; else none."""
+    filled = filled_columns(header)
+    for start in range(filled[-1] - len(columns) + 1, filled[0] + 1) if filled else ():
+        texts = [cell_text(header.get(at)).strip() for at in range(start, start + len(columns))]
+        is_possible = start == filled[0] or columns[filled[0] - start - 1].startswith("column_")
+        if start > 0 and is_possible and KnownHeader(texts).is_declared_by(columns):
+            return dict(enumerate(columns, start))
+    return {}
 
 
 def read_names(header: Line) -> Names:
@@ -69,7 +81,9 @@ def read_names(header: Line) -> Names:
 def check_names(names: Names, line: int, options: Options) -> None:
     """Checks that the names are unique, and are those that the options declare."""
     if twice := [name for name, times in Counter(names.values()).items() if times > 1]:
-        advice = f'write header = false, range = "{cell_name(min(names), line + 1)}" and other names in columns'
+        advice = f"write {_advise_columns(names, ())}"
+        if options.columns:
+            advice = f"columns has other names or another order; check what each numbered name means now, then {advice}"
         raise DecodeError(f"the header names {_quote(twice)} twice (line {line}); {advice}", code="M211", line=line)
     present = set(names.values())
     if options.columns and set(options.columns) != present:
@@ -82,7 +96,7 @@ def check_names(names: Names, line: int, options: Options) -> None:
         raise _error(f"the header (line {line}) lacks {_quote(missing)}, which types names", line)
 
 
-def check_is_no_title(names: Names, line: int, below: Sequence[Line], cell_range: str) -> None:
+def check_is_no_title(names: Names, line: int, below: Sequence[Line]) -> None:
     """Refuses a header when most rows below it have values in columns without a name, or a wider header follows."""
     rows = [(number, filled_columns(cells), cells) for number, cells in below]
     outside = [set(filled) - names.keys() for _, filled, _ in rows if not names.keys() >= set(filled)]
@@ -93,7 +107,7 @@ def check_is_no_title(names: Names, line: int, below: Sequence[Line], cell_range
     is_often = 2 * len(outside) > len(rows)
     unnamed = sorted(chain.from_iterable(outside))
     gap = f"column {cell_name(unnamed[0])} has values, but no name in the header (line {line})"
-    advice = f"name it there, or read with {_advise_columns(names, unnamed, line, cell_range)}"
+    advice = f"name it there, or read with {_advise_columns(names, unnamed)}"
     if is_header and (is_often or len(filled) >= 2 * len(names)):
         title = f"line {line} has {len(names)} of the {len(filled)} cells of line {number}: is it a title?"
         title += f' If the table begins there, write range = "{cell_name(filled[0], number)}"'
@@ -103,13 +117,19 @@ def check_is_no_title(names: Names, line: int, below: Sequence[Line], cell_range
         raise _error(f"{gap}; {advice}" + ("; or give the cells of the table in range" if is_beside else ""), line)
 
 
-def _advise_columns(names: Names, unnamed: Sequence[int], line: int, cell_range: str) -> str:
-    """The options that replace a header with empty cells."""
-    first, last = min(*names, *unnamed), max(*names, *unnamed)
-    columns = [names.get(at, f"column_{cell_name(at)}") for at in range(first, last + 1)[:_MAX_ADVISED_COLUMNS]]
-    _, colon, end = cell_range.partition(":")
-    below = f"{cell_name(first, line + 1)}{colon}{end}"
-    return f'header = false, range = "{below}", columns = {json.dumps(columns, ensure_ascii=False)}'
+def _advise_columns(names: Names, unnamed: Sequence[int]) -> str:
+    """The option that names each column of a header with empty or equal cells."""
+    places = range(min(*names, *unnamed), max(*names, *unnamed) + 1)[:_MAX_ADVISED_COLUMNS]
+    columns = KnownHeader([names.get(at, "") for at in places]).distinct_names()
+    return f"columns = {json.dumps(columns, ensure_ascii=False)}"
+
+
+def _unused_columns(names: Names, below: Sequence[Line]) -> set[int]:
+    """The doubled and the nameless columns. A rare value behind the last name is a sign of shifted cells instead."""
+    times = Counter(names.values())
+    filled = Counter(at for _, cells in below for at in filled_columns(cells))
+    usual = [at for at, rows in filled.items() if 2 * rows > len(below)]
+    return {at for at in range(1, max([*names, *usual]) + 1) if times[names.get(at, "")] != 1}
 
 
 def check_is_no_row(header: Line, above: Line | None, has_rows: bool) -> None:
@@ -191,6 +211,8 @@ class Table:
         self.title_lines: list[int] = []
         self.foot: list[list[str]] = []
         self._added: set[int] = set()
+        self._unused: set[int] = set()
+        self._header: Names = {}
         self._above: Line | None = None
 
     def lines(self) -> Iterator[Line]:
@@ -221,6 +243,11 @@ class Table:
             repeated, first = first[at][1], first[at + 1 :]
         else:
             self.names = dict(enumerate(self._options.columns, parse_range(self._options.range).first_column))
+            self._header = self.names
+        known = KnownHeader(list(self._header.values()))
+        if self._above and not self._options.header:
+            known.note_skipped(self._texts_of(self._above[1]))
+        numbers = count(1) if self._options.header else repeat(0)
         waiting: deque[Line] = deque()
         last: Cells = {}
         foot = self._options.foot
@@ -230,7 +257,9 @@ class Table:
                 waiting.append(line)
             if len(waiting) > (foot or 0):
                 number, last = waiting.popleft()
-                watch.add(self._texts_of(last))
+                texts = self._texts_of(last)
+                known.check_row(self._texts_below_header(last, texts), number, next(numbers))
+                watch.add(texts)
                 yield self._make_row(number, last)
         if waiting:
             check_foot_is_no_row(waiting[0], last)
@@ -240,18 +269,31 @@ class Table:
     def _texts_of(self, cells: Cells) -> list[str]:
         return [cell_text(cells.get(column)) for column in self.names]
 
+    def _texts_below_header(self, cells: Cells, named: list[str]) -> list[str]:
+        """The texts in the columns of the header, and then all others. `named` are those in the columns of a row."""
+        if len(self._header) == len(self.names) and cells.keys() <= self.names.keys():
+            return named
+        others = sorted(cells.keys() - self._header.keys() - self._added)
+        return [cell_text(cells.get(column)) for column in (*self._header, *others)]
+
     def _read_header(self, first: list[Line]) -> None:
         if not first:
             place = f" in the range {self._options.range}" if self._options.range else ""
             raise DecodeError(f'the sheet "{self._sheet.name}" is empty{place}: there is no header', code="M218")
         self.header_line = line = first[0][0]
         self.names = names = read_names(first[0])
-        if self.is_returned:
-            if _ADDED_NAMES.fullmatch("\n".join(list(names.values())[-2:])):
-                self._added = set(list(names)[-2:])
-                self.names = {column: name for column, name in names.items() if column not in self._added}
-        elif not self._options.columns:
-            check_is_no_title(names, line, first[1:], self._options.range)
+        if self.is_returned and _ADDED_NAMES.fullmatch("\n".join(list(names.values())[-2:])):
+            self._added = set(list(names)[-2:])
+            self.names = {column: name for column, name in names.items() if column not in self._added}
+        self._header = self.names
+        if declared := _declared_names(dict(self.names), self._options.columns):
+            self._header = {column: names.get(column, "") for column in declared}
+            self.names = declared
+        if not self.is_returned and KnownHeader(list(names.values())).has_all_used(self._named):
+            self._unused = _unused_columns(names, first[1:])
+            self.names = {column: name for column, name in names.items() if column not in self._unused}
+        if not self.is_returned and not self._options.columns:
+            check_is_no_title(dict.fromkeys(self._unused, "") | names, line, first[1:])
             check_is_no_row(first[0], self._above, len(first) > 1)
         self.names = dict(zip(self.names, spell_columns(list(self.names.values()), self._named), strict=True))
         check_names(self.names, line, self._options)
@@ -261,7 +303,8 @@ class Table:
         values = dict(zip(names.values(), map(cells.get, names), strict=True))
         if not cells.keys() <= names.keys():
             outside = [at for at in filled_columns(cells) if at not in names and at not in self._added]
-            if outside:
+            is_unused = self._unused.issuperset(outside) and any(map(is_filled, values.values()))
+            if outside and not is_unused:
                 fault = f"has a value in column {cell_name(outside[0])}, which has no name"
                 values[UNNAMED] = Fault(" ".join(cell_text(cells[at]) for at in outside), fault)
         return check_row(line, values, self._options)

@@ -110,10 +110,10 @@ def test_row_names_are_advised_only_when_all_rows_have_one_more_cell() -> None:
 @pytest.mark.parametrize(
     ("header", "options", "names"),
     [
-        ("x,x,x_2,,", {}, ["x", "x_3", "x_2"]),
+        ("x,x,x_2,,", {}, ["x_1", "x_3", "x_2"]),
         ('Title\n\n"5"" a",,2026', {"skip_first": 1}, ['5" a', "column_2", "2026"]),
-        ('sep=,\n"a\nb",x,x', {}, ["a\nb", "x", "x_2"]),
-        ("H\nx,x,y", {"head": 1}, ["x", "x_2", "y"]),
+        ('sep=,\n"a\nb",x,x', {}, ["a\nb", "x_1", "x_2"]),
+        ("H\nx,x,y", {"head": 1}, ["x_1", "x_2", "y"]),
     ],
 )
 def test_the_options_for_columns_of_one_name_can_be_pasted(header: str, options: Any, names: list[str]) -> None:
@@ -149,4 +149,4 @@ def test_the_advised_options_read_rows_with_one_more_cell_than_a_header_that_rep
     with pytest.raises(DecodeError, match="the rows have one more cell") as caught:
         csv_codec().decode(body)
     advised = tomllib.loads(f"options = {{ {str(caught.value).rpartition('write ')[2]} }}")["options"]
-    assert csv_codec(**advised).decode(body).tree["rows"][1] == {"a": "5", "b": "6", "a_2": "7", "column_4": "8"}
+    assert csv_codec(**advised).decode(body).tree["rows"][1] == {"a_1": "5", "b": "6", "a_2": "7", "column_4": "8"}

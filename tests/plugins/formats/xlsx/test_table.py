@@ -95,6 +95,6 @@ def test_the_advice_for_an_empty_cell_in_the_header_reads_all_rows(qty: Any, opt
     body = workbook([[None, "id", None, "qty"], [None, "A", "x", qty, *note], [None, "B", "y", qty]])
     with pytest.raises(DecodeError, match="column C has values, but no name") as caught:
         read_rows(body, **options)
-    [advice] = re.findall(r"header = false.*\]", str(caught.value))
-    rows = read_rows(body, **tomllib.loads(f"read = {{ {advice} }}")["read"])
-    assert rows == [{"id": "A", "column_C": "x", "qty": qty}, {"id": "B", "column_C": "y", "qty": qty}]
+    [advice] = re.findall(r"columns = .*\]", str(caught.value))
+    rows = read_rows(body, **options, **tomllib.loads(f"read = {{ {advice} }}")["read"])
+    assert rows == [{"id": "A", "column_2": "x", "qty": qty}, {"id": "B", "column_2": "y", "qty": qty}]

@@ -1,0 +1,141 @@
+"""CSV and workbooks ignore unused columns without a name of their own, and no header swaps values."""
+
+import json
+import re
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+from esb_plugins.file_kit.rejected_files import rejected_files
+from support.open_codecs import csv_codec
+from support.workbooks import workbook, xlsx_codec
+
+from esb import BadPart, DecodeError
+from esb.admin.held.row_editing import find_bad_row
+from esb.config.sections.csv_file import CsvFile, FileForm
+from esb.message.column_names import UsedColumns
+from esb.message.guesses import noting_guesses
+from esb.testing.harness import open_harness
+
+CODECS = {"csv": csv_codec, "xlsx": xlsx_codec}
+USED = UsedColumns(["id", "qty"])
+in_both_formats = pytest.mark.parametrize("form", CODECS)
+CONFIG = """esb = 2
+[defaults]
+owner = "tests@example.org"
+[target.out]
+file = "out"
+[route.stock]
+from = { file = "drop" }
+do = [{ read = "FORM" }, STEPS, { write = "json" }]
+to = ["out"]
+[map.line]
+value = 'VALUE'
+"""
+BY_ROW = '{ split = "rows" }, { map = "line" }'
+
+
+def file_of(text, form):
+    rows = [[cell or None for cell in line.split(",")] for line in text.splitlines()]
+    return text.encode() if form == "csv" else workbook(rows)
+
+
+@pytest.mark.slow
+@in_both_formats
+@pytest.mark.parametrize(
+    ("steps", "value", "is_read"),
+    [
+        (BY_ROW, "body.id", True),
+        ('{ map = "line" }', 'body.rows.filter(r, r.id != "").map(r, r.id)', True),
+        ('{ map = "line", each = "body.rows" }', "item.id", True),
+        (BY_ROW, 'body.id + default(body.unit, "")', False),
+        (BY_ROW, 'body.id + default(body.note, "")', False),
+        (BY_ROW, "body[body.id]", False),
+        (BY_ROW, "[body.id, body]", False),
+        (BY_ROW, "[body.id, size(raw)]", False),
+        ('{ split = "rows" }, { map = "line", into = "body.more" }', "body.id", False),
+    ],
+)
+async def test_a_file_is_read_if_its_route_certainly_needs_no_unclear_column(form, steps, value, is_read):
+    async with open_harness(CONFIG.replace("FORM", form).replace("STEPS", steps).replace("VALUE", value)) as harness:
+        await harness.send("stock", file_of("unit,,id,unit\nkg,7,id,g\n", form))
+        await harness.settled()
+        assert len(harness.targets["out"].bodies) == is_read
+
+
+@in_both_formats
+@pytest.mark.parametrize("options", [{}, {"columns": ["id", "qty"]}])
+@pytest.mark.parametrize("header", [",id,,qty,", "x,id,x,qty,x"])
+def test_rows_with_unused_columns_are_stored_rejected_and_returned(form, header, options):
+    codec = CODECS[form](types={"qty": "int"}, **options).with_columns(USED)
+    good, bad = codec.parts([file_of(f"{header}\n1,A,2,3,4\n5,B,6,many,8\n", form)], "rows")
+    assert codec.decode_part(good.raw).tree.items() >= {"id": "A", "qty": 3}.items()
+    [returned] = rejected_files(f"a.{form}", [(3, bad.raw, str(bad.error))], form).values()
+    [row] = CODECS[form](**options).with_columns(USED).decode(returned).tree["rows"]
+    assert (row["id"], row["qty"]) == ("B", "many")
+
+
+@in_both_formats
+def test_a_shifted_cell_is_no_unused_column(form):
+    codec = CODECS[form]().with_columns(USED)
+    *_, shifted = codec.parts([file_of("id,qty,\nA,1\nB,2\nC,3,50\n", form)], "rows")
+    assert isinstance(shifted, BadPart)
+    with pytest.raises(DecodeError):
+        codec.decode_part(shifted.raw)
+
+
+@in_both_formats
+@pytest.mark.parametrize(("header", "other"), [("net,unit,tax,unit", "tax,unit,net,unit"), (",net,,tax", ",tax,,net")])
+def test_the_advised_columns_refuse_another_order(form, header, other):
+    rows = "\n1,2,3,4\n5,6,7,8\n"
+    with pytest.raises(DecodeError) as caught:
+        CODECS[form]().decode(file_of(header + rows, form))
+    columns = json.loads(re.findall(r"columns = (\[.*\])", str(caught.value))[0])
+    codec = CODECS[form](columns=columns)
+    assert codec.decode(file_of(header + rows, form)).tree["rows"][0] == dict(zip(columns, "1234", strict=True))
+    with pytest.raises(DecodeError):
+        codec.decode(file_of(other + rows, form))
+
+
+@pytest.mark.parametrize(("form", "skip"), [("csv", {"skip_first": 1}), ("xlsx", {"range": "A2"})])
+@pytest.mark.parametrize(("header", "is_noted"), [("id,qty,x,x", False), ("qty,id,x,x", True)])
+def test_columns_by_position_note_a_skipped_header_in_another_order(form, skip, header, is_noted):
+    codec = CODECS[form](header=False, columns=["id", "qty", "x", "x_2"], **skip)
+    guesses = []
+    with noting_guesses(guesses.append):
+        codec.decode(file_of(f"{header}\n1,2,3,4\n", form))
+    assert bool(guesses) == is_noted
+
+
+@pytest.mark.parametrize(("form", "count"), [("csv", 1), ("csv", 700), ("xlsx", 31)])
+@pytest.mark.parametrize(
+    "second",
+    ["qty,id,net", "\ufeffQTY, Id,net", "new,id,qty,net", "id,net", "qty,id,tax", "May\nnet,qty,id", "A,1,2qty,id,net"],
+)
+def test_no_row_below_a_second_header_in_another_order_becomes_a_part(form, count, second):
+    text = "id,qty,net\n" + "A,1,2\n" * count + second + "\n3,later,4" * 5
+    parts = []
+    with pytest.raises(DecodeError, match="is a second header"):
+        parts.extend(CODECS[form]().parts([file_of(text, form)], "rows"))
+    assert not any(b"later" in part.raw for part in parts)
+
+
+@in_both_formats
+@pytest.mark.parametrize(
+    "text",
+    ["id,10,20\nA,20,10", "who,A,B\nJo,B,A", "who,red,blue\n,red,blue", "name,type,size\ntype,name,4", "a,b\nA,B"],
+)
+def test_a_row_may_have_names_of_columns_as_values(form, text):
+    assert len(CODECS[form]().decode(file_of(text, form)).tree["rows"]) == 1
+
+
+@pytest.mark.parametrize("line", [2, 3, 4])
+def test_the_editor_offers_no_fields_from_a_second_header_on(line):
+    form = {"delimiter": ",", "quote": '"', "columns": [], "above": 0}
+    assert (find_bad_row("id,qty\nA,1\nqty,id\n2,B\n", form, f"line {line}") is None) == (line > 2)
+
+
+def test_a_table_of_the_configuration_refuses_a_second_header_in_another_order():
+    diagnostics = Mock()
+    CsvFile(Path("t.csv"), FileForm(), diagnostics, data=b"id,qty\nA,1\nqty,id\n2,B\n")
+    assert "a second header" in str(diagnostics.mock_calls)
