@@ -26,8 +26,9 @@ from esb.config.loader import load_with_problems
 
 PAGE = ROOT / "docs" / "getting-started" / "routes.md"
 *PIECES, PRICES, ORDERS, SHIPMENTS, REPORT, LOOKUP = (block.text for block in blocks(PAGE) if block.kind == "toml")
-TOP, SECRETS, ROUTE, CASES, SLIP, MAPS, GROUPS, CODES, TABLE, CONNECTIONS, PRODUCTION, LOGINS, RETRY, ALERT = PIECES
-(COUNTRIES,) = (block for block in blocks(PAGE) if block.file)
+TOP, SECRETS, ROUTE, CASES, SLIP, MAPS, GROUPS, CODES, TABLE, CONDITIONS, *SETTINGS = PIECES
+CONNECTIONS, PRODUCTION, LOGINS, RETRY, ALERT = SETTINGS
+COUNTRIES, DEPOTS = (block for block in blocks(PAGE) if block.file)
 README = next(block.text for block in blocks(ROOT / "README.md") if block.kind == "toml")
 FRAME = TOP + SECRETS + "".join(f'{name} = "env:{name.upper()}_PASSWORD"\n' for name in ("mq", "sftp", "api"))
 FOLDER = '[route.a]\nfrom = { file = "in" }\n'
@@ -64,6 +65,7 @@ def list_fragments() -> Iterator[str]:
     yield with_steps(*fixed)
     yield f'{FOLDER}do = [{{ read = "json" }}]\n{CASES}{folders("review", "erp")}'
     yield f"{FOLDER}do = [{READ_XML}]\n{TABLE}{folders('erp', 'export')}"
+    yield f"{FOLDER}do = [{as_json[0]}]\n{CONDITIONS}{folders('erp', 'export')}"
     for (line,) in list_rows("Sources"):
         if line.startswith("{"):
             yield f'[route.a]\nfrom = {line}\nto = ["out"]\n{folders("out")}'
@@ -111,6 +113,7 @@ def test_an_example_has_no_error_and_no_warning(text: str, tmp_path: Path) -> No
         (tmp_path / "contracts").mkdir()
         (tmp_path / "contracts" / "order@1.json").write_text('{"type": "object"}')
     (tmp_path / COUNTRIES.file).write_text(COUNTRIES.text)
+    (tmp_path / DEPOTS.file).write_text(DEPOTS.text)
     (tmp_path / "lookups" / "products.csv").write_text("sku,name\nA1,Door\n")
     (tmp_path / "lookups" / "customers.sql.csv").write_text("no,name\n7,Doe\n")
     _, problems = load_with_problems(tmp_path / "routes.toml", registry(), {})

@@ -11,8 +11,8 @@ from support.paths import ROOT
 TASKS = ROOT / "docs" / "tasks"
 PAGES = sorted(TASKS.rglob("*.md"))
 MAX_SENTENCES = 2
-EXAMPLE = re.compile(r"^(```|!\[|1\. )", re.MULTILINE)
-"""A block of code, a picture, or numbered steps."""
+EXAMPLE = re.compile(r"^(```|!\[|1\. |\| what happened )", re.MULTILINE)
+"""A block of code, a picture, numbered steps, or a table from events to actions."""
 FILE_NAME = re.compile(r"`[\w./@-]+\.\w+`[^`\n]*:\s*\Z")
 """The last words before a block that name its file."""
 UNUSUAL = re.compile(
