@@ -54,6 +54,11 @@ class KnownHeader:
         read = {_fold(name) for name in named if type(name) is not SetName}
         return bool(read) and read <= self._known - unclear
 
+    def missing_names(self, named: Collection[str]) -> list[str]:
+        """The columns for whose lack `has_all_used` is false."""
+        used = named if isinstance(named, UsedColumns) else ()
+        return sorted(name for name in used if type(name) is not SetName and _fold(name) not in self._known)
+
     def has_header_among(self, rows: Sequence[Sequence[str]], text: str) -> bool:
         """Whether one of these rows needs `check_row`. Each has a cell for each name. `text` is that of all."""
         if any(map(self._names_in, rows[:1])):

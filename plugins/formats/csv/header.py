@@ -52,6 +52,8 @@ def _unclear_error(names: Sequence[str], line: int, first: Sequence[CsvRecord], 
         advice = f"columns has other names or another order; check what each numbered name means now, then {advice}"
     if nameless:
         message = f"column {nameless[0]} has no name in the header (line {line})"
+    if missing := KnownHeader(names).missing_names(options.of_route):
+        message += f"; it lacks {_quote_names(missing)}, which the route reads"
     if is_short:
         message += "; the rows have one more cell"
     if is_short or nameless == [1]:

@@ -135,6 +135,11 @@ def test_the_editor_offers_no_fields_from_a_second_header_on(line):
     assert (find_bad_row("id,qty\nA,1\nqty,id\n2,B\n", form, f"line {line}") is None) == (line > 2)
 
 
+def test_the_refusal_names_a_missing_column_that_may_be_the_nameless_one():
+    with pytest.raises(DecodeError, match='it lacks "qty", which the route reads'):
+        csv_codec().with_columns(USED).decode(b"id,,net\nA,1,2\n")
+
+
 def test_a_table_of_the_configuration_refuses_a_second_header_in_another_order():
     diagnostics = Mock()
     CsvFile(Path("t.csv"), FileForm(), diagnostics, data=b"id,qty\nA,1\nqty,id\n2,B\n")

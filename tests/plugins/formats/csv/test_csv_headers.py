@@ -150,3 +150,13 @@ def test_the_advised_options_read_rows_with_one_more_cell_than_a_header_that_rep
         csv_codec().decode(body)
     advised = tomllib.loads(f"options = {{ {str(caught.value).rpartition('write ')[2]} }}")["options"]
     assert csv_codec(**advised).decode(body).tree["rows"][1] == {"a_1": "5", "b": "6", "a_2": "7", "column_4": "8"}
+
+
+@pytest.mark.slow
+async def test_a_file_with_a_second_header_in_another_order_is_set_aside(tmp_path: Path) -> None:
+    reason = tmp_path / "drop" / "bad" / "day.csv.reason.txt"
+    async with file_bus(tmp_path, CONFIGURATION):
+        (tmp_path / "drop" / "day.csv").write_text("Orders\nno;name\n1;Bolt\nOrders\nname;no\nNut;2\n")
+        await until(reason.exists)
+    assert "line 5 is a second header" in reason.read_text()
+    assert not (tmp_path / "out" / "Nut.json").exists()
