@@ -61,7 +61,8 @@ def _reads_rows(step: StepSpec) -> bool:
 def _names_its_columns(step: StepSpec) -> bool:
     """Whether a step uses only the columns in its options, its map or its table. Its requests are followed apart."""
     effect = step.effect
-    if effect.map or effect.lookup or effect.decision or step.inner or step.component.name == "template":
+    is_template = hasattr(step.options, "text") and hasattr(step.options, "file")  # see `_text_template`
+    if effect.map or effect.lookup or effect.decision or step.inner or is_template:
         return True
     return effect.body in ("same", "parts") and effect.reads_only_options and not effect.contract
 

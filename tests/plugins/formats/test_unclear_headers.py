@@ -50,6 +50,7 @@ def file_of(text, form):
         ('{ map = "line", each = "body.rows" }', "item.id", True),
         (BY_ROW, 'body.id + default(body.unit, "")', False),
         (BY_ROW, 'body.id + default(body.note, "")', False),
+        ('{ split = "rows" }, { template = "text", text = "{body.id}" }, { read = "text" }', "1", True),
         (BY_ROW, "body[body.id]", False),
         (BY_ROW, "[body.id, body]", False),
         (BY_ROW, "[body.id, size(raw)]", False),
