@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any, Final, Literal
 
@@ -74,7 +75,12 @@ def read_decision(folder: Path, name: str, value: Mapping[str, Any], diagnostics
 def read_rules(file: CsvFile, options: DecisionOptions, results: Sequence[str]) -> list[Rule]:
     """One rule for each row, which gives the columns `results`. Wrong cells are reported."""
     others = [column for column in file.columns if column not in results]
-    return [_build_rule(file, row, options, others) for row in file.rows]
+
+    @cache  # most cells of a long table are repeated
+    def parse(column: str, cell: str) -> Condition:
+        return parse_condition(cell, file.parse_number, is_text=options.types.get(column) == "text")
+
+    return [_build_rule(file, row, options, others, parse) for row in file.rows]
 
 
 def build_decision(name: str, file: CsvFile, rules: Sequence[Rule], options: DecisionOptions) -> Decision:
@@ -83,7 +89,8 @@ def build_decision(name: str, file: CsvFile, rules: Sequence[Rule], options: Dec
     for at, (column, compared) in enumerate(options.when.items()):
         if column in texts or compared.startswith("string("):
             continue
-        listed = zip(file.rows, (rule.conditions[at].values for rule in rules), strict=True)
+        tests = zip(file.rows, (rule.conditions[at] for rule in rules), strict=True)
+        listed = [(row, test.values) for row, test in tests if not test.is_range]
         cells = [(row, name) for row, names in listed for name in sorted(item for item in names if type(item) is str)]
         warn_about_equal_keys(file, column, cells, "the spelling of a message chooses between them")
     if len(rules) <= MAX_COMPARED_ROWS:
@@ -103,13 +110,18 @@ def _check_columns(file: CsvFile, options: DecisionOptions, place: Place, diagno
     return False
 
 
-def _build_rule(file: CsvFile, row: CsvRecord, options: DecisionOptions, without: Sequence[str]) -> Rule:
+def _build_rule(
+    file: CsvFile,
+    row: CsvRecord,
+    options: DecisionOptions,
+    without: Sequence[str],
+    parse: Callable[[str, str], Condition],
+) -> Rule:
     tests: list[Condition] = []
     for column in options.when:
         index = file.columns.index(column)
-        is_text = options.types.get(column) == "text"
         try:
-            tests.append(parse_condition(row.cells[index], file.parse_number, is_text=is_text))
+            tests.append(parse(column, row.cells[index]))
         except ValueError as error:
             file.report_fault(row, index, "E354", f"{column}: {error}")
     values_given = file.convert_row(row, options.types, without)
