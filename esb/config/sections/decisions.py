@@ -20,7 +20,7 @@ from esb.config.sections.lookups import check_columns
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import CellType, Mark
 from esb.config.tables.decision import Condition, Decision, Rule
-from esb.config.tables.rule_checks import find_gaps, find_unreachable
+from esb.config.tables.rule_checks import find_gaps, find_listed_ranges, find_unreachable
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.message.csv_reader import CsvRecord
@@ -136,6 +136,11 @@ def _warn_about_gaps(file: CsvFile, rules: Sequence[Rule], options: DecisionOpti
             message = f"this row never matches: row {above.number} matches the same messages first"
             hint = "move the more specific row up, or remove it"
             file.report_fault(rows[rule.line], 0, "W350", message, hint, severity="warning")
+    for rule, column, text in find_listed_ranges(rules):
+        name = list(options.when)[column]
+        message = f"{name}: in a list or behind !, {text} is one value and not a range"
+        hint = "give it a row of its own"
+        file.report_fault(rows[rule.line], file.columns.index(name), "W351", message, hint, severity="warning")
     if len(rules) > MAX_ROWS_WITH_GAPS:
         return
     for rule, column, gap in find_gaps(rules):

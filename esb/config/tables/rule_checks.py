@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from esb.config.tables.decision import Bound, Condition, Rule
 from esb.config.tables.rule_index import ColumnIndex, limit_type, positions_in
+
+_CODE_RANGE: Final = re.compile(r"(\d{4,})\s*(?:[-\u2013\u2014]|\.\.)\s*(\d{4,})")
 
 
 def find_unreachable(rules: Sequence[Rule]) -> Iterator[tuple[Rule, Rule]]:
@@ -27,6 +30,21 @@ def find_unreachable(rules: Sequence[Rule]) -> Iterator[tuple[Rule, Rule]]:
 
 def _all_covered(conditions: Sequence[Condition], covering: Sequence[Condition]) -> bool:
     return all(one.covers(other) for one, other in zip(covering, conditions, strict=True))
+
+
+def find_listed_ranges(rules: Sequence[Rule]) -> Iterator[tuple[Rule, int, str]]:
+    """Ranges of codes in a list or behind `!`, where they are only texts: the rule, its column, and the range."""
+    for rule in rules:
+        for column, cell in enumerate(rule.conditions):
+            is_list = cell.negated or len(cell.values) > 1
+            ranges = list(filter(_is_code_range, cell.values)) if is_list else []
+            if ranges:
+                yield rule, column, min(ranges)
+
+
+def _is_code_range(value: Any) -> bool:
+    found = _CODE_RANGE.fullmatch(str(value))
+    return found is not None and len(found[1]) == len(found[2]) and found[1] < found[2]
 
 
 def find_gaps(rules: Sequence[Rule]) -> Iterator[tuple[Rule, int, str]]:

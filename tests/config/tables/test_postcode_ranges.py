@@ -30,6 +30,7 @@ to = ["erp"]
 when = { postcode = 'body.zip' }
 """
 TEXT = 'types = { postcode = "text" }'
+LISTED = "postcode: in a list or behind !, 01000-01999 is one value and not a range"
 NEVER = "this row never matches: row {} matches the same messages first"
 
 
@@ -90,6 +91,8 @@ def test_a_refusal_names_the_limit_with_its_zeros(tmp_path: Path) -> None:
         (["10000-19999", "", "01000-09999", "02000-02999", "01067"], "", [NEVER.format(2)] * 2),
         (["01000-09999", "1000-9999"], "", [NEVER.format(1)]),
         (["01000-09999", "1067", "1000-9999"], TEXT, []),
+        (["01000-01999 | 03000-03999"], "", [LISTED]),
+        (["! 01000-01999", "2026-01 | 2026-02"], "", [LISTED]),
         (["00-950", "01-234"], "", []),
         ([f"{area:03}00-{area:03}99" for area in range(600)] + ["01067"], "", [NEVER.format(11)]),
     ],
