@@ -220,6 +220,7 @@ __all__ = [
     "element_text",
     "expiry_of",
     "file_of",
+    "find_cell_form",
     "framed_source_peer",
     "framed_target_peer",
     "has_no_value",

@@ -36,6 +36,7 @@ from esb.errors import (
     Unroutable,
     describe,
 )
+from esb.expressions.cell_forms import find_cell_form
 from esb.expressions.file_numbers import note_doubted_comma, note_other_mark
 from esb.expressions.values import Optional
 from esb.keys import Key, Keys

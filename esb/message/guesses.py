@@ -27,6 +27,10 @@ class GuessedRows(Struct, frozen=True, omit_defaults=True):
     """The lowest `foot` that leaves the row out, if one does. A release then drops it."""
     is_misread: bool = False
     """Its values are in doubt, so that a copy of the table is wrong too."""
+    is_always_problem: bool = False
+    """Also if a part reaches no target: its wrong value may have dropped it, or it may come back without its file."""
+    sign: bytes = b""
+    """A regular expression for a few bytes that those later rows must have. Other bodies are not read ahead."""
 
 
 class Guess(Struct, frozen=True):

@@ -83,6 +83,8 @@ class Decoded(Struct, frozen=True):
     """Set by the bus: the tree before it got the `types` and the `shape` of the read step."""
     found_mark: str = ""
     """The decimal mark of a body whose delimiter was found. It counts if the `decimal_mark` of its codec is empty."""
+    refusal: MessageError | None = None
+    """The error for sending the body unchanged, because its bytes have a value in a form that no option declares."""
 
 
 class Part(Struct, frozen=True):
@@ -107,6 +109,8 @@ class Part(Struct, frozen=True):
     """See `Decoded.untyped`."""
     found_mark: str = ""
     """See `Decoded.found_mark`."""
+    refusal: MessageError | None = None
+    """See `Decoded.refusal`."""
 
 
 class BadPart(Struct, frozen=True):
@@ -294,15 +298,16 @@ class Message(Struct, frozen=True, kw_only=True):
 
     def written(self) -> bytes:
         """The body as bytes: as received, or encoded by its format when it has changed. Raises MessageError."""
+        refuse_found_values(self)
         note_found_form(self)
         return write_body(self)
 
     def has_found_form(self) -> bool:
-        """Whether the body would be sent with a delimiter, an encoding or a title that its read has only found."""
+        """Whether the body would be sent with a delimiter, encoding, title or value in a form that was only found."""
         if self.changed or self.raw_is_json or type(self.body) is bytes or not hasattr(self.codec, "has_other_form"):
             return False
-        has_found_mark = self.origin is not None and self.origin.found_mark
-        return bool(has_found_mark or self.codec.has_other_form(self.raw))
+        is_found = self.origin is not None and (self.origin.found_mark or self.origin.refusal)
+        return bool(is_found or self.codec.has_other_form(self.raw))
 
     def with_header(self, name: str, value: object) -> Message:
         """The same message with one header set. A value that is no text becomes one; None removes the header."""
@@ -334,6 +339,14 @@ def write_body(message: Message) -> bytes:
         refuse_misread_numbers(message.body)
     data: bytes = message.codec.encode(tree_for(message.codec, message.untyped_body()), message.memory)
     return data
+
+
+def refuse_found_values(message: Message) -> None:
+    """Raises the `Decoded.refusal` of a body that would be sent as it came."""
+    if message.origin is None or message.origin.refusal is None:
+        return
+    if not (message.changed or message.raw_is_json or type(message.body) is bytes):
+        raise message.origin.refusal
 
 
 def note_found_form(message: Message) -> None:

@@ -31,6 +31,7 @@ from esb import (
     TreeRules,
     TreeTypes,
     decimal_mark_of,
+    find_cell_form,
     hook,
     time_of,
     tree_from,
@@ -124,8 +125,16 @@ def _typed_value(mark_of_codec: str, value: Any, kind: FieldType, dates: Sequenc
     try:
         typed = typed_value(text, kind, "" if mark == "?" else mark, ";" if mark else ",", dates=dates)
     except ValueError:
-        raise ValueError(f'"{text[:40]}" is no {kind}') from None
+        raise ValueError(f'"{text[:40]}" is no {kind}{_advise_function(text, kind)}') from None
     return Decimal(typed) if type(typed) is int and abs(typed) > _MAX_INT64 else typed
+
+
+def _advise_function(text: str, kind: FieldType) -> str:
+    form = find_cell_form(text, kind)
+    if form is None:
+        return ""
+    function = "decimal" if kind != "date" else "date" if ":" in text else "plainDate"
+    return f'; remove its type, and convert it with {function}(x, "{form.setting}")'
 
 
 def _path_in_tree(path: str, rules: TreeRules, key: str = "types") -> str:

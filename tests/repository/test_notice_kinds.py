@@ -45,6 +45,8 @@ CAUSES = {
     "a delivery is sent after": ["its sender's expiration"],
     "a replay, or": ["its sender's expiration"],
     "a column with `decimal": ["the wrong decimal mark"],
+    "a typed column": ["a point before three digits"],
+    "a typed cell": ["its only reading"],
     "a file overwrites": ["the values of a newer file"],
     "CSV without `formula`": ["run as a formula"],
     "a file has the rows": ["a faulty file of another name"],
@@ -98,6 +100,7 @@ CAUSES = {
         "the declared columns",
         "a row that is too long",
         "the wrong decimal mark",
+        "a point before three digits",
     ],
 }
 """The beginning of each row of the page, with words from the meanings of its notices."""

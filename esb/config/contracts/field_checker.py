@@ -18,7 +18,9 @@ from esb.config.contracts.value_types import Reading
 from esb.config.contracts.waivers import RULE_PREFIX
 from esb.errors import MessageError, MissingField, Problem
 from esb.expressions import Environment
+from esb.expressions.cell_forms import find_cell_form
 from esb.expressions.date_functions import DateFunctions
+from esb.expressions.file_numbers import cell_number
 from esb.expressions.repetition_codegen import body_fields
 from esb.expressions.repetitions import KEEPS_MISSING
 from esb.message.element_text import element_text
@@ -89,7 +91,16 @@ def _explain_type(field: Field, value: Any, *, is_cell: bool) -> str:
         return f"is not a {spec.type} of the form {forms}{hint}"
     if is_cell and spec.type == "text" and type(value) in (int, Decimal):
         return 'is not a string; a number cell of a workbook needs "text" in types of the read'
-    return f"is not {_TYPE_NAMES[spec.type or 'text']}"
+    return f"is not {_TYPE_NAMES[spec.type or 'text']}{_advise_form(value, spec.type or 'text')}"
+
+
+def _advise_form(value: Any, kind: str) -> str:
+    form = find_cell_form(value, kind) if isinstance(value, str) else None
+    if form is None or cell_number(value) is not None:
+        return ""
+    if kind == "date":
+        return f'; its form needs format = "{form.setting}" in the contract'
+    return f'; its form needs {form.describe()} in the read of a table, or decimal(x, "{form.setting}")'
 
 
 def _is_allowed(value: Any, allowed: frozenset[Any]) -> bool:

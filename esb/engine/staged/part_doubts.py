@@ -11,9 +11,12 @@ from msgspec.structs import replace
 from esb.engine.routing.doubt_review import DoubtReview, call_with_rows
 from esb.engine.routing.doubts import Doubt
 from esb.message.guesses import Guess
+from esb.message.ids import NumberedUids
 from esb.message.message import Message
 
 T = TypeVar("T")
+ReadAhead = Callable[[bytes], bool]
+"""Gets a `GuessedRows.sign`, and returns whether the body has it and was read."""
 
 
 class PartDoubts:
@@ -22,8 +25,9 @@ class PartDoubts:
     def __init__(self, review: DoubtReview, whole: Message) -> None:
         self._review = review
         self._whole = whole
+        self._uids = NumberedUids(whole.uid, "part")
         self._new: list[Doubt] = []
-        self._has_suspects = False
+        self._signs: set[bytes] = set()
         self._knows_all_rows = False
         self.of_parts: dict[int, tuple[Doubt, ...]] = {}
 
@@ -34,21 +38,21 @@ class PartDoubts:
         if guess.is_notice:
             self._new.append(Doubt.of(guess))
         else:
-            self._has_suspects = True
+            self._signs.add(b"" if guess.rows is None else guess.rows.sign)
 
     def keep_early(self, guess: Guess) -> None:
         """Takes a guess of a reading before the first part. Only one with a place concerns the whole message."""
         if guess.place and guess.rows is None:
             self.keep(guess)
 
-    def follow(self, parts: Iterable[T], read_ahead: Callable[[], None]) -> Iterator[T]:
+    def follow(self, parts: Iterable[T], read_ahead: ReadAhead) -> Iterator[T]:
         """Yields the parts. `read_ahead` reads them all once more, when only later rows can show that one is wrong.
         Raises MessageError for a doubt of the whole message."""
         number = 0
         for number, part in enumerate(parts, 1):
             if self._new:
                 self._assign(number, is_end=False)
-            if self._has_suspects:
+            if self._signs:
                 self._read_ahead(read_ahead, number)
             yield part
         self._assign(number, is_end=True)
@@ -70,9 +74,11 @@ class PartDoubts:
             doubt = replace(doubt, rows=replace(doubt.rows, foot=0))
         self._add_rows(doubt, numbers)
 
-    def _read_ahead(self, read_ahead: Callable[[], None], number: int) -> None:
-        read_ahead()
-        self._has_suspects = False
+    def _read_ahead(self, read_ahead: ReadAhead, number: int) -> None:
+        has_read = read_ahead(b"|".join(self._signs))
+        self._signs.clear()
+        if not has_read:
+            return
         self._knows_all_rows = True
         self._new = [doubt for doubt in self._new if doubt.rows is not None and doubt.rows.numbers]
         self._assign(number, is_end=False)
@@ -98,11 +104,13 @@ class PartDoubts:
         if error is not None:
             raise error
 
-    def _add_rows(self, doubt: Doubt, numbers: Iterable[int]) -> None:
+    def _add_rows(self, doubt: Doubt, numbers: Sequence[int]) -> None:
         assert doubt.rows is not None
         if self._review.is_open(doubt, self._whole):
             for number in numbers:
                 self._add(replace(doubt.with_numbers((number,)), is_of_part=True), number)
+            if doubt.rows.is_always_problem:
+                self._review.report(doubt, self._uids.uid(numbers[0]))
 
     def _add(self, doubt: Doubt, number: int) -> None:
         known = self.of_parts.get(number, ())

@@ -9,7 +9,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from contextlib import closing, suppress
 from functools import partial
 from io import BytesIO
-from itertools import chain, islice
+from itertools import chain, islice, pairwise
 from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
@@ -65,6 +65,7 @@ MAX_BAD: Final = "max_bad"
 """The name under which an operator waives the limit for one message."""
 _MAX_TREE_BYTES = 16_384
 _MAX_FIRST_TREE_BYTES = 1_000_000
+_MAX_SIGN_BYTES: Final = 200
 _NAMED_PARTS: Final = 10
 _NAMED_FINDINGS: Final = 3
 _RETURNED_NAME: Final = re.compile(r"\.bad\.\w+$", re.IGNORECASE)
@@ -296,11 +297,15 @@ class PartReader:
                 raise MessageError(MOVED_PARTS, code="M283")
             self._index += 1
 
-    def _read_ahead(self) -> None:
-        """Lets the codec see all rows. An error is reported when the parts get there."""
+    def _read_ahead(self, sign: bytes) -> bool:
+        """Lets the codec see all rows, if the body has the sign. An error is reported when the parts get there."""
         with suppress_bad_data():
+            pieces = pairwise(chain([b""], self._read_again()))
+            if not any(re.search(sign, before[-_MAX_SIGN_BYTES:] + piece) for before, piece in pieces):
+                return False
             parts = read_step(self._planner).codec.parts(self._read_again(), self._split.path)
             deque(self._closed_at_end(parts), maxlen=0)
+        return True
 
     def _inherit_doubts(self) -> None:
         """Finds the parts that the steps before the split have made of doubtful rows."""

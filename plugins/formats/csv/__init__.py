@@ -187,7 +187,9 @@ class CsvCodec:
         rows = [_checked(row).values for row in reader.rows()]
         about = {"head": reader.head, "foot": reader.foot}
         self._check_totals(reader, about)
-        return Decoded({"rows": rows}, about, memory=tuple(reader.columns), found_mark=reader.found_mark)
+        return Decoded(
+            {"rows": rows}, about, memory=tuple(reader.columns), found_mark=reader.found_mark, refusal=reader.refusal
+        )
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The row of one part, which consists of the header and the text of the row."""
@@ -195,7 +197,7 @@ class CsvCodec:
         rows = [_checked(row).values for row in reader.rows()]
         if len(rows) != 1:
             raise DecodeError(f"a part is one row, not {len(rows)}", code="M217", line=1)
-        return Decoded(rows[0], found_mark=reader.found_mark)
+        return Decoded(rows[0], found_mark=reader.found_mark, refusal=reader.refusal)
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         """Writes `{"rows": [...]}`, a list of rows or one row. `memory` are the columns that were read: the header of a
@@ -238,7 +240,9 @@ class CsvCodec:
         for row in reader.rows():
             raw = (reader.header_text + row.text).encode(encoding, "surrogateescape")
             if isinstance(row, Row):
-                yield Part(row.values, raw, row.line, outer, about=about, found_mark=reader.found_mark)
+                yield Part(
+                    row.values, raw, row.line, outer, about=about, found_mark=reader.found_mark, refusal=row.refusal
+                )
             else:
                 yield BadPart(raw, row.error, row.line, row.values)
         about["foot"] = reader.foot

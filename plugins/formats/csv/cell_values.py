@@ -8,6 +8,8 @@ from typing import Any
 
 from esb_plugins.formats.csv.header import MAX_SHOWN_CHARS
 from esb_plugins.formats.csv.read_options import ReadOptions
+from esb_plugins.formats.csv.unclear_points import UnclearPoints
+from esb_plugins.formats.found_values import FoundValues, type_error
 
 from esb import DecodeError, cell_number, note_other_mark, with_decimal_mark
 
@@ -15,13 +17,17 @@ from esb import DecodeError, cell_number, note_other_mark, with_decimal_mark
 class CellValues:
     """Converts the cells of one file. `sums` has the totals of the columns that are added up."""
 
-    def __init__(self, options: ReadOptions) -> None:
+    def __init__(self, options: ReadOptions, *, is_split: bool) -> None:
         self._options = options
-        numbers = (name for name, kind in options.types.items() if options.decimal and kind in ("decimal", "int"))
-        self._other_marks = {name: (set[bool](), list[int]()) for name in numbers}
+        numbers = [name for name, kind in options.types.items() if kind in ("decimal", "int")]
+        self._other_marks = {name: (set[bool](), list[int]()) for name in numbers if options.decimal}
+        self._points = {name: UnclearPoints(name, options, is_split=is_split) for name in numbers if not options.mark}
+        self._found = FoundValues(has_decimal=bool(options.decimal), has_dates=bool(options.dates))
         self.sums = dict.fromkeys(options.sums, Decimal(0))
 
-    def convert_block(self, names: Sequence[str], rows: Sequence[list[str]]) -> Iterable[Sequence[Any]] | None:
+    def convert_block(
+        self, names: Sequence[str], rows: Sequence[list[str]], first_row: int
+    ) -> Iterable[Sequence[Any]] | None:
         """The values of rows without nulls. None if a cell needs `convert_row` for its sum, error or notice."""
         if self.sums:
             return None
@@ -31,9 +37,12 @@ class CellValues:
         if any(self._has_other_mark(columns[name]) for name in self._other_marks):
             return None
         try:
-            return zip(*map(self._convert_column, names, columns.values()), strict=True)
+            converted = list(map(self._convert_column, names, columns.values()))
         except ValueError:
             return None
+        if not all(points.add_block(columns[name], first_row) for name, points in self._points.items()):
+            return None
+        return zip(*converted, strict=True)
 
     def _has_other_mark(self, cells: Sequence[str]) -> bool:
         mark = self._options.decimal
@@ -49,10 +58,15 @@ class CellValues:
         text = "".join(cells) if kind in (None, "text") else ""
         return with_decimal_mark(list(values), self._options.mark) if "," in text or "." in text else values
 
-    def convert_row(self, values: dict[str, Any], line: int, number: int) -> None:
-        """Adds a row to the sums, and replaces its texts by the declared types. Raises DecodeError."""
+    def convert_row(self, values: dict[str, Any], line: int, number: int) -> DecodeError | None:
+        """Adds a row to the sums, and replaces its texts by the declared types. Returns its `Part.refusal`. Raises
+        DecodeError."""
+        for column, points in self._points.items():
+            points.add(values[column] or "", number, line)
+        self._found.refusal = None
         self._add_to_sums(values, line)
         self._convert_types(values, line, number)
+        return self._found.refusal
 
     def _add_to_sums(self, values: dict[str, Any], line: int) -> None:
         for column in self.sums:
@@ -60,9 +74,9 @@ class CellValues:
             try:
                 number = cell_number((text or "").strip(), self._options.decimal, self._options.dialect.delimiter)
             except ValueError as error:
-                raise _type_error(column, line, str(error)) from None
+                raise type_error(column, line, str(error)) from None
             if number is None:
-                raise _type_error(column, line, f"is no number to add up: {repr(text)[:MAX_SHOWN_CHARS]}")
+                raise type_error(column, line, f"is no number to add up: {repr(text)[:MAX_SHOWN_CHARS]}")
             self.sums[column] += number
 
     def _convert_types(self, values: dict[str, Any], line: int, number: int) -> None:
@@ -77,10 +91,4 @@ class CellValues:
                     values[column] = options.typed_value(values[column], kind)
                 except ValueError as error:
                     hint = f'; write true = "{values[column].strip()}" if it means true' if kind == "bool" else ""
-                    if kind == "date" and not options.dates:
-                        hint = '; name its format, such as dates = "%d.%m.%Y"'
-                    raise _type_error(column, line, f"{error}{hint}") from None
-
-
-def _type_error(column: str, line: int, problem: str) -> DecodeError:
-    return DecodeError(f"line {line}: {column} {problem}", code="M293", line=line, place=f"rows.{column}")
+                    values[column] = self._found.read(values[column], kind, column, line, f"{error}{hint}")

@@ -89,7 +89,7 @@ def has_added_cells(record: CsvRecord, at: int) -> bool:
     return bool(record.fault or record.named_width() > at or _find_reason(record.cells))
 
 
-def restore(record: CsvRecord, at: int, saved: CsvDialect, options: ReadOptions) -> CsvRecord:
+def restore(record: CsvRecord, at: int, saved: CsvDialect, options: ReadOptions, columns: Sequence[str]) -> CsvRecord:
     """The record as the first file would have it. In a row with too many cells, line and reason are behind their
     columns."""
     if record.fault:
@@ -103,7 +103,7 @@ def restore(record: CsvRecord, at: int, saved: CsvDialect, options: ReadOptions)
         raw = [saved.delimiter.join(raw)]
     elif dialect != saved:
         raw = [_quote(cell, dialect) for cell in raw]
-        fault = _find_changed_mark(record.cells[:start], options, record.line)
+        fault = _find_changed_mark(record.cells[:start], columns, options, record.line)
     text = dialect.delimiter.join(raw) + record.text[len(record.text.rstrip("\r\n")) :]
     if fault:
         return _check_letters(CsvRecord([], text, record.line, fault, code="M293"), options.encoding)
@@ -117,11 +117,15 @@ def _quote(cell: str, dialect: CsvDialect) -> str:
     return cell if is_safe else f"{quote}{cell.replace(quote, quote * 2)}{quote}"
 
 
-def _find_changed_mark(cells: Sequence[str], options: ReadOptions, line: int) -> str:
-    """The fault of a row with a number in the spelling of another country; else ""."""
+def _find_changed_mark(cells: Sequence[str], columns: Sequence[str], options: ReadOptions, line: int) -> str:
+    """The fault of a row with a number in the spelling of another country; else "". A typed number without a
+    declared mark is judged by its reader."""
     delimiter = options.dialect.delimiter
     mark = options.decimal or ("," if delimiter == ";" else ".")
+    typed = [index for index, name in enumerate(columns, 1) if options.types.get(name) in ("int", "decimal")]
     for index, cell in enumerate(cells, 1):
+        if index in typed and options.finds_delimiter and not options.decimal:
+            continue
         if (found := _NUMBER_WITH_MARK.fullmatch(cell.strip())) and found[1] != mark and cell.count(found[1]) == 1:
             return (
                 f"line {line} was not saved with {delimiter!r} as delimiter; check the decimal mark in column {index}"

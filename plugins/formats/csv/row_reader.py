@@ -33,11 +33,12 @@ _MIN_BLOCK_ROWS: Final = 4
 
 
 class Row(Struct, frozen=True):
-    """One row: its values by column, its original text and its first line."""
+    """One row: its values by column, its original text and its first line. See `Part.refusal`."""
 
     values: dict[str, Any]
     text: str
     line: int
+    refusal: DecodeError | None = None
 
 
 class BadRow(Struct, frozen=True):
@@ -98,10 +99,11 @@ class RowReader:
         self._long_rows: dict[int, array[int]] = {}  # the numbers of the rows, by their number of cells
         self._last_long_lines: dict[int, int] = {}
         self._bad_count = self._split_count = 0
-        self._values = CellValues(options)
+        self._values = CellValues(options, is_split=by_line)
         self._sampled_count = 0
         self.row_count = 0
         self.sums = self._values.sums
+        self.refusal: DecodeError | None = None
         self.first_fault: DecodeError | None = None
 
     @property
@@ -207,7 +209,8 @@ class RowReader:
         records = self._without_blanks(map(CsvRecord, cells, texts, lines))
         if not watch.is_plain(text) or watch.has_title(cells):
             return map(self._watched_row, records, repeat(watch))
-        rows = self._values.convert_block(self.columns, cells) if self._are_simple_rows(cells, text) else None
+        are_simple = self._are_simple_rows(cells, text)
+        rows = self._values.convert_block(self.columns, cells, self.row_count + 1) if are_simple else None
         if rows is None:
             filled = list(records)
             watch.add_plain([record.cells for record in filled])
@@ -273,6 +276,7 @@ class RowReader:
         self._added_at = returned_rows.find_added_columns(record, options.columns, first)
         if self._added_at:
             record = self._restore(record)
+            self.columns = spell_columns(_names_of(record, self._dialect), options.named)
             first, records = _peek(map(self._restore, records), SAMPLE_ROWS)
         elif not (options.columns or options.types or options.sums or options.has_found_title):
             header.check_header_is_no_row(record, self._above, first)
@@ -316,7 +320,7 @@ class RowReader:
             self._last_returned_line = record.line
         if self._saved.dialect.delimiter != self._dialect.delimiter:
             returned_rows.refuse_late_thousands(record, self._saved)
-        return returned_rows.restore(record, self._added_at, self._saved_dialect, self._options)
+        return returned_rows.restore(record, self._added_at, self._saved_dialect, self._options, self.columns)
 
     def _lacks_first_name(self, record: CsvRecord) -> bool:
         return bool(self._options.row_names and record.cells[0].strip())
@@ -402,15 +406,17 @@ class RowReader:
                 name: None if cell == null and (index >= len(unquoted) or unquoted[index]) else cell
                 for index, (name, cell) in enumerate(zip(columns, cells, strict=True))
             }
+        refusal = None
         if self.sums or self._options.types:
             try:
-                self._values.convert_row(values, record.line, self.row_count)
+                refusal = self._values.convert_row(values, record.line, self.row_count)
             except DecodeError as error:
                 return BadRow(error, record.text, record.line, values)
+            self.refusal = self.refusal or refusal
         values = with_decimal_mark(values, self._options.mark)
         if self._spellings.may_be_in(record.text):
             self._spellings.check_row(values, cells)
-        return Row(values, record.text, record.line)
+        return Row(values, record.text, record.line, refusal)
 
     def _length_fault(self, record: CsvRecord) -> str:
         """The fault of a row that is not as long as the header; "" when only empty cells are extra, or when missing

@@ -94,7 +94,7 @@ def esb_codecs() -> list[Component[Any]]:
             reach=Reach.nothing,
             traits=_traits,
             needs={"openpyxl": "xlsx", "xlsxwriter": "xlsx"},
-            reading=frozenset({"range", "foot", "max_size"}),
+            reading=frozenset({"range", "foot", "dates", "max_size"}),
             open=open_codec,
             sample=Sample(body=_sample_body(), parts="rows", options={"sheet": None}),
             example='do = [{ read = "xlsx", sheet = "Orders" }, { split = "rows" }, { write = "json" }]',

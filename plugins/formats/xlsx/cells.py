@@ -10,7 +10,7 @@ from functools import partial
 from operator import eq, ge, gt, le, lt, ne
 from typing import Any, Final
 
-from esb_plugins.formats.xlsx.options import MAX_DIGITS
+from esb_plugins.formats.xlsx.options import MAX_DIGITS, Options
 from msgspec import Struct
 from openpyxl.styles.numbers import builtin_format_code, is_date_format, is_timedelta_format
 from openpyxl.utils.datetime import WINDOWS_EPOCH, from_excel, from_ISO8601, to_excel
@@ -27,6 +27,7 @@ _ASIAN_DATES: Final = (*range(27, 37), *range(50, 59), *range(71, 82))
 """Built-in formats whose code depends on the language."""
 _MISSING_DAY: Final = 60
 """The number of 29 February 1900, which only spreadsheets have."""
+_ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _OFFSET: Final = re.compile(r":.*[-+Z]")
 _MAX_FORMAT_CHARS: Final = 255
 
@@ -150,6 +151,13 @@ def cell_text(value: Any) -> str:
     if isinstance(value, Fault):
         return cell_text(value.cell)
     return ("true" if value else "false") if isinstance(value, bool) else spell_number(value)
+
+
+def read_cell(value: Any, kind: FieldType, options: Options) -> Any:
+    """Like `convert`, by the options of a read. Date cells and stored rows have ISO 8601, whatever `dates` says."""
+    if kind == "date" and options.dates is not None and not _ISO_DAY.match(cell_text(value)):
+        return typed_value(cell_text(value), kind, dates=[options.dates])
+    return convert(value, kind, options.decimal)
 
 
 def convert(value: Any, kind: FieldType, mark: Mark, dates: Sequence[str] = ()) -> Any:

@@ -10,10 +10,10 @@ from decimal import Decimal
 from itertools import islice
 from typing import Any, Final
 
-from esb_plugins.formats.xlsx.cells import cell_text, convert
+from esb_plugins.formats.xlsx.cells import cell_text, convert, read_cell
 from esb_plugins.formats.xlsx.options import Options, Rules
 from esb_plugins.formats.xlsx.row_parts import decode_row, encode_row, with_moments
-from esb_plugins.formats.xlsx.table import Row, Table, check_row, open_table
+from esb_plugins.formats.xlsx.table import Row, Table, check_row, found_values, open_table
 from esb_plugins.formats.xlsx.workbook import is_filled
 from esb_plugins.formats.xlsx.writer import SheetWriter
 from msgspec import Struct
@@ -97,9 +97,8 @@ class XlsxCodec:
         keeps_original = self._has_default_options and not table.is_returned
         original = (body, _snapshot(rows)) if keeps_original else (b"", [])
         about = {"foot": table.foot} if self._options.foot else {}
-        return Decoded(
-            {"rows": rows}, about, Memory(tuple(table.names.values()), *original, self._has_types), plain=True
-        )
+        memory = Memory(tuple(table.names.values()), *original, self._has_types)
+        return Decoded({"rows": rows}, about, memory, plain=True, refusal=table.found.refusal)
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields each row; an invalid one is a BadPart."""
@@ -122,14 +121,15 @@ class XlsxCodec:
         """The row of one part. An error names line 2, as if the row stood below its header."""
         cells = decode_row(raw)
         names = spell_columns(list(cells), self._named)  # the configuration may have changed since it was stored
-        row = check_row(2, dict(zip(names, cells.values(), strict=True)), self._options)
+        found = found_values(self._options)
+        row = check_row(2, dict(zip(names, cells.values(), strict=True)), self._options, found)
         if row.error is not None:
             raise row.error
-        return Decoded(with_moments(row.values), memory=self._of_part)
+        return Decoded(with_moments(row.values), memory=self._of_part, refusal=found.refusal)
 
     def typed_value(self, value: Any, kind: FieldType, dates: Sequence[str], /) -> Any:
         """The value of a cell as the type of a shape. Raises ValueError."""
-        return convert(value, kind, self._options.decimal, dates)
+        return convert(value, kind, self._options.decimal, dates) if dates else read_cell(value, kind, self._options)
 
     def is_returned(self, head: bytes, /) -> bool:
         return bool(head)

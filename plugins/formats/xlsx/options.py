@@ -9,7 +9,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from esb import FieldType, Mark, OptionError, Size
+from esb import DateFormat, FieldType, Mark, OptionError, Size
 
 MAX_ROWS: Final = 1_048_576
 MAX_COLUMNS: Final = 16_384
@@ -39,6 +39,8 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The columns whose values are converted to one type."""
     decimal: Mark = ""
     """The decimal mark of numbers that are written as texts."""
+    dates: DateFormat | None = None
+    """Reading: the format of dates that are written as texts."""
     max_size: Size = Size(64_000_000)
     """Reading: the largest sheet, unpacked, that is read as a whole."""
 

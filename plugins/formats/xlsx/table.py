@@ -13,9 +13,10 @@ from itertools import chain, count, islice, repeat
 from tempfile import SpooledTemporaryFile
 from typing import IO, Any, Final
 
+from esb_plugins.formats.found_values import FoundValues
 from esb_plugins.formats.total_lines import FoundTitle, LineWatch
 from esb_plugins.formats.xlsx.archive import refusing_damage
-from esb_plugins.formats.xlsx.cells import Fault, cell_text, convert
+from esb_plugins.formats.xlsx.cells import Fault, cell_text, read_cell
 from esb_plugins.formats.xlsx.options import REJECTED_SHEET, Area, Options, Rules, cell_name, parse_range
 from esb_plugins.formats.xlsx.workbook import Cells, Line, Workbook, is_filled
 from msgspec import Struct
@@ -207,6 +208,7 @@ class Table:
         self._sheet = book.find_sheet(options.sheet)
         self.size = book.size_of(self._sheet)
         self.names: Names = {}
+        self.found = found_values(options)
         self.header_line = 0
         self.title_lines: list[int] = []
         self.foot: list[list[str]] = []
@@ -307,24 +309,31 @@ class Table:
             if outside and not is_unused:
                 fault = f"has a value in column {cell_name(outside[0])}, which has no name"
                 values[UNNAMED] = Fault(" ".join(cell_text(cells[at]) for at in outside), fault)
-        return check_row(line, values, self._options)
+        return check_row(line, values, self._options, self.found)
 
 
-def check_row(line: int, values: dict[str, Any], options: Options) -> Row:
+def found_values(options: Options) -> FoundValues:
+    return FoundValues(has_decimal=bool(options.decimal), has_dates=options.dates is not None)
+
+
+def check_row(line: int, values: dict[str, Any], options: Options, found: FoundValues) -> Row:
     """The row with the types of its columns, or with its first error."""
     if Fault in map(type, values.values()):
         name, cell = next(item for item in values.items() if type(item[1]) is Fault)
         if name == UNNAMED:
             return Row(line, values, DecodeError(f"line {line} {cell.fault}", code="M217", line=line))
-        return Row(line, values, _cell_error(line, name, cell.fault, "M890"))
+        return Row(line, values, _cell_error(line, name, cell.fault))
     converted = dict(values) if options.types else values
     for name, kind in options.types.items():
         try:
-            converted[name] = convert(values.get(name), kind, options.decimal)
-        except ValueError as error:
-            return Row(line, values, _cell_error(line, name, str(error), "M293"))
+            converted[name] = read_cell(values.get(name), kind, options)
+        except ValueError as problem:
+            try:
+                converted[name] = found.read(values.get(name), kind, name, line, str(problem))
+            except DecodeError as error:
+                return Row(line, values, error)
     return Row(line, with_decimal_mark(converted, options.decimal or "?"))
 
 
-def _cell_error(line: int, column: str, problem: str, code: str) -> DecodeError:
-    return DecodeError(f"line {line}: {column} {problem}", code=code, line=line, place=f"rows.{column}")
+def _cell_error(line: int, column: str, problem: str) -> DecodeError:
+    return DecodeError(f"line {line}: {column} {problem}", code="M890", line=line, place=f"rows.{column}")

@@ -124,7 +124,7 @@ def test_types_give_a_column_one_type(kind: str, cell: Any, value: Any) -> None:
 
 @pytest.mark.parametrize(
     ("kind", "cell"),
-    [("int", 1.5), ("decimal", "1.234"), ("date", 46082), ("date", "01.03.2026"), ("date", "2026-02-30")],
+    [("int", 1.5), ("decimal", "1.234"), ("date", 46082), ("date", "01/03/2026"), ("date", "2026-02-30")],
 )
 def test_a_cell_that_is_not_clearly_of_its_type_is_refused(kind: str, cell: Any) -> None:
     with pytest.raises(DecodeError, match="line 2: v") as caught:

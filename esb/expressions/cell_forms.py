@@ -1,0 +1,65 @@
+"""Finds the form of a number or a date that has exactly one reading, and the option that would declare it."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any, Final, NamedTuple
+
+from esb.expressions.file_numbers import cell_number
+from esb.message.days import time_text
+
+_MAX_CHARS: Final = 60
+_NUMBER: Final = re.compile(r"[-+\u2212]?[0-9.,'’ \u00a0\u202f]*[0-9]-?")
+"""A declared mark also reads `5+`, `5,` and `4,01E+12`, which are rarely the whole value."""
+_DAYS: Final = ("%d.%m.%Y", "%Y/%m/%d", "%d %b %Y", "%d-%b-%Y", "%b %d, %Y", "%d %B %Y", "%B %d, %Y")
+"""`15/01/2027` is left out: its sender's files would be read on some days of a month, and refused on the others."""
+_CLOCKS: Final = {1: " %H:%M", 2: " %H:%M:%S"}
+"""The formats of a time, by its number of colons."""
+
+
+class CellForm(NamedTuple):
+    """The value of a cell, and the option of a read that gives this value."""
+
+    value: Any
+    option: str
+    setting: str
+
+    def describe(self) -> str:
+        return f'{self.option} = "{self.setting}"'
+
+
+def find_cell_form(text: str, kind: str) -> CellForm | None:
+    """The only reading of a string as an `int`, a `decimal` or a `date`, with its `value`, `option` and `setting`.
+
+    None if it has no reading, or two, as `1,250` and `03/04/2027` have."""
+    text = text.strip()
+    if len(text) > _MAX_CHARS:
+        return None
+    if kind == "date":
+        return _find_date(text)
+    form = _find_number(text) if kind in ("int", "decimal") else None
+    if form is None or kind == "decimal":
+        return form
+    whole = int(form.value)
+    return form._replace(value=whole) if whole == form.value else None
+
+
+def _find_number(text: str) -> CellForm | None:
+    if not _NUMBER.fullmatch(text):
+        return None
+    with_point = cell_number(text, ".")
+    with_comma = cell_number(text, ",")
+    if with_point is None:
+        return None if with_comma is None else CellForm(with_comma, "decimal", ",")
+    return CellForm(with_point, "decimal", ".") if with_comma in (None, with_point) else None
+
+
+@lru_cache(1000)
+def _find_date(text: str) -> CellForm | None:
+    clock = _CLOCKS.get(text.count(":"), "")
+    for day in _DAYS:
+        with suppress(ValueError):
+            return CellForm(time_text(text, [day + clock]), "dates", day + clock)
+    return None

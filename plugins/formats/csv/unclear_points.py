@@ -1,0 +1,69 @@
+"""Doubts `1.250` in a column that also has a decimal comma, in a file with commas and without the option `decimal`.
+
+Only such a file reads it as 1.25. Any other delimiter, and a workbook, refuse it in each column.
+"""
+
+from __future__ import annotations
+
+import re
+from array import array
+from collections.abc import Sequence
+from itertools import compress, count
+from typing import Final
+
+from esb_plugins.formats.csv.read_options import ReadOptions
+from esb_plugins.formats.found_values import type_error
+
+from esb import GuessedRows, find_cell_form, note_guess
+
+_THREE_PLACES: Final = re.compile(r"\.\d{3}(?!\d)")
+_UNCLEAR: Final = re.compile(r"\s*[-+\u2212]?[1-9]\d{0,2}\.\d{3}-?\s*")
+_SIGN_OF_COMMA: Final = rb',\d++[^\w,.\r\n"]*+"|\.\d{3}\.\d'
+"""The end of `"2,50"`, or the middle of `1.250.000`."""
+
+
+class UnclearPoints:
+    """Watches one column of a file. A file that `is_split` gets a doubt for each such row; any other is refused."""
+
+    def __init__(self, column: str, options: ReadOptions, *, is_split: bool) -> None:
+        self._column = column
+        self._options = options
+        self._is_split = is_split
+        self._has_comma = False
+        self._rows = array("I")
+
+    def add_block(self, cells: Sequence[str], first_row: int) -> bool:
+        """Takes cells with a decimal point. Returns False if they need `add`."""
+        if not _THREE_PLACES.search(" ".join(cells)):
+            return True
+        rows = list(compress(count(first_row), map(_UNCLEAR.fullmatch, cells)))
+        if not self._rows:
+            return not rows
+        self._rows.extend(rows)
+        return True
+
+    def add(self, cell: str, row: int, line: int) -> None:
+        """Takes any cell. Raises DecodeError."""
+        if _UNCLEAR.fullmatch(cell):
+            self._rows.append(row)
+            if len(self._rows) == 1 and self._is_split and not self._has_comma:
+                self._note(GuessedRows((row,), sign=self._sign()))
+        elif not self._has_comma and ("," in cell or cell.count(".") > 1):
+            form = find_cell_form(cell, "decimal")
+            self._has_comma = form is not None and form.setting == ","
+        if not (self._has_comma and self._rows):
+            return
+        if not self._is_split:
+            problem = 'has both a decimal comma and a number such as 1.250; write decimal = "," or "."'
+            raise type_error(self._column, line, problem)
+        self._note(GuessedRows(tuple(self._rows), cure=("decimal", ","), is_misread=True, is_always_problem=True))
+        del self._rows[:]
+
+    def _sign(self) -> bytes:
+        dialect = self._options.dialect
+        is_like_ascii = '",1.'.encode(self._options.encoding).endswith(b'",1.')
+        return _SIGN_OF_COMMA if is_like_ascii and dialect.quote == '"' and not dialect.escape else b""
+
+    def _note(self, rows: GuessedRows) -> None:
+        meaning = f"{self._column} has a decimal comma, but a point before three digits is read as a fraction"
+        note_guess(meaning, 'write decimal = "," in the read', is_notice=self._has_comma, rows=rows)
