@@ -126,6 +126,7 @@ __all__ = [
     "NotReady",
     "NumberTemplate",
     "Numbering",
+    "Occupied",
     "OptionError",
     "Optional",
     "Outcome",

@@ -177,5 +177,5 @@ from esb.plugin.sources import (
     Version,
 )
 from esb.plugin.steps import Block, Dropped, Fold, Folded, Inner, Parked, Run, Step, instead, value_for_missing
-from esb.plugin.targets import BatchTarget, Receipt, Reply, Target
+from esb.plugin.targets import BatchTarget, Occupied, Receipt, Reply, Target
 from esb.redaction import is_login_header, is_secret, one_line, quoted, shown

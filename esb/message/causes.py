@@ -26,6 +26,7 @@ DeliveryCause = Literal[
     "circuit-open",
     "doubted",
     "no-target",
+    "occupied",
     "outdated",
     "poison",
     "rejected",

@@ -34,6 +34,14 @@ class NotAttempted(Unavailable):
     cause: Cause = ""
 
 
+class Occupied(NotAttempted):
+    """The target works, but its receiver has not yet taken an earlier message. The delivery waits, and this counts as
+    no attempt."""
+
+    code = "D476"
+    cause = "occupied"
+
+
 class Receipt(Struct, frozen=True, kw_only=True):
     """The response of a target: `note`, at most 1 kB, is stored with the delivery; `reply` is for a waiting sender."""
 

@@ -1,8 +1,11 @@
 """The rules that make all sources of files behave alike."""
 
 from collections.abc import Sequence
+from typing import Literal
 
-from esb import Context
+from esb import Context, OptionError
+
+After = Literal["move", "delete", "leave"]
 
 TODAY_PLACEHOLDER = "{today}"
 """Stands for the date in the options `done` and `bad`."""
@@ -17,6 +20,14 @@ UNREAD_AFTER_S = 3600.0
 """Age at which an unread file is reported."""
 MARKER_AFTER_S = 25 * 3600.0
 """The age at which files are reported that wait for one marker file together, which often comes once a day."""
+
+
+def check_outcome_folders(after: After, done: str, bad: str, *, moves: bool) -> None:
+    """Raises OptionError for a `done` or `bad` to which no file would move."""
+    if after != "move" and done != "done":
+        raise OptionError("done", f'done has no effect with after = "{after}"', "leave out one of them")
+    if not moves and bad != "bad":
+        raise OptionError("bad", "bad has no effect when files are not renamed", "leave it out")
 
 
 def report_problems(context: Context, problems: Sequence[str], code: str = "") -> None:

@@ -1,4 +1,4 @@
-"""The rules of all targets that write files: subfolders from values, `compression` and `trigger`."""
+"""The rules of all targets that write files: subfolders from values, `exists`, `compression` and `trigger`."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ from esb_plugins.file_kit.markers import Trigger, check_trigger
 from esb_plugins.file_kit.new_names import check_name
 from msgspec.structs import replace
 
-from esb import Context, Delivery, FolderTemplate, NameTemplate, OptionError, Rejected, Template
+from esb import Context, Delivery, FolderTemplate, NameTemplate, Occupied, OptionError, Rejected, Template
 
 Compression = Literal["none", "gzip"]
+Exists = Literal["error", "replace", "number", "wait"]
 
 _GZIP_WINDOW: Final = 31
 _SERVER: Final = re.compile(r"smb://[^/]*/+[^/]*|\w+://[^/]*", re.IGNORECASE)
@@ -62,6 +63,20 @@ def overwritten_key(folder: str, options: WritingOptions) -> list[Template] | No
     if options.exists != "replace":
         return None
     return [text for text in (folder, options.name) if isinstance(text, Template)]
+
+
+def waiting_order(folder: str, options: WritingOptions) -> str | None:
+    """The value for `Component.order_by`: the deliveries that wait for one name keep their order."""
+    if options.exists != "wait":
+        return None
+    return join(folder.removeprefix(fixed_folder(folder)), options.name)
+
+
+def name_in_use(name: str, exists: str) -> Occupied | Rejected:
+    """The error for a delivery whose name another file has."""
+    if exists == "wait":
+        return Occupied(f"{name} still exists; deliveries wait until the receiver has fetched it")
+    return Rejected(f"{name} already exists", code="D471")
 
 
 class FilePaths:

@@ -259,13 +259,14 @@ def test_the_packages_of_plugins_import_only_lower_ones():
 
 
 def test_the_adapters_for_local_and_remote_files_share_only_the_kit():
+    """A folder whose files stay is the exception: the remote source reads it, as it reads a bucket."""
     sides = ("esb_plugins.adapters.file.", "esb_plugins.adapters.remote_files.")
     faults = [
         f"{name}:{line} imports {imported}"
         for own, other in (sides, sides[::-1])
         for name, imports in imports_of().items()
         for imported, line, *_ in imports
-        if name.startswith(own) and imported.startswith(other)
+        if name.startswith(own) and imported.startswith(other) and name != "esb_plugins.adapters.file.left_files"
     ]
     assert faults == []
 

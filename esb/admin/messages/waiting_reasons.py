@@ -201,6 +201,8 @@ def explain_delivery(
     later = row.due is not None and row.due > now
     if halt is not None and kind in _BROKER_HALTS and not later and row.size <= MAX_FRAME_BYTES:
         return explain_halt(row.target, halt, row.accepted_at)
+    if row.cause == "occupied":
+        return WaitReason(mask(row.reason), row.accepted_at, row.due, "nothing to do if the receiver is only late")
     if row.attempt_rows:
         return _explain_retry(row, now, stopped=kind == "stopped")
     if later:

@@ -106,8 +106,24 @@ async def list_information(control: ControlBus) -> list[InformationJson]:
         *await notice_information(control),
         *await list_source_information(control),
         *await certificate_information(control),
+        *_occupied_targets(control),
         *(() if control.bus is None else control.bus.parts[ConcurrencyLimits].list_information()),
         *[item for part in call_hook(esb_status) for item in await part.information(control)],
+    ]
+
+
+def _occupied_targets(control: ControlBus) -> list[InformationJson]:
+    lanes = {} if control.bus is None else control.bus.outbound.lanes
+    reasons = {name: lane.outcomes.occupancy.reason_at(control.current_time) for name, lane in lanes.items()}
+    return [
+        {
+            "component": f"target.{name}",
+            "title": f"Target {name} waits for its receiver",
+            "reason": reason,
+            "command": f"esb waiting --target {name}",
+        }
+        for name, reason in reasons.items()
+        if reason
     ]
 
 

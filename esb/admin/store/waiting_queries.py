@@ -105,11 +105,16 @@ def holder_of_turn(db: sqlite3.Connection, message: int) -> tuple[str, MessageRo
 
 
 def retrying(db: sqlite3.Connection) -> dict[str, tuple[int, AttemptRow | None]]:
-    """For each target: how many deliveries have failed and are retried, and the last attempt of the newest."""
+    """For each target: how many deliveries have failed and are retried, and the last attempt of the newest. It is
+    left out if the target has since answered that it is occupied."""
     rows = db.execute(
         "SELECT target, n, (SELECT max(id) FROM delivery INDEXED BY delivery_tried"
         " WHERE state = 'due' AND attempts > 0 AND target = r.target) FROM retrying r WHERE n > 0"
     )
-    return {
-        target: (count, next(iter(read_attempts(db, newest)[::-1]), None)) for target, count, newest in rows.fetchall()
-    }
+    return {target: (count, _last_failure(db, newest)) for target, count, newest in rows.fetchall()}
+
+
+def _last_failure(db: sqlite3.Connection, row: int) -> AttemptRow | None:
+    if select_value(db, "SELECT cause FROM delivery WHERE id = ?", (row,)) == "occupied":
+        return None
+    return next(reversed(read_attempts(db, row)), None)

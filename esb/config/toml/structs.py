@@ -195,6 +195,8 @@ def suggest_value(value: Any, type_names: list[str], key: object) -> str:
     """A hint with the right spelling for a value of the wrong type, or ""."""
     if "str" in type_names and key in _REFERENCE_KEYS:
         return f'write {key} = "NAME", and its settings in [{key}.NAME]'
+    if "str" in type_names and key == "mode" and isinstance(value, int):
+        return "write it in quotes"  # 0o644 has become 420, which would be other permissions
     text = "true" if value is True else "false" if value is False else str(value)
     if "str" in type_names and isinstance(value, (bool, int, Decimal)):
         return f'write {key} = "{suggest_pause_after(text) if key == "pause_after" else text}"'

@@ -33,6 +33,7 @@ from esb.engine.delivery.hidden_values import (
     without_origin,
 )
 from esb.engine.delivery.lane_context import DeliveryCounters, DeliveryQueue, LaneContext, LocalOutcomes
+from esb.engine.delivery.occupancy import Occupancy, wait_for_age
 from esb.engine.delivery.outage import OutageMonitor
 from esb.engine.delivery.sender import Unmounted
 from esb.engine.delivery.sent_record import SentRecorder
@@ -60,7 +61,7 @@ from esb.message.exchange import Exchange
 from esb.message.guesses import note_guess
 from esb.message.masking import Mask, searchable_text
 from esb.plugin.remote_steps import Answer
-from esb.plugin.targets import NotAttempted, Receipt, Reply
+from esb.plugin.targets import NotAttempted, Occupied, Receipt, Reply
 
 log = logging.getLogger("esb.delivery")
 attempts_log = logging.getLogger("esb.delivery.attempts")
@@ -124,6 +125,7 @@ class OutcomeWriter:
         self._data_evidence = evidence
         self.outage = outage
         self.policy = policy
+        self.occupancy = Occupancy()
         self.wrong_values: deque[int] = deque(maxlen=1000)
         """The last rows in which the target has refused or not found the value of a waiting caller."""
         self.on_idle: Callable[[], None] = lambda: None
@@ -224,7 +226,7 @@ class OutcomeWriter:
         """
         if any(map(self._needs_attempt, rows)):
             return False
-        ages = [self.policy.age(row.since or row.accepted_at, now) for row in rows]
+        ages = [self._age(row, now) for row in rows]
         until = self.outage.untried_until(rows, ages, now)
         if until is None:
             return False
@@ -320,6 +322,8 @@ class OutcomeWriter:
             self.failed(row, result, started, REJECTED_APART)
             return
         self._count_response(row, result)
+        if self.occupancy.delivery_id and self.occupancy.delivery_id == row.id:
+            self.occupancy.end()
         self.outage.record_answer(ended, is_retry=row.attempts > 0)
         if STALE_KEY in row.values:
             context.doubts.note_sent(row, started)
@@ -441,6 +445,9 @@ class OutcomeWriter:
             cause: Cause = "doubted" if is_doubted(error) else "unconfirmed"
             self._park(row, self.mask_for(row).text(str(error)), maybe_sent=False, cause=cause)
             return
+        if isinstance(error, Occupied):
+            self._wait_until_free(row, error)
+            return
         tries_next_member = isinstance(error, Unmounted) and self._settings.spec.members
         if isinstance(error, NotAttempted) and not tries_next_member:
             self._postpone(row, error)
@@ -474,7 +481,7 @@ class OutcomeWriter:
             ms=(now - started) * 1000,
             batch=error.batch if isinstance(error, RefusedInBatch) else "",
         )
-        age = 0.0 if self._settings.expiry_suspended else self.policy.age(row.since or row.accepted_at, now)
+        age = 0.0 if self._settings.expiry_suspended else self._age(row, now)
         history = History(id=batch.id or row.id, attempts=row.attempts + 1, age=age)
         disposition = self.policy.decide(row, failure, history, now, counts=batch.counts)
         if isinstance(error, UnexpectedResponse):
@@ -564,6 +571,21 @@ class OutcomeWriter:
         )
         outcome, reply = self._apply_disposition(row, failure, disposition, record, batch=ALONE, refusal=None)
         self.settle(replace(outcome, counts=False, leaves_batch=True), reply)
+
+    def _age(self, row: StoredDelivery, now: float) -> float:
+        """The age that the retry policy limits. The wait for an occupied target does not count."""
+        return self.policy.age(max(row.since or row.accepted_at, self.occupancy.seen_at), now)
+
+    def _wait_until_free(self, row: StoredDelivery, error: Occupied) -> None:
+        """Puts off a delivery whose target is occupied. The target has answered, so an outage is over."""
+        now = self._context.clock.now()
+        _, recorder = self._take_exchange(row)
+        reason = self.mask_for(row).text(recorder.without_secrets(f"{error.code} {error}"))
+        self._flow.record_success()
+        self.outage.record_answer(now, is_retry=row.attempts > 0)
+        self.occupancy.record(row.id, reason, now)
+        due = now + wait_for_age(now - row.accepted_at)
+        self.settle(Settlement(delivery=row, state="due", due=due, counts=False, reason=reason, cause=error.cause))
 
     def _postpone(self, row: StoredDelivery, error: NotAttempted) -> None:
         """Puts off a delivery that no target could take. This waiting never makes it a dead letter."""

@@ -19,7 +19,7 @@ from esb_plugins.adapters.aws.options import place_of, remotes_of
 from esb_plugins.adapters.aws.s3_objects import bucket_warnings, folder_of, probe_bucket
 from esb_plugins.adapters.aws.sqs_queue import check_queue, is_fifo, probe_queue, queue_lag, queue_place
 from esb_plugins.file_kit.file_order import order_warnings
-from esb_plugins.file_kit.target_rules import overwritten_key, path_pattern, path_warnings
+from esb_plugins.file_kit.target_rules import overwritten_key, path_pattern, path_warnings, waiting_order
 from esb_plugins.file_kit.unpacking import file_fields
 from msgspec.structs import replace
 
@@ -179,6 +179,7 @@ S3_TARGET: Final = Component(
     responds=lambda options: "no",
     idempotent="by id",
     safe_to_repeat=lambda options: True,
+    order_by=lambda options: waiting_order(options.url, options),
     overwrites=lambda options: overwritten_key(options.url, options),
     sample=replace(_SAMPLE, target_peer=s3_peer.target_peer, moves=("yes", "no", "later", "silence", "close", "late")),
     example=_target_example('s3 = "s3://shop/archive"', 'name = "{message.id}.json"'),

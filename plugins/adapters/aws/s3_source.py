@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Literal
 
 from esb_plugins.adapters.aws.options import AwsOptions, place_of, remotes_of
 from esb_plugins.adapters.aws.s3_content import DescribingAccept
@@ -25,6 +24,7 @@ from esb_plugins.adapters.remote_files.address import Address
 from esb_plugins.adapters.remote_files.session import Session
 from esb_plugins.file_kit.archives import Unpack
 from esb_plugins.file_kit.file_order import Order
+from esb_plugins.file_kit.source_rules import After
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -40,7 +40,7 @@ class S3SourceOptions(BucketOptions, frozen=True, kw_only=True):
     trigger: str | None = None
     recursive: bool = False
     unpack: bool | Unpack = False
-    after: Literal["move", "delete", "leave"] = "move"
+    after: After = "move"
     done: str = "done"
     bad: str = "bad"
     max_size: Size = Size(10_000_000_000)

@@ -6,7 +6,7 @@ import asyncio
 import hashlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext, suppress
-from typing import Any, Final, Literal
+from typing import Any, Final
 from urllib.parse import quote
 from weakref import WeakValueDictionary
 
@@ -24,7 +24,7 @@ from esb_plugins.adapters.aws.service import Response, ServiceError
 from esb_plugins.adapters.aws.sqs_queue import ID_ATTRIBUTE
 from esb_plugins.adapters.remote_files.upload import measure_body
 from esb_plugins.file_kit.numbered_names import Earlier, remote_names_to_try
-from esb_plugins.file_kit.target_rules import Compression, FilePaths, check_marker, compressed
+from esb_plugins.file_kit.target_rules import Compression, Exists, FilePaths, check_marker, compressed, name_in_use
 from msgspec.structs import replace
 
 from esb import Context, Delivery, FolderTemplate, MaybeSent, NameTemplate, Receipt, Rejected, Unauthorized, Unavailable
@@ -37,7 +37,7 @@ class S3TargetOptions(BucketOptions, frozen=True, kw_only=True):
 
     url: FolderTemplate
     name: NameTemplate = NameTemplate("{message.id}")
-    exists: Literal["error", "replace", "number"] = "error"
+    exists: Exists = "error"
     compression: Compression = "none"
     trigger: str | None = None
 
@@ -70,6 +70,8 @@ class S3Target:
         delivery.exchange.is_unsent = True
         try:
             async with nullcontext() if self._exists == "replace" else self._writing.setdefault(name, asyncio.Lock()):
+                if self._exists == "wait" and marker is not None:
+                    await self._require_no_lone_marker(delivery, name, marker)
                 receipt = await self._write_named(delivery, f"{self._folder}/{name}")
                 if marker is not None:
                     await self._write_marker(delivery, f"{self._folder}/{marker}")
@@ -82,6 +84,14 @@ class S3Target:
             if error.name in _ABOUT_OBJECT:
                 raise Rejected(str(error)) from error
             raise
+
+    async def _require_no_lone_marker(self, delivery: Delivery, name: str, marker: str) -> None:
+        """Raises Occupied. The receiver would remove the old marker, and never see one for the next object."""
+        if await self._existing(delivery, f"{self._folder}/{marker}") is None:
+            return
+        found = await self._existing(delivery, f"{self._folder}/{name}")
+        if found is None or not _is_own(delivery, found):
+            raise name_in_use(marker if found is None else name, self._exists)
 
     async def _write_named(self, delivery: Delivery, wanted: str) -> Receipt:
         async def is_used(path: str) -> bool:
@@ -101,7 +111,7 @@ class S3Target:
                     raise Unavailable(f"another sender has just written or removed {key}", code="D472")
                 if await self._is_delivered(delivery, path, found):
                     return Receipt(note=key)
-        raise Rejected(f"{located(wanted)['Key']} already exists", code="D471")
+        raise name_in_use(located(wanted)["Key"], self._exists)
 
     async def _write_marker(self, delivery: Delivery, path: str) -> None:
         """With `replace` it is written again, because a receiver may wait for its notification."""
@@ -128,6 +138,8 @@ class S3Target:
         try:
             return await self._objects.head(path)
         except Unauthorized:
+            if self._exists == "wait":
+                raise name_in_use(located(path)["Key"], self._exists) from None
             text = f"{located(path)['Key']} already exists, and cannot be compared: the keys may not read it"
             raise Rejected(text, code="D471") from None
 

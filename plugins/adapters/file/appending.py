@@ -41,7 +41,10 @@ class AppendingTarget:
     lines are truncated and complete ones are not repeated. One write runs at a time; the deliveries that arrive
     meanwhile share the next one."""
 
-    def __init__(self, folder: Path, paths: FilePaths, roll: Roll | None, context: Context) -> None:
+    def __init__(
+        self, folder: Path, paths: FilePaths, roll: Roll | None, context: Context, mode: int | None = None
+    ) -> None:
+        self._mode = mode
         self._folder = folder
         self._paths = paths
         self._roll = roll
@@ -96,7 +99,7 @@ class AppendingTarget:
     def _append(self, name: str, items: Sequence[Waiting]) -> None:
         """Gives each item its result, in order. Raises the error of all remaining ones."""
         self._require_share(name)
-        durable_files.make_parents(self._folder, name)
+        durable_files.make_parents(self._folder, name, self._mode)
         journal, now = self._journal(name), self._context.clock.now()
         with journal.lock():
             written = journal.written({item.delivery.id: item.delivery.created for item in items})
@@ -142,7 +145,7 @@ class AppendingTarget:
             if len(os.fsencode(journal_name(name))) > room:
                 raise Rejected(f"the name {name!r:.40}... is too long for its journal beside it", code="D472")
             names = None if self._roll is None else RolledNames(name, self._roll, ZoneInfo(self._context.time_zone))
-            journal = Journal(self._folder / dirname(path), name, names)
+            journal = Journal(self._folder / dirname(path), name, names, self._mode)
         self._journals[path] = journal  # the last one is the most recently used
         for unused in islice(reversed(self._journals.values()), _MAX_OPEN_INDEXES, _MAX_OPEN_INDEXES + 1):
             unused.close_index()

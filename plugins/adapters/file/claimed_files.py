@@ -125,6 +125,11 @@ def list_claimed(work: Path) -> list[Path]:
     return sorted(found, key=lambda path: os.fsencode(split_claimed(path)[1]))
 
 
+def has_claimed(work: Path) -> bool:
+    """Whether a work folder has claimed files. Changes nothing."""
+    return any(_CLAIMED_NAME.fullmatch(path.name) for path in work.glob("*"))
+
+
 def _list_long_name_folder(folder: Path) -> list[Path]:
     """Returns the file in the folder of a long name. Removes an empty folder, which a crash has left."""
     inside = list(folder.iterdir())

@@ -13,10 +13,12 @@ import stat
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 from uuid import uuid4
 
+from esb_plugins.file_kit.file_modes import folder_mode
 from esb_plugins.file_kit.numbered_names import Earlier, names_to_try
 from msgspec import Struct
 
@@ -153,7 +155,7 @@ def move_unsynced(path: Path, folder: Path, name: str) -> Path:
     return place
 
 
-def make_folder(folder: Path) -> None:
+def make_folder(folder: Path, file_mode: int | None = None) -> None:
     """Creates a folder, and returns when it is on disk. If a file is in its place, raises NotADirectoryError, which is
     retried, and not FileExistsError, which would reject a delivery."""
     if folder.is_dir():
@@ -164,29 +166,48 @@ def make_folder(folder: Path) -> None:
     except FileExistsError as error:
         raise NotADirectoryError(errno.ENOTDIR, f"{folder} is no folder") from error
     for level in missing:
+        _set_folder_mode(level, file_mode)
         with suppress(PermissionError):  # a folder may allow writing without reading
             sync_folder(level.parent)
 
 
-def make_parents(folder: Path, path: str) -> Path:
+def _set_folder_mode(folder: Path, file_mode: int | None) -> None:
+    if file_mode is not None:
+        folder.chmod(folder_mode(file_mode, folder.stat().st_mode))
+
+
+def make_parents(folder: Path, path: str, file_mode: int | None = None) -> Path:
     """Creates a folder and the subfolders of a file below it, and returns the last one. Raises Rejected when a file or
     a link has the name of a subfolder: other deliveries can go on."""
-    make_folder(folder)
+    make_folder(folder, file_mode)
     for level in path.split("/")[:-1]:
         folder /= level
         with suppress(FileExistsError):
             folder.mkdir()
+            _set_folder_mode(folder, file_mode)
         if not stat.S_ISDIR(folder.lstat().st_mode):
             raise Rejected(f"{level} already exists, and is a file or a link, not a folder", code="D471")
         sync_folder(folder.parent)  # also for one that exists: another thread may just have created it
     return folder
 
 
-def create_empty(path: Path) -> None:
+def create_empty(path: Path, mode: int | None = None) -> None:
     """Creates an empty file, unless there is a file of this name."""
-    if read_state(path.parent, path.name) is None:
+    if mode is not None and not os.path.lexists(path):
+        _link_empty(path, mode)
+    elif read_state(path.parent, path.name) is None:
         os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o666))
     sync_folder(path.parent)
+
+
+def _link_empty(path: Path, mode: int) -> None:
+    """The file has its mode before it has its name."""
+    part = write_part(path.parent, b"", mode)
+    try:
+        part.chmod(mode)
+        _try_link(part, path)
+    finally:
+        part.unlink(missing_ok=True)
 
 
 def remove_stale_parts(folder: Path, subfolders: str = "") -> None:
@@ -197,9 +218,12 @@ def remove_stale_parts(folder: Path, subfolders: str = "") -> None:
             part.unlink(missing_ok=True)
 
 
-def open_part(folder: Path) -> BinaryIO:
-    """Opens a new file with a temporary name."""
-    return (folder / f".{uuid4().hex}.part").open("xb")
+def open_part(folder: Path, mode: int | None = None) -> BinaryIO:
+    """Opens a new file with a temporary name. Other accounts get at most the rights of `mode`."""
+    path = folder / f".{uuid4().hex}.part"
+    if mode is None:
+        return path.open("xb")
+    return open(path, "xb", opener=partial(os.open, mode=mode | stat.S_IWUSR))
 
 
 def sync_part(file: BinaryIO) -> None:
@@ -209,9 +233,9 @@ def sync_part(file: BinaryIO) -> None:
         os.fsync(file.fileno())
 
 
-def write_part(folder: Path, data: bytes) -> Path:
+def write_part(folder: Path, data: bytes, mode: int | None = None) -> Path:
     """Writes data to a temporary file, fsynced, and returns its path. Removes the file when writing fails."""
-    file = open_part(folder)
+    file = open_part(folder, mode)
     try:
         with file:
             file.write(data)

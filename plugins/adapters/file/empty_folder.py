@@ -13,6 +13,7 @@ from esb_plugins.file_kit import file_names
 
 from esb import Context, Unavailable
 
+POLL_INTERVAL_S = 1.0
 FULL_POLL_EVERY = 10
 """A full poll also checks the shares of `done` and `bad`. It comes after so many polls or seconds at most."""
 MAX_SHARED_S = 0.1
@@ -86,7 +87,7 @@ class EmptyFolder:
         self._match = match
         self._context = context
         self._checks = checks
-        self._interval_s = context.every or 1.0
+        self._interval_s = context.every or POLL_INTERVAL_S
         self._period_s = FULL_POLL_EVERY * min(self._interval_s, 1.0)
         self._may_share = self._interval_s >= MIN_SHARING_INTERVAL_S
         self._is_slow = False

@@ -9,7 +9,7 @@ import os
 import re
 import shutil
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -20,6 +20,7 @@ from zoneinfo import ZoneInfo
 
 from esb_plugins.adapters.file import claimed_files, durable_files
 from esb_plugins.adapters.file.durable_files import read_state
+from esb_plugins.adapters.file.pending_deletes import PendingDelete, delete_files, pending_name
 from esb_plugins.adapters.file.trace_context import read_context
 from esb_plugins.adapters.outcomes import result_or_raise
 from esb_plugins.file_kit import archives
@@ -102,6 +103,9 @@ class EarlyFiles:
     def add(self, file: AcceptedFile) -> None:
         self._accepted.append(file)
 
+    def paths(self) -> set[Path]:
+        return {file.path for file in self._accepted}
+
     def take_due(self, now: float) -> list[AcceptedFile]:
         """Returns the files that are to be checked now, and forgets them."""
         due: list[AcceptedFile] = []
@@ -133,8 +137,9 @@ def find_grown(files: Sequence[AcceptedFile]) -> list[tuple[AcceptedFile, int]]:
 
 def describe_grown(file: AcceptedFile, size: int) -> str:
     """The reason beside an incomplete file."""
+    message = f"message {file.message}" if file.message else "its message"
     return (
-        f"{_REASON_BEGIN}: message {file.message} has its first {file.size} bytes of {size}. Let its sender use a name"
+        f"{_REASON_BEGIN}: {message} has its first {file.size} bytes of {size}. Let its sender use a name"
         " that ends in .part until then, or make settled longer"
     )
 
@@ -152,13 +157,14 @@ class FileItem(Struct, frozen=True):
 
 class Handover:
     """Submits claimed files in order. `stuck_files` maps the files that stay in `work` to the reason. `recheck_delay_s`
-    is the time after which an accepted file is checked for growth: its sender may only have paused in the middle."""
+    is the time after which an accepted file is checked for growth: its sender may only have paused in the middle.
+    Without `done` the file is deleted after that check."""
 
     def __init__(
         self,
         context: Context,
         root: Path,
-        done: OutcomeFolder,
+        done: OutcomeFolder | None,
         bad: OutcomeFolder,
         unpack: Unpack | None,
         recheck_delay_s: float,
@@ -237,7 +243,9 @@ class Handover:
             settled = await self._submit(batch, accept) and settled
         await self._context.thread(_remove_scratch, scratch)
         if settled:
-            await self._move_to_done(path, name, folder)
+            place = await self._move_to_done(path, name, folder, about["size"])
+            if place is not None and self._done is None:
+                self._recheck_later(place, name, folder, about["size"])
 
     async def _submit(self, items: Sequence[FileItem], accept: Accept) -> bool:
         """Submits items in one commit. Returns whether all of them are settled."""
@@ -283,12 +291,23 @@ class Handover:
         if item.member:
             await self._bad_files.note_accepted(self._short_path(item.folder, item.name))
             return True
-        place = await self._move_to_done(item.path, item.name, item.folder)
+        size = item.incoming.about["size"]
+        place = await self._move_to_done(item.path, item.name, item.folder, size)
         if place is not None:
-            recheck_at = self._context.clock.now() + self._recheck_delay_s
-            size = item.incoming.about["size"]
-            self.early_files.add(AcceptedFile(place, item.name, item.folder, accepted.id, size, recheck_at))
+            self._recheck_later(place, item.name, item.folder, size, accepted.id)
         return place is not None
+
+    def _recheck_later(self, path: Path, name: str, folder: Path, size: int, message: str = "") -> None:
+        recheck_at = self._context.clock.now() + self._recheck_delay_s
+        self.early_files.add(AcceptedFile(path, name, folder, message, size, recheck_at))
+
+    def resume_deletes(self, pending: Mapping[Path, Sequence[PendingDelete]]) -> None:
+        """Takes over the files of each folder that an earlier run has not deleted."""
+        known = self.early_files.paths()
+        for folder, files in pending.items():
+            for file in files:
+                if file.path not in known:
+                    self._recheck_later(file.path, file.name, folder, file.size)
 
     async def return_refused(self) -> None:
         """Adds the rows that targets have refused since the last poll to the rejected rows of their files."""
@@ -339,12 +358,13 @@ class Handover:
         self._context.logger("file").warning(REFUSAL_LOG_TEXT, display_name(str(moved)))
         return moved
 
-    async def _move_to_done(self, path: Path, name: str, folder: Path) -> Path | None:
-        """Moves a file to the done folder. Returns its new path, or None if that failed."""
-        place = self._done.path_at(folder, self._context.clock.now())
+    async def _move_to_done(self, path: Path, name: str, folder: Path, size: int) -> Path | None:
+        """Moves a file to the done folder, or marks it for deletion. Returns its new path, or None if that failed."""
         try:
             await self._bad_files.note_accepted(self._short_path(folder, name))
-            return await self._file_mover.move(path, place, name)
+            if self._done is None:
+                return await self._file_mover.move(path, folder / "work", pending_name(path, size))
+            return await self._file_mover.move(path, self._done.path_at(folder, self._context.clock.now()), name)
         except (OSError, StoreError, Unavailable) as error:
             self._report_stuck(path, error, name)
             return None
@@ -363,6 +383,8 @@ class Handover:
 
     def _has_later_in_done(self, origin: Path, rejected: Path) -> bool:
         """Whether a file of this name has moved to `done` after the rejected one has moved to `bad`."""
+        if self._done is None:
+            return False
         done = self._done.path_at(origin.parent, self._context.clock.now())
         with suppress(OSError):  # also for the first number that no file has
             moved_at = rejected.stat().st_ctime_ns
@@ -380,7 +402,10 @@ class Handover:
         due = self.early_files.take_due(now)
         if not due:
             return
-        for file, size in await self._context.thread(find_grown, due):
+        grown = dict(await self._context.thread(find_grown, due))
+        if self._done is None:
+            await self._context.thread(delete_files, [file.path for file in due if file not in grown])
+        for file, size in grown.items():
             reason = describe_grown(file, size)
             self._context.logger("file").warning("%s: %s", display_name(file.name), reason)
             place = await self._move_to_bad(file.path, file.name, file.folder, reason)

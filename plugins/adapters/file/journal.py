@@ -147,7 +147,8 @@ class Journal:
     full disk left incomplete are truncated before the next write, and never count.
     """
 
-    def __init__(self, folder: Path, name: str, names: RolledNames | None = None) -> None:
+    def __init__(self, folder: Path, name: str, names: RolledNames | None = None, mode: int | None = None) -> None:
+        self._mode = mode
         self._folder = folder
         self._name = name
         self._names = names
@@ -255,7 +256,7 @@ class Journal:
         first = next(waiting)
         file = self._choose_file(first.data[: first.head], first.count, now)
         path = self._folder / file
-        _create_file(path)
+        _create_file(path, self._mode)
         inode, start = _inode_and_size(path)
         before = JournalEntry(file, inode, start, start, self._count_lines(file, inode), "")
         begin = _read_begin(path)
@@ -432,9 +433,11 @@ def _file_stamp(path: Path) -> tuple[int, int, int]:
     return state.st_ino, state.st_size, state.st_mtime_ns
 
 
-def _create_file(path: Path) -> None:
+def _create_file(path: Path, mode: int | None = None) -> None:
     """Creates the file if it does not exist. Raises OSError for a link."""
     fresh = not path.exists()
+    if fresh and mode is not None:
+        durable_files.create_empty(path, mode)
     os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o644))
     if fresh:
         durable_files.sync_folder(path.parent)

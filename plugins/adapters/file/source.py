@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import aclosing, asynccontextmanager, contextmanager, nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -17,6 +17,7 @@ from esb_plugins.adapters.file.empty_folder import EmptyFolder, SharedChecks
 from esb_plugins.adapters.file.folder_lock import FolderLock
 from esb_plugins.adapters.file.handover import Handover, OutcomeFolder, split_batches
 from esb_plugins.adapters.file.peers import source_peer
+from esb_plugins.adapters.file.pending_deletes import PendingDelete, list_pending
 from esb_plugins.adapters.file.triggers import claim_release, find_releases, finish_releases
 from esb_plugins.adapters.file.unread_files import Unread, find_unread
 from esb_plugins.file_kit import file_names, source_rules
@@ -32,12 +33,12 @@ from esb_plugins.file_kit.file_order import (
 )
 from esb_plugins.file_kit.markers import Trigger, check_trigger
 from esb_plugins.file_kit.open_lines import OpenLineWait, ends_within_line
-from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER
+from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER, After
 from esb_plugins.file_kit.target_rules import way_up
 from esb_plugins.file_kit.unpacking import check_unpack, file_fields, limits_of
 from msgspec import Struct, field
 
-from esb import Accept, Component, Context, Duration, Location, OptionError, Reach, Sample, Unavailable
+from esb import Accept, Component, Context, Duration, Location, OptionError, Reach, Sample, Source, Unavailable
 
 T = TypeVar("T")
 Listing = Mapping[Path, Sequence[FileState]]
@@ -57,6 +58,7 @@ class FileOptions(Struct, frozen=True, forbid_unknown_fields=True):
     trigger: str | None = None
     recursive: bool = False
     unpack: bool | Unpack = False
+    after: After = "move"
     done: str = "done"
     bad: str = "bad"
 
@@ -104,9 +106,10 @@ class FileSource:
         self._done = OutcomeFolder(context.folder, options.folder, options.done, zone)
         self._bad = OutcomeFolder(context.folder, options.folder, options.bad, zone)
         unpack = limits_of(options.unpack)
-        self._handover = Handover(
-            context, self._folder, self._done, self._bad, unpack, RECHECK_FACTOR * float(options.settled)
-        )
+        deletes = options.after == "delete"
+        recheck_delay_s = 0.0 if deletes and self._trigger else RECHECK_FACTOR * float(options.settled)
+        done = None if deletes else self._done
+        self._handover = Handover(context, self._folder, done, self._bad, unpack, recheck_delay_s)
 
     async def run(self, accept: Accept) -> None:
         while True:
@@ -154,6 +157,13 @@ class FileSource:
             self._next_search = self._context.clock.now() + SEARCH_INTERVAL_S
             folders = [self._folder] if survey is None else survey.folders
             self._unread = await self._context.thread(self._find_unread, folders)
+            if self._options.after == "delete":
+                self._handover.resume_deletes(await self._context.thread(self._for_each, folders, self._list_pending))
+
+    def _list_pending(self, folder: Path) -> list[PendingDelete]:
+        """The files of this source that wait to be deleted."""
+        owned = [file for file in list_pending(folder) if self._share.owns(file.claim_id)]
+        return [file for file in owned if self.accepts(folder, file.name)]
 
     async def _submit_found(self, survey: Survey, accept: Accept) -> None:
         """Submits the leftover files of earlier runs, then the settled ones, each in the order of the whole source."""
@@ -304,7 +314,9 @@ class FileSource:
         return found
 
     def unread_reason(self, folder: Path, name: str) -> Unread | None:
-        """Why this source does not read a file now; None when it will."""
+        """Why this source does not read a file now; None when it will, or when the file is meant to stay."""
+        if any(_leaves(other, name) and self._watches(other, folder) for other in self._siblings):
+            return None
         trigger = self._trigger
         if trigger is not None and trigger.is_marker(name):
             reason = "it is a marker file, and its data file is missing"
@@ -415,6 +427,27 @@ def _fits(options: FileOptions, name: str, *, capitals: bool) -> bool:
     return any(file_names.fits(name, pattern, capitals=capitals) for pattern in file_names.as_patterns(options.match))
 
 
+def _leaves(options: FileOptions, name: str) -> bool:
+    """Whether a source uses a file of this name, and leaves it in place."""
+    if options.after != "leave":
+        return False
+    is_marker = options.trigger is not None and Trigger(options.trigger).is_marker(name)
+    return is_marker or file_names.matches(name, options.match)
+
+
+def _has_read_files(options: FileOptions, context: Context, folder: Path) -> bool:
+    """Whether a subfolder is `work`, `done` or `bad`. They may be from another source, or from an earlier `after`."""
+    if not options.recursive:
+        return False
+    zone = ZoneInfo(context.time_zone)
+    neighbours = [other for other in context.siblings() if folder.is_relative_to(context.folder / other.folder)]
+    return folder.name == "work" or any(
+        OutcomeFolder(context.folder, source.folder, name, zone).matches(folder, folder.parent)
+        for source in (options, *neighbours)
+        for name in (source.done, source.bad)
+    )
+
+
 def explain_unread(folder: Path, sources: Sequence[FileSource], name: str) -> Unread | None:
     """Why none of these sources reads a file; None when one of them will."""
     reasons = [source.unread_reason(folder, name) for source in sources]
@@ -422,9 +455,17 @@ def explain_unread(folder: Path, sources: Sequence[FileSource], name: str) -> Un
     return None if len(known) < len(reasons) else next((item for item in known if item.is_about_marker), known[0])
 
 
-@asynccontextmanager
-async def open_source(options: FileOptions, context: Context) -> AsyncIterator[FileSource]:
+def open_source(options: FileOptions, context: Context) -> AbstractAsyncContextManager[Source]:
     check_options(options)
+    if options.after != "leave":
+        return _open_claiming(options, context)
+    from esb_plugins.adapters.file import left_files
+
+    return left_files.open_source(options.folder, options, partial(_has_read_files, options, context), context)
+
+
+@asynccontextmanager
+async def _open_claiming(options: FileOptions, context: Context) -> AsyncIterator[FileSource]:
     active = await context.shared("file sources", lambda: nullcontext(ActiveFiles()))
     source = FileSource(options, context, active)
     active.sources.append(source)
@@ -455,12 +496,15 @@ def check_options(options: FileOptions) -> None:
                 "it may contain {today}",
                 code="E240",
             )
+    source_rules.check_outcome_folders(options.after, options.done, options.bad, moves=options.after != "leave")
     check_trigger(options.trigger)
     check_unpack(options.unpack)
 
 
 def exclusive_names(options: FileOptions) -> list[str]:
     """Returns the files that this source claims, for the check that no other source claims the same."""
+    if options.after == "leave":
+        return []
     folder = os.path.normpath(options.folder)
     place = f"in folder {folder if Path(folder).is_absolute() else f'{{here}}{folder}'}"
     claimed = [f"{pattern} {place}" for pattern in file_names.as_patterns(options.match)]
@@ -497,5 +541,6 @@ SOURCE = Component(
     ),
     example='from = { file = "drop", match = "*.xml", settled = "2s" }',
     placement="one node",
-    shares=lambda options: options.trigger is None and options.order in ("path", "name"),
+    rereads=lambda options: options.after == "leave",
+    shares=lambda options: options.after != "leave" and options.trigger is None and options.order in ("path", "name"),
 )

@@ -2,26 +2,32 @@
 
 from __future__ import annotations
 
+import os
+import stat
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from posixpath import dirname
-from typing import Any, Final, Literal
+from typing import Any, Final
 
 from esb_plugins.adapters.file import durable_files
 from esb_plugins.adapters.file.appending import AppendingTarget
 from esb_plugins.adapters.file.peers import target_peer
 from esb_plugins.adapters.file.rolling import Roll, check_roll
 from esb_plugins.adapters.file.trace_context import write_context
+from esb_plugins.file_kit.file_modes import parse_mode
 from esb_plugins.file_kit.target_rules import (
     Compression,
+    Exists,
     FilePaths,
     check_marker,
     compressed,
     fixed_folder,
+    name_in_use,
     overwritten_key,
     path_pattern,
     path_warnings,
+    waiting_order,
     way_up,
 )
 from msgspec import Struct
@@ -36,13 +42,13 @@ from esb import (
     OptionError,
     Reach,
     Receipt,
-    Rejected,
     Sample,
     Unavailable,
 )
 
 _MAX_INLINE_BYTES: Final = 1_000_000
 """A larger body is written in chunks."""
+_WRITER_ATTRIBUTE: Final = "user.esb.delivery"
 
 
 class FileTargetOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -51,11 +57,12 @@ class FileTargetOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
     folder: FolderTemplate
     name: NameTemplate = NameTemplate("{message.id}")
-    exists: Literal["error", "replace", "number"] = "error"
+    exists: Exists = "error"
     append: bool = False
     roll: Roll | None = None
     compression: Compression = "none"
     trigger: str | None = None
+    mode: str | None = None
 
 
 class FileTarget:
@@ -63,6 +70,7 @@ class FileTarget:
 
     def __init__(self, options: FileTargetOptions, folder: Path, context: Context) -> None:
         self._options = options
+        self._mode = parse_mode(options.mode)
         self._folder = folder
         self._paths = FilePaths("folder", options.folder, options.trigger)
         self._context = context
@@ -80,22 +88,54 @@ class FileTarget:
 
     def _write_marker(self, path: Path) -> None:
         self._context.mounts.require(path.parent)
-        durable_files.create_empty(path)
+        durable_files.create_empty(path, self._mode)
 
     def _make_parents(self, name: str) -> Path:
         self._context.mounts.require(self._folder / dirname(name))
-        return durable_files.make_parents(self._folder, name)
+        return durable_files.make_parents(self._folder, name, self._mode)
 
     async def _write_data(self, name: str, delivery: Delivery) -> Receipt:
         self._record_file(delivery, name)
         try:
+            if self._options.exists == "wait":
+                await self._context.thread(self._require_free, name, delivery)
             if delivery.size > _MAX_INLINE_BYTES:
                 return await self._write_streamed(name, delivery)
             return await self._run_in_thread(self._write, name, await delivery.body(), delivery)
         except FileExistsError as error:
-            raise Rejected(f"{name} already exists", code="D471") from error
+            raise name_in_use(name, self._options.exists) from error
         except OSError as error:
             raise Unavailable(f"{name} cannot be written: {error.strerror or error}", code="D472") from error
+
+    def _require_free(self, name: str, delivery: Delivery) -> None:
+        """Raises Occupied while the file or its marker exists, unless an earlier attempt may have left the file."""
+        path = self._folder / name
+        self._context.mounts.require(path.parent)
+        if _read_writer(path) == _writer_of(delivery) or self._may_lack_marker(name, delivery):
+            return
+        for used in filter(None, (name, self._paths.marker_file(name))):
+            if os.path.lexists(self._folder / used):
+                raise name_in_use(used, "wait")
+
+    def _may_lack_marker(self, name: str, delivery: Delivery) -> bool:
+        """Whether an earlier attempt may have ended before its marker, on a file system that names no writer."""
+        marker = self._paths.marker_file(name)
+        if marker is None or not (delivery.maybe_sent or delivery.attempt > 1):
+            return False
+        return not _read_writer(self._folder / name) and not os.path.lexists(self._folder / marker)
+
+    def _link_in_turn(self, part: Path, name: str, delivery: Delivery) -> Receipt:
+        """An equal file may be that of the message before, so only its attribute proves the delivery. Raises
+        FileExistsError."""
+        if durable_files.find_copy(part, self._folder, name, number=False) is not None:
+            if _read_writer(self._folder / name) == _writer_of(delivery):
+                durable_files.sync_folder(part.parent)
+                return Receipt(note=name)
+            marker = self._paths.marker_file(name)
+            if marker is not None and self._may_lack_marker(name, delivery):
+                self._write_marker(self._folder / marker)
+        durable_files.link_file(part, self._folder, name, number=False)
+        return Receipt(note=f"{name}; the receiver may have taken an earlier copy" if delivery.maybe_sent else name)
 
     def _record_file(self, delivery: Delivery, name: str) -> str:
         """Records the file as the address of the delivery, and returns its name."""
@@ -109,7 +149,7 @@ class FileTarget:
     async def _write_streamed(self, name: str, delivery: Delivery) -> Receipt:
         """Writes the body in chunks, so that it is never completely in memory."""
         folder = await self._context.thread(self._make_parents, name)
-        file = await self._context.thread(durable_files.open_part, folder)
+        file = await self._context.thread(durable_files.open_part, folder, self._mode)
         try:
             async for piece in delivery.chunks():
                 await self._context.thread(file.write, piece)
@@ -131,13 +171,24 @@ class FileTarget:
         if "/" not in name:
             self._context.mounts.require(self._folder)
             with suppress(FileNotFoundError, NotADirectoryError):
-                return durable_files.write_part(self._folder, body)
-        return durable_files.write_part(self._make_parents(name), body)
+                return durable_files.write_part(self._folder, body, self._mode)
+        return durable_files.write_part(self._make_parents(name), body, self._mode)
+
+    def _set_attributes(self, part: Path, delivery: Delivery) -> None:
+        """The mode comes last, because it may forbid the others."""
+        write_context(part, delivery.trace_headers)
+        if self._options.exists == "wait" and hasattr(os, "setxattr"):
+            with suppress(OSError):
+                os.setxattr(part, _WRITER_ATTRIBUTE, _writer_of(delivery))
+        if self._mode is not None:
+            part.chmod(self._mode)
 
     def _rename_part(self, part: Path, name: str, delivery: Delivery) -> Receipt:
         """Renames a written temporary file to its final name."""
         self._context.mounts.require(part.parent)  # if the share goes after this, the rename fails
-        write_context(part, delivery.trace_headers)
+        self._set_attributes(part, delivery)
+        if self._options.exists == "wait":
+            return self._link_in_turn(part, name, delivery)
         number = self._options.exists == "number"
         # A crash between the rename and the commit repeats the delivery; then its own file exists already.
         if self._options.exists == "error" or delivery.maybe_sent:
@@ -153,6 +204,19 @@ class FileTarget:
         return Receipt(note=self._record_file(delivery, str(linked.relative_to(self._folder))))
 
 
+def _writer_of(delivery: Delivery) -> bytes:
+    """Has the id of the message too, because a `once` key may be used again."""
+    return f"{delivery.message_id} {delivery.id}".encode()
+
+
+def _read_writer(path: Path) -> bytes:
+    """Empty if there is no file, or it has no such attribute."""
+    if hasattr(os, "getxattr"):
+        with suppress(OSError):
+            return os.getxattr(path, _WRITER_ATTRIBUTE, follow_symlinks=False)
+    return b""
+
+
 @asynccontextmanager
 async def open_target(options: FileTargetOptions, context: Context) -> AsyncIterator[FileTarget | AppendingTarget]:
     check_options(options)
@@ -164,7 +228,8 @@ async def open_target(options: FileTargetOptions, context: Context) -> AsyncIter
     await context.thread(durable_files.remove_stale_parts, folder, subfolders)
     async with context.mounts.watch(folder):
         if options.append:
-            yield AppendingTarget(folder, FilePaths("folder", options.folder), options.roll, context)
+            paths = FilePaths("folder", options.folder)
+            yield AppendingTarget(folder, paths, options.roll, context, parse_mode(options.mode))
         else:
             yield FileTarget(options, folder, context)
 
@@ -181,6 +246,11 @@ def check_options(options: FileTargetOptions) -> None:
         option = "compression" if options.trigger is None else "trigger"
         hint = "collect the lines with a gather step, and leave append out"
         raise OptionError(option, f"{option} needs a complete file, but with append more lines can follow", hint)
+    if options.append and options.exists == "wait":
+        raise OptionError("exists", "append adds to the file that exists, and never waits", "leave out one of them")
+    mode = parse_mode(options.mode)
+    if options.append and mode is not None and not mode & stat.S_IWUSR:
+        raise OptionError("mode", "with this mode esb cannot append to its own file", 'begin with 6, as in "640"')
     check_marker(options)
 
 
@@ -200,6 +270,7 @@ TARGET = Component(
     trusted=True,
     check=check_options,
     traits=lambda options: ["folder", "appends", "rows"] if options.append else ["folder"],
+    order_by=lambda options: waiting_order(options.folder, options),
     overwrites=lambda options: None if options.append else overwritten_key(options.folder, options),
     warnings=lambda options: path_warnings(options.folder, options),
     heads=lambda options: options.append,

@@ -16,7 +16,8 @@ SMB_HINT: Final = """write "smb://SERVER/SHARE/FOLDER", and user = 'DOMAIN\\NAME
 
 
 class Address(Struct, frozen=True):
-    """`folder` is absolute, or begins with `~`, the folder in which the user is after the login."""
+    """`folder` is absolute, or begins with `~`, the folder in which the user is after the login. A local
+    folder has the scheme "file", and its path in place of a host."""
 
     scheme: str
     user: str
@@ -38,6 +39,8 @@ class Address(Struct, frozen=True):
         return path.lower() if self.scheme == "smb" else path
 
     def __str__(self) -> str:
+        if self.scheme == "file":
+            return self.host
         if self.scheme == "s3":
             return f"s3:/{self.folder}"
         return f"{self.scheme}://{self.user}@{self.server}/{self.folder.lstrip('/')}"

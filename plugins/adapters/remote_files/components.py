@@ -32,7 +32,7 @@ from esb_plugins.adapters.remote_files.options import (
 from esb_plugins.adapters.remote_files.pooling import open_sessions
 from esb_plugins.adapters.remote_files.session import Login, Refused
 from esb_plugins.file_kit.file_order import order_warnings
-from esb_plugins.file_kit.target_rules import overwritten_key, path_pattern, path_warnings
+from esb_plugins.file_kit.target_rules import overwritten_key, path_pattern, path_warnings, waiting_order
 from esb_plugins.file_kit.unpacking import file_fields
 
 from esb import (
@@ -234,6 +234,7 @@ def _target(name: str, about: str, options: type[Any], library: str, server: str
         probe=probe,
         needs={library: name},
         idempotent="by id",
+        order_by=lambda options: waiting_order(options.url, options),
         overwrites=lambda options: overwritten_key(options.url, options),
         warnings=_target_warnings,
         sample=_sample(name),

@@ -10,7 +10,7 @@ from pathlib import Path
 from posixpath import join, relpath
 from typing import IO, Final
 
-from esb_plugins.adapters.remote_files.options import SourceOptions
+from esb_plugins.adapters.remote_files.options import ObjectSourceOptions, SourceOptions
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile
 from esb_plugins.adapters.remote_files.session import Refused, Session
 from esb_plugins.file_kit.file_names import display_name
@@ -53,6 +53,7 @@ class Download:
         self._context = context
         self._max_size = options.max_size
         self._can_reject = bool(file.claim) or (options.moves and not options.renames)
+        self._base = options.base if isinstance(options, ObjectSourceOptions) else ""
         self._size = 0
         self._digest = hashlib.sha256()
         self._content = bytearray()
@@ -70,7 +71,7 @@ class Download:
         name, sha256 = display_name(file.name), self._digest.hexdigest()
         about = {
             "name": name,
-            "path": display_name(join(file.folder, file.name)),
+            "path": display_name(join(self._base, file.folder, file.name)),
             "folder": "" if file.folder == root else display_name(relpath(file.folder, root)),
             "size": self._size,
             "sha256": sha256,

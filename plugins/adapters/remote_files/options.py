@@ -5,16 +5,17 @@ from __future__ import annotations
 import base64
 import hashlib
 import re
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final
 
 from esb_plugins.adapters.remote_files.address import IMPLICIT_TLS_PORT, SMB_HINT, Address, parse_address, resolve
 from esb_plugins.file_kit import file_names
 from esb_plugins.file_kit.archives import Unpack
+from esb_plugins.file_kit.file_modes import parse_mode
 from esb_plugins.file_kit.file_names import check_match
 from esb_plugins.file_kit.file_order import Order
 from esb_plugins.file_kit.markers import check_trigger
-from esb_plugins.file_kit.source_rules import TODAY_PLACEHOLDER
-from esb_plugins.file_kit.target_rules import Compression, check_marker, fixed_folder
+from esb_plugins.file_kit.source_rules import TODAY_PLACEHOLDER, After, check_outcome_folders
+from esb_plugins.file_kit.target_rules import Compression, Exists, check_marker, fixed_folder
 from esb_plugins.file_kit.unpacking import check_unpack
 from msgspec import Meta, Struct
 from msgspec.structs import replace
@@ -44,7 +45,7 @@ class SourceOptions(ServerOptions, frozen=True, kw_only=True):
     trigger: str | None = None
     recursive: bool = False
     unpack: bool | Unpack = False
-    after: Literal["move", "delete", "leave"] = "move"
+    after: After = "move"
     rename: bool = True
     done: str = "done"
     bad: str = "bad"
@@ -66,9 +67,11 @@ class SourceOptions(ServerOptions, frozen=True, kw_only=True):
 
 
 class ObjectSourceOptions(SourceOptions, frozen=True, kw_only=True):
-    """For an object store. It cannot rename, but its session reads, moves and deletes only the listed version."""
+    """For an object store. It cannot rename, but its session reads, moves and deletes only the listed version.
+    A local folder that is only read has these options too, and its paths count from `base`."""
 
     address: Address
+    base: str = ""
 
     @property
     def renames(self) -> bool:
@@ -85,7 +88,7 @@ class TargetOptions(ServerOptions, frozen=True, kw_only=True):
 
     url: FolderTemplate
     name: NameTemplate = NameTemplate("{message.id}")
-    exists: Literal["error", "replace", "number"] = "error"
+    exists: Exists = "error"
     compression: Compression = "none"
     trigger: str | None = None
     receipts: str | bool | None = None
@@ -106,6 +109,7 @@ class SftpTargetOptions(TargetOptions, frozen=True, kw_only=True):
     key: Secret | None = None
     passphrase: Secret | None = None
     legacy: bool = False
+    mode: str | None = None
 
 
 class FtpSourceOptions(SourceOptions, frozen=True, kw_only=True):
@@ -156,6 +160,11 @@ def address_of(options: ServerOptions) -> Address:
     return parse_address(url, ("sftp",))
 
 
+def mode_of(options: TargetOptions) -> int | None:
+    """Raises OptionError."""
+    return parse_mode(options.mode) if isinstance(options, SftpTargetOptions) else None
+
+
 def is_implicit(options: FtpOptions) -> bool:
     """Whether TLS begins with the first byte, and not with the command AUTH TLS."""
     address = address_of(options)
@@ -201,6 +210,7 @@ def check_options(options: ServerOptions) -> None:
 
 def _check_target(options: TargetOptions, address: Address) -> None:
     check_marker(options)
+    mode_of(options)
     if options.receipts is True:
         raise OptionError("receipts", "receipts names a folder on the server", 'write receipts = "~/esb-receipts"')
     if isinstance(options.receipts, str):
@@ -251,10 +261,7 @@ def _check_source(options: SourceOptions, address: Address) -> None:
     check_unpack(options.unpack)
     _check_other_folder("done", options.done.replace(TODAY_PLACEHOLDER, "today"), address)
     _check_other_folder("bad", options.bad.replace(TODAY_PLACEHOLDER, "today"), address)
-    if options.after != "move" and options.done != "done":
-        raise OptionError("done", f'done has no effect with after = "{options.after}"', "leave out one of them")
-    if not options.moves and options.bad != "bad":
-        raise OptionError("bad", "bad has no effect when files are not renamed", "leave it out")
+    check_outcome_folders(options.after, options.done, options.bad, moves=options.moves)
     if not options.rename and options.after == "move":
         raise OptionError("rename", "a file cannot be moved without renaming it", 'write after = "delete" or "leave"')
     if not options.rename and options.after == "delete" and options.trigger is not None:

@@ -12,7 +12,7 @@ from esb_plugins.adapters.remote_files.session import UNKNOWN_SIZE, Entry, Login
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import ClientPool, Context, Delivery, MaybeSent, PoolServer, Rejected
+from esb import ClientPool, Context, Delivery, MaybeSent, Occupied, PoolServer, Rejected
 
 MAX_SESSIONS: Final = 8
 MAX_SESSIONS_OF_A_TARGET: Final = 2
@@ -33,7 +33,7 @@ class Sessions(Struct, frozen=True):
         async with self.pool.borrow(*deliveries, is_long=is_long) as loan:
             try:
                 yield loan.client
-            except (Refused, Rejected, MaybeSent):
+            except (Refused, Rejected, MaybeSent, Occupied):
                 loan.keep()
                 raise
             except OSError as error:  # a file that is too large, or a full disk, does not concern the other sessions
@@ -101,7 +101,7 @@ def _server_of(options: SourceOptions | TargetOptions, context: Context) -> Pool
     login = replace(address, folder=address.folded(address.share) if address.scheme == "smb" else "")
     role = SourceOptions if isinstance(options, SourceOptions) else TargetOptions
     of_protocol = set(options.__struct_fields__).difference(role.__struct_fields__)
-    names = of_protocol.union(ServerOptions.__struct_fields__) - {"url", "user"}
+    names = of_protocol.union(ServerOptions.__struct_fields__) - {"url", "user", "mode"}
     settings = frozenset((name, getattr(options, name)) for name in names)
     return PoolServer(
         key=(login, settings, context.folder),

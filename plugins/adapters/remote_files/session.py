@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol, TypeVar, runtime_checkable
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -94,6 +94,15 @@ class Login(Session, Protocol):
 
     async def aclose(self) -> None:
         """Ends the session without waiting for the server. Raises nothing."""
+        ...
+
+
+@runtime_checkable
+class SetsModes(Protocol):
+    """A session of a protocol that has permissions."""
+
+    def with_mode(self, mode: int, /) -> Session:
+        """The same session, whose new files and folders get their permissions from this mode."""
         ...
 
 

@@ -6,10 +6,11 @@ import asyncio
 import logging
 import os
 import re
+import stat
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
-from posixpath import join
+from dataclasses import dataclass, replace
+from posixpath import dirname, join
 from typing import Any, Final, TypeVar
 
 import asyncssh
@@ -34,6 +35,7 @@ from esb_plugins.adapters.remote_files.session import (
     read_secret,
     within,
 )
+from esb_plugins.file_kit.file_modes import folder_mode
 from esb_plugins.file_kit.source_rules import IS_LINK, NOT_A_FILE
 
 from esb import Context, Unauthorized, Unavailable, describe, keep_alive, unreachable
@@ -61,6 +63,10 @@ class SftpSession:
     _client: asyncssh.SFTPClient
     home: str
     _seconds: float
+    _mode: int | None = None
+
+    def with_mode(self, mode: int, /) -> SftpSession:
+        return replace(self, _mode=mode)
 
     async def entries(self, folder: str, is_dated: Callable[[str], bool], /) -> list[Entry]:
         return inside(folder, [await self._entry(folder, item, is_dated) for item in await self._listing(folder)])
@@ -134,7 +140,12 @@ class SftpSession:
             raise error
 
     async def upload(self, path: str, chunks: AsyncIterator[bytes], offset: int = 0, /) -> None:
-        async with self._open(path, "r+b" if offset else "wb") as file:
+        if self._mode is not None and not self._mode & stat.S_IWUSR:
+            with suppress(Refused):  # an earlier attempt may have left a file that cannot be written
+                await self._set_mode(path, self._mode | stat.S_IWUSR)
+        async with self._open(path, "r+b" if offset else "wb", permissions=self._mode) as file:
+            if self._mode is not None:
+                await self._set_mode_or_remove(path, self._mode)
             async for chunk in chunks:
                 await self._call(file.write(chunk, offset))
                 offset += len(chunk)
@@ -153,8 +164,30 @@ class SftpSession:
         await self._call(self._client.remove(os.fsencode(path)))
 
     async def make_folder(self, path: str, /) -> None:
-        if await self.size(path) is None:
-            await self._call(self._client.makedirs(os.fsencode(path), exist_ok=True))
+        if await self.size(path) is not None:
+            return
+        if self._mode is not None and dirname(path) != path:
+            await self.make_folder(dirname(path))
+        await self._call(self._client.makedirs(os.fsencode(path), exist_ok=True))
+        if self._mode is not None:
+            created = await self._call(self._client.stat(os.fsencode(path)))
+            await self._set_mode(path, folder_mode(self._mode, created.permissions or 0))
+
+    async def _set_mode(self, path: str, mode: int) -> None:
+        """A request of its own, because the server applies its umask when it creates a file or folder."""
+        try:
+            await self._call(self._client.chmod(os.fsencode(path), mode))
+        except Refused as error:
+            raise Refused(f"its mode cannot be set: {error}; if the server allows none, leave mode out") from error
+
+    async def _set_mode_or_remove(self, path: str, mode: int) -> None:
+        """An empty file would be in the way of the next attempt."""
+        try:
+            await self._set_mode(path, mode)
+        except Refused:
+            with suppress(Refused):
+                await self.remove(path)
+            raise
 
     async def ping(self) -> None:
         await self._call(self._client.realpath(b"."))
@@ -167,9 +200,10 @@ class SftpSession:
         await self._connection.wait_closed()
 
     @asynccontextmanager
-    async def _open(self, path: str, mode: str) -> AsyncIterator[Any]:
+    async def _open(self, path: str, mode: str, permissions: int | None = None) -> AsyncIterator[Any]:
         """An open file. It is not closed after a fault of the connection, which would wait for the server again."""
-        file = await self._call(self._client.open(os.fsencode(path), mode, encoding=None))
+        attrs = asyncssh.SFTPAttrs(permissions=permissions)
+        file = await self._call(self._client.open(os.fsencode(path), mode, attrs, encoding=None))
         try:
             yield file
         except Refused:

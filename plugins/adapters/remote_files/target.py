@@ -11,15 +11,15 @@ from typing import Final, Literal
 from weakref import WeakValueDictionary
 
 from esb_plugins.adapters.remote_files.address import resolve
-from esb_plugins.adapters.remote_files.options import TargetOptions, address_of
+from esb_plugins.adapters.remote_files.options import TargetOptions, address_of, mode_of
 from esb_plugins.adapters.remote_files.pooling import Sessions
-from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, chunks_of
+from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, SetsModes, chunks_of
 from esb_plugins.adapters.remote_files.upload import Emptied, Upload, Vanished, measure_body
 from esb_plugins.file_kit.new_names import check_windows_name
 from esb_plugins.file_kit.numbered_names import Earlier, remote_names_to_try
-from esb_plugins.file_kit.target_rules import FilePaths, compressed
+from esb_plugins.file_kit.target_rules import FilePaths, compressed, name_in_use
 
-from esb import Context, Delivery, MaybeSent, Receipt, Rejected, Unavailable, describe
+from esb import Context, Delivery, MaybeSent, Occupied, Receipt, Rejected, Unavailable, describe
 
 RECEIPT_ENDING: Final = ".esb-receipt"
 RECEIPT_LIFETIME_S: Final = 7 * 86400.0
@@ -89,6 +89,8 @@ class RemoteTarget:
 
     def __init__(self, options: TargetOptions, sessions: Sessions, context: Context) -> None:
         self._options = options
+        self._waits = options.exists == "wait"
+        self._mode = mode_of(options)
         self._sessions = sessions
         self._address = address_of(options)
         self._paths = FilePaths("url", options.url, options.trigger)
@@ -117,7 +119,7 @@ class RemoteTarget:
         try:
             async with self._sessions.session(delivery, size=size) as session:
                 upload = Upload(delivery, resolve(self._address.folder, session.home), name, size, sha256)
-                name = await self._write_remembering(session, upload)
+                name = await self._write_remembering(self._with_mode(session), upload)
         except (Refused, OSError) as error:
             raise self._failure(error, name, is_unsent=delivery.exchange.is_unsent) from error
         delivery.exchange.request(join(str(self._address), name))
@@ -125,6 +127,12 @@ class RemoteTarget:
         if may_be_second:
             self._log.warning("W850 %s was uploaded again; the receiver may have taken an earlier upload", delivery.id)
         return Receipt(note=f"{name}; the receiver may have taken an earlier upload" if may_be_second else name)
+
+    def _with_mode(self, session: Session) -> Session:
+        if self._mode is None:
+            return session
+        assert isinstance(session, SetsModes)
+        return session.with_mode(self._mode)
 
     def _failure(self, error: Refused | OSError, name: str, *, is_unsent: bool) -> Unavailable | MaybeSent:
         if isinstance(error, Vanished):
@@ -142,11 +150,13 @@ class RemoteTarget:
 
     async def _write_remembering(self, session: Session, upload: Upload) -> str:
         """Returns the name that the file has on the server."""
+        if self._waits and not await self._has_begun(session, upload):
+            await self._require_free(session, upload)
         try:
             name = await (self._write_and_rename if self._options.rename else self._write_in_place)(session, upload)
             await self._write_marker(session, upload)
-        except (Vanished, Rejected):
-            self._sent.pop(upload.token, None)  # the next attempt is the decision of an operator
+        except (Vanished, Rejected, Occupied):
+            self._sent.pop(upload.token, None)  # the next attempt begins anew
             raise
         except BaseException:
             if upload.progress == "sent":
@@ -155,17 +165,49 @@ class RemoteTarget:
         self._sent.pop(upload.token, None)
         return name
 
+    async def _has_begun(self, session: Session, upload: Upload) -> bool:
+        """Whether an earlier attempt is known to have found the name free."""
+        if upload.token in self._sent or self._unfinished.get(upload.name) == upload.token:
+            return True
+        return upload.delivery.maybe_sent and self._receipts is not None and await self._receipts.has(session, upload)
+
+    async def _require_free(self, session: Session, upload: Upload) -> None:
+        """Raises Occupied while the file or its marker exists. An equal file may be that of the message before, so it
+        proves no delivery. But it gets its marker, which a crash may have left out."""
+        path = join(upload.folder, upload.name)
+        marker = self._paths.marker_file(upload.name)
+        size = await session.size(path)
+        if marker is not None and await session.size(join(upload.folder, marker)) is not None:
+            raise name_in_use(marker if size is None else upload.name, "wait")
+        if size is None:
+            return
+        if marker is not None and upload.delivery.maybe_sent and await self._has_body(session, upload, path, size):
+            await self._write_marker(session, upload)
+        raise name_in_use(upload.name, "wait")
+
     async def _write_marker(self, session: Session, upload: Upload) -> None:
         """A repeat writes it too, even when the data file is gone: some servers hide the files that they have got."""
         if (marker := self._paths.marker_file(upload.name)) is None:
             return
         path = join(upload.folder, marker)
         try:
+            is_repeat = upload.progress == "none"
+            if self._waits and is_repeat and await session.size(join(upload.folder, upload.name)) is None:
+                return  # a marker without its file would hold up the next delivery
             if await self._size(session, path) is None:
-                await _write_empty(session, path)
+                await self._create_marker(session, upload, path)
         except Refused as error:  # MaybeSent makes an attempt after a restart look for the data file first
             reason = f"{upload.name} is written to {self._address}, but its trigger file {marker} is refused: {error}"
             raise MaybeSent(reason, code="D472") from error
+
+    async def _create_marker(self, session: Session, upload: Upload, path: str) -> None:
+        """With `mode` it has a temporary name until its permissions are set."""
+        if self._mode is None or not self._options.rename:
+            await _write_empty(session, path)
+            return
+        part = join(dirname(path), f".esb-{upload.token}-marker.part")
+        await _write_empty(session, part)
+        await session.rename(part, path)
 
     async def _remove_marker(self, session: Session, upload: Upload) -> None:
         """The marker of an earlier file would release one that is half written."""
@@ -223,16 +265,17 @@ class RemoteTarget:
             raise Vanished from error
 
     async def _settle_existing(self, session: Session, upload: Upload) -> str:
-        """An existing file with the same content counts as delivered. Raises Rejected for any other."""
+        """An existing file with the same content counts as delivered, unless the target waits. Raises Rejected or
+        Occupied for any other."""
         path = join(upload.folder, upload.name)
         size = await session.size(path)
-        is_copy = size is not None and await upload.is_at(session, path, size)
+        is_copy = not self._waits and size is not None and await upload.is_at(session, path, size)
         if not is_copy and self._receipts is not None:
             await self._receipts.remove(session, upload)  # first: without the temporary file it means "delivered"
         with suppress(Refused):
             await session.remove(upload.part)
         if not is_copy:
-            raise _exists(upload)
+            raise name_in_use(upload.name, self._options.exists)
         return upload.name
 
     async def _write_in_place(self, session: Session, upload: Upload) -> str:
@@ -275,7 +318,7 @@ class RemoteTarget:
                     await self._write_named(session, upload, name)
                 if state != "taken":
                     return name
-        raise _exists(upload)
+        raise name_in_use(upload.name, self._options.exists)
 
     async def _state_of(self, session: Session, upload: Upload, name: str) -> Literal["free", "written", "taken"]:
         """A name with an incomplete upload of this delivery is free, and one with its whole body is written."""
@@ -283,6 +326,8 @@ class RemoteTarget:
         size = await self._size(session, path)
         if size is None or self._unfinished.get(name) == upload.token:
             return "free"
+        if self._waits:
+            return "taken"
         with suppress(Refused):  # many such servers do not allow reading
             if upload.delivery.maybe_sent and await upload.is_begun_at(session, path, size):
                 return "free"
@@ -294,6 +339,8 @@ class RemoteTarget:
         """The name under which an earlier attempt has completed the file. Raises Vanished."""
         if self._receipts is not None and await self._receipts.has(session, upload):
             return upload.name
+        if self._waits and upload.token not in self._sent:
+            return None
         is_receipt_final = self._receipts is not None and self._options.rename
         async for name in self._names(session, upload, "all"):
             path = join(upload.folder, name)
@@ -338,10 +385,6 @@ async def _write_empty(session: Session, path: str) -> None:
     except Refused:
         await session.make_folder(dirname(path))
         await session.upload(path, chunks_of(b""))
-
-
-def _exists(upload: Upload) -> Rejected:
-    return Rejected(f"{upload.name} already exists", code="D471")
 
 
 def _remember(memory: dict[str, str], key: str, value: str) -> None:

@@ -1,4 +1,4 @@
-"""Subfolders, gzip and marker files, at every target that writes files."""
+"""Subfolders, gzip, marker files, modes and names in use, at every target that writes files."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import json
 import os
 import random
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +26,9 @@ from support.remote_folders import COMPONENTS, delivery_of, tree
 from support.small_configs import HEAD, lint_messages
 from support.waiting import until
 
-from esb import DeliveryError, ExpressionError, MaybeSent, OptionError, Rejected, Unavailable
+from esb import ConfigError, DeliveryError, ExpressionError, MaybeSent, Occupied, OptionError, Rejected, Unavailable
+from esb.admin.control_bus import create_control_bus
+from esb.admin.monitoring.health import list_information, list_problems
 from esb.config.toml.writer import format_value
 from esb.expressions.escaping import escape
 from esb.testing.harness import open_harness
@@ -49,6 +51,7 @@ class Place(Struct):
     folder: str
     login: dict[str, Any]
     files: Callable[[], dict[str, bytes]]
+    fetch: Callable[[str], object]
 
     def open(self, **given: Any) -> Any:
         component = COMPONENTS["target", self.kind]
@@ -60,7 +63,9 @@ class Place(Struct):
 @asynccontextmanager
 async def place_of(kind: str, root: Path) -> AsyncIterator[Place]:
     if kind == "file":
-        yield Place(kind, str(root / "out"), {}, lambda: tree(root / "out"))
+        yield Place(
+            kind, str(root / "out"), {}, lambda: tree(root / "out"), lambda name: (root / "out" / name).unlink()
+        )
     elif kind == "s3":
         bucket = MemoryBucket()
 
@@ -69,12 +74,24 @@ async def place_of(kind: str, root: Path) -> AsyncIterator[Place]:
 
         async with serve_requests(bucket.answer) as server:
             keys = {"access_key": "secret:login", "secret_key": "secret:login"}
-            yield Place(kind, "s3://shop/out", {"endpoint": f"http://{server.address}", **keys}, files)
+            yield Place(
+                kind,
+                "s3://shop/out",
+                {"endpoint": f"http://{server.address}", **keys},
+                files,
+                lambda name: bucket.objects.pop(f"/shop/out/{name}"),
+            )
     else:
         async with _server(kind, root, lambda path: "yes") as options:
             login = {"password": "secret:login"} | {key: value for key, value in options.items() if value is not None}
             login |= {"user": "esb"} if kind == "smb" else {}
-            yield Place(kind, login.pop(kind).rstrip("/") + "/out", login, lambda: tree(root / "server/out"))
+            yield Place(
+                kind,
+                login.pop(kind).rstrip("/") + "/out",
+                login,
+                lambda: tree(root / "server/out"),
+                lambda name: (root / "server/out" / name).unlink(),
+            )
 
 
 def drop(root: Path, files: dict[str, bytes]) -> None:
@@ -272,3 +289,126 @@ def test_a_folder_that_exists_with_the_braces_of_its_template_gets_a_warning(tmp
     assert "W962" in line
     doubled = name.replace("{", "{{").replace("}", "}}")
     assert lint_messages(f'{HEAD}[target.out]\nfile = "{tmp_path}/{doubled}"\n{ROUTE}') == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "options"), [*((kind, {}) for kind in TARGETS), ("sftp", {"rename": False})])
+async def test_an_equal_delivery_waits_for_the_file_and_its_marker_also_after_a_crash(
+    kind: str, options: dict[str, Any], tmp_path: Path
+) -> None:
+    second = delivery_of("a", b"1", "second")
+    async with place_of(kind, tmp_path) as place, place.open(exists="wait", trigger="NAME.ok", **options) as target:
+        await target.deliver(delivery_of("a", b"1", "first"))
+        for name in ("a", "a.ok"):
+            for maybe_sent in (False, True):
+                with pytest.raises(Occupied, match=f"{name} still exists"):
+                    await target.deliver(replace(second, maybe_sent=maybe_sent))
+            place.fetch(name)
+        assert place.files() == {}
+        await target.deliver(replace(second, maybe_sent=True))
+        assert place.files() == {"a": b"1", "a.ok": b""}
+
+
+@pytest.mark.slow
+@every_target
+async def test_a_file_that_a_crash_left_without_its_marker_does_not_wait_for_ever(kind: str, tmp_path: Path) -> None:
+    delivery = delivery_of("a", b"1")
+    async with place_of(kind, tmp_path) as place:
+        async with place.open() as target:
+            await target.deliver(delivery)
+        async with place.open(exists="wait", trigger="NAME.ok") as target:
+            with nullcontext() if kind == "s3" else pytest.raises(Occupied):  # only an object always names its writer
+                await target.deliver(replace(delivery, maybe_sent=True))
+        assert place.files() == {"a": b"1", "a.ok": b""}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "options"), [("file", {}), ("s3", {}), ("sftp", {"receipts": "/receipts"})])
+async def test_a_repeat_does_not_wait_for_its_own_file(kind: str, options: dict[str, Any], tmp_path: Path) -> None:
+    async with place_of(kind, tmp_path) as place:
+        for maybe_sent in (False, True):
+            async with place.open(exists="wait", **options) as target:
+                await target.deliver(delivery_of("a", b"1", maybe_sent=maybe_sent))
+        assert place.files() == {"a": b"1"}
+
+
+async def test_waiting_deliveries_keep_their_order_use_no_attempt_and_are_explained(tmp_path: Path) -> None:
+    text = f"""{HEAD}
+[retry.short]
+transient = {{ attempts = 2, max_age = "20s" }}
+[target.out]
+file = "out"
+name = "a"
+exists = "wait"
+retry = "short"
+{ROUTE}"""
+    bodies = [b"1", b"2", b"2", b"3"]
+    folder = tmp_path / "out"
+    async with open_harness(text, folder=tmp_path, real=["out"]) as bus:
+        control = create_control_bus(bus.bus)
+        for body in bodies:
+            await bus.send("files", body)
+        await bus.advance(30)
+        (information,) = await list_information(control)
+        assert information["reason"].startswith("D476 a still exists")
+        assert [item["component"] for item in await list_problems(control)] == ["route.files"]  # paused in a test
+        folder.rename(tmp_path / "away")
+        folder.touch()
+        while not bus.bus.outbound.lanes["out"].outcomes.outage.failed_at:  # one failure, later than `max_age`
+            await bus.advance(1)
+        folder.unlink()
+        (tmp_path / "away").rename(folder)
+        await bus.advance(5)
+        assert (await control.backlog.list_waiting({}))["groups"][0]["why"].startswith("D476")
+        for body in bodies:
+            assert tree(folder) == {"a": body}
+            (folder / "a").unlink()
+            await bus.advance(6)
+        assert await list_information(control) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("kind", "options", "file_mode", "folder_mode"),
+    [
+        ("file", {"mode": "660", "trigger": "NAME.ok"}, 0o660, 0o770),
+        ("file", {"mode": "0664", "append": True}, 0o664, 0o775),
+        ("sftp", {"mode": "440", "trigger": "NAME.ok"}, 0o440, 0o750),
+        ("sftp", {"mode": "666", "trigger": "NAME.ok", "rename": False}, 0o666, 0o777),
+    ],
+)
+async def test_new_files_and_folders_have_the_mode_whatever_the_umask(
+    kind: str, options: dict[str, Any], file_mode: int, folder_mode: int, tmp_path: Path
+) -> None:
+    umask = os.umask(0o077)
+    try:
+        async with place_of(kind, tmp_path) as place, place.open(**options) as target:
+            await target.deliver(delivery_of("DE/a", b"1\n"))
+    finally:
+        os.umask(umask)
+    (out,) = tmp_path.rglob("out")
+    assert {path.stat().st_mode & 0o777 for path in out.glob("DE/a*")} == {file_mode}
+    assert [path.stat().st_mode & 0o777 for path in (out.parent, out, out / "DE")] == [0o700, folder_mode, folder_mode]
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        {"mode": "888"},
+        {"mode": "4755"},
+        {"mode": "040"},
+        {"mode": "440", "append": True},
+        {"exists": "wait", "append": True},
+    ],
+)
+async def test_a_mode_or_a_wait_that_cannot_work_is_refused(wrong: dict[str, Any], tmp_path: Path) -> None:
+    async with place_of("file", tmp_path) as place:
+        with pytest.raises(OptionError):
+            place.open(**wrong)
+
+
+@pytest.mark.parametrize("number", ["644", "0o644"])
+async def test_a_mode_that_is_a_number_is_refused_without_advice_for_another_mode(number: str) -> None:
+    with pytest.raises(ConfigError, match="write it in quotes"):
+        async with open_harness(f'{HEAD}[target.out]\nfile = "out"\nmode = {number}\n{ROUTE}'):
+            pass

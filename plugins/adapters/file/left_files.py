@@ -1,0 +1,123 @@
+"""The source `file` with `after = "leave"`: the source for remote files, on a local folder that it only reads."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO, Final, NoReturn
+
+from esb_plugins.adapters.file.claimed_files import has_claimed
+from esb_plugins.adapters.file.empty_folder import POLL_INTERVAL_S
+from esb_plugins.adapters.remote_files import source as remote_source
+from esb_plugins.adapters.remote_files.address import Address
+from esb_plugins.adapters.remote_files.options import ObjectSourceOptions
+from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Entry, InUse, Refused, Session, Sink
+from esb_plugins.file_kit.source_rules import IS_LINK, NOT_A_FILE
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb import Context, Size, Source, Unavailable, describe
+
+_SHARED_OPTIONS: Final = ("match", "settled", "order", "trigger", "recursive", "unpack", "after")
+
+
+class ReadOnlyFolder:
+    """A `Session` whose paths count from the configuration's folder, so that a file is the same one on each node and
+    after the configuration has moved. Inodes are not used: a share may have others each time it is mounted."""
+
+    def __init__(self, folder: str, is_own_folder: Callable[[Path], bool], context: Context) -> None:
+        self.home = os.path.normpath(folder)
+        self._is_own_folder = is_own_folder
+        self._context = context
+        self._listed: dict[Path, Entry] = {}
+
+    async def entries(self, folder: str, is_dated: Callable[[str], bool], /) -> list[Entry]:
+        path = self._context.folder / folder
+        try:
+            entries: list[Entry] = await self._context.thread(self._list, path)
+        except (OSError, Unavailable) as error:
+            if folder == self.home:
+                raise
+            raise Refused(describe(error)) from error
+        return entries
+
+    def _list(self, folder: Path) -> list[Entry]:
+        self._context.mounts.require(folder)
+        entries = []
+        for path in folder.iterdir():
+            with suppress(FileNotFoundError):
+                entry = _entry_of(path.name, path.lstat())
+                self._listed.setdefault(path, entry)
+                if not (entry.is_folder and self._is_own_folder(path)):
+                    entries.append(entry)
+        if has_claimed(folder / "work") and not self._has_claiming_sibling(folder):
+            entries.append(Entry("", problem='work has unfinished files, which only after = "move" or "delete" reads'))
+        return entries
+
+    def _has_claiming_sibling(self, folder: Path) -> bool:
+        claiming = [other for other in self._context.siblings() if other.after != "leave"]
+        return any(folder.is_relative_to(self._context.folder / other.folder) for other in claiming)
+
+    async def size(self, path: str, /) -> int | None:
+        try:
+            state: os.stat_result = await self._context.thread((self._context.folder / path).lstat)
+        except FileNotFoundError:
+            return None
+        return state.st_size
+
+    async def download(self, path: str, sink: Sink, /) -> None:
+        """Raises InUse for a file that has changed since the listing, so that it settles again."""
+        place = self._context.folder / path
+        thread = self._context.thread
+        with await thread(_open, place) as file:
+            while chunk := await thread(file.read, CHUNK_BYTES):
+                await sink(chunk)
+            state = await thread(os.fstat, file.fileno())
+        if _entry_of(place.name, state) != self._listed.get(place):
+            raise InUse("it changes while it is read")
+
+    async def _refuse_change(self, *arguments: object) -> NoReturn:
+        raise Refused("the folder is only read")
+
+    upload = rename = replace = remove = make_folder = _refuse_change
+
+
+def _entry_of(name: str, state: os.stat_result) -> Entry:
+    if stat.S_ISREG(state.st_mode):
+        return Entry(name, state.st_size, state.st_mtime)
+    if stat.S_ISDIR(state.st_mode):
+        return Entry(name, is_folder=True)
+    return Entry(name, problem=IS_LINK if stat.S_ISLNK(state.st_mode) else NOT_A_FILE)
+
+
+def _open(path: Path) -> BinaryIO:
+    try:
+        return os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb")
+    except OSError as error:
+        raise Refused(error.strerror) from error
+
+
+@asynccontextmanager
+async def open_source(
+    folder: str, options: Struct, is_own_folder: Callable[[Path], bool], context: Context
+) -> AsyncIterator[Source]:
+    async def begin_poll() -> Session:
+        return ReadOnlyFolder(folder, is_own_folder, context)
+
+    rules = ObjectSourceOptions(
+        url=folder,
+        address=Address(scheme="file", user="", host=str(context.folder / folder), port=0, folder="~"),
+        base=str(context.folder),
+        max_size=Size(sys.maxsize),
+        **{name: getattr(options, name) for name in _SHARED_OPTIONS},
+    )
+    polling = replace(context, every=context.every or POLL_INTERVAL_S)
+    async with (
+        context.mounts.watch(context.folder / folder),
+        remote_source.open_source(rules, begin_poll, polling) as source,
+    ):
+        yield source
