@@ -35,7 +35,7 @@ from esb.plugin.old_names import OLD_EXPORTS, OLD_NAMES
 from esb.plugin.remote_steps import RemoteStep
 from esb.plugin.samples import PeerServer, Sample, Script, SourcePeer
 from esb.plugin.sources import Accept, Accepted, Incoming, Lag, Position, Seek, Source
-from esb.plugin.targets import BatchTarget, Receipt, Reply, Target
+from esb.plugin.targets import BatchTarget, NotAttempted, Occupied, Receipt, Reply, Target
 
 CLASSES: Final[tuple[type, ...]] = (
     Component,
@@ -182,11 +182,12 @@ def _declaration_lines() -> Iterator[str]:
 
 
 def _error_lines(words: Mapping[str, list[str]]) -> Iterator[str]:
-    classes = {**vars(steps), **vars(errors), "BrokenFrame": BrokenFrame}
+    classes = {**vars(steps), **vars(errors), "BrokenFrame": BrokenFrame, "Occupied": Occupied}
     yield from ("## Errors", "", _row("name", "is a", "code", "meaning", "example"), _row(*["---"] * 5))
     for name, (meaning, example) in words.items():
         kind = classes[name]
-        yield _row(f"`{name}`", f"`{kind.__base__.__name__}`", getattr(kind, "code", ""), meaning, f"`{example}`")
+        base = errors.Unavailable if kind.__base__ is NotAttempted else kind.__base__  # that one is not public
+        yield _row(f"`{name}`", f"`{base.__name__}`", getattr(kind, "code", ""), meaning, f"`{example}`")
 
 
 def _old_name_lines() -> Iterator[str]:

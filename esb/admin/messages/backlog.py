@@ -195,18 +195,22 @@ class Backlog:
         trend = None if self._bus is None else self._bus.parts[BacklogTrend]
         resumes = halt.until if halt is not None and halt.kind in ("person", "connection", BY_OPENING_HOURS) else None
         is_halted = spec is None or trend is None or (halt is not None and resumes is None)
-        is_failing = not is_halted and halt is None and self._is_failing(target)
+        obstacle = self._find_obstacle(target) if not is_halted and halt is None else ""
         return {
             "at": now,
             "shrinkage_per_s": 0.0 if trend is None else trend.shrinkage_per_s(target),
             "watched_s": 0.0 if trend is None else trend.watched_s(target),
             "limit_per_s": 0.0 if spec is None or spec.limit is None else spec.limit.per_second,
             "breaks": list_breaks(spec.window if spec else None, resumes or now, now, bus_time_zone(self._config)),
-            "obstacle": "nothing is sent now" if is_halted else "the target fails" if is_failing else "",
+            "obstacle": "nothing is sent now" if is_halted else obstacle,
         }
 
-    def _is_failing(self, target: str) -> bool:
-        return self._bus is not None and bool(self._bus.outbound.lanes[target].flow.failure_summary)
+    def _find_obstacle(self, target: str) -> str:
+        """The reason for which an open target takes nothing; "" without one."""
+        if self._bus is None:
+            return ""
+        lane = self._bus.outbound.lanes[target]
+        return "the target fails" if lane.flow.failure_summary else lane.outcomes.occupancy.reason_at(self._now)
 
     def _next_attempt(self, item: message_queries.TargetFigures, halts: Mapping[str, Halt]) -> str | None:
         """The time of the next delivery; None while the target is halted without an end, or nothing has a due time."""

@@ -352,6 +352,7 @@ retry = "short"
         (information,) = await list_information(control)
         assert information["reason"].startswith("D476 a still exists")
         assert [item["component"] for item in await list_problems(control)] == ["route.files"]  # paused in a test
+        assert control.backlog.measure_pace("out", None)["obstacle"] == information["reason"]
         folder.rename(tmp_path / "away")
         folder.touch()
         while not bus.bus.outbound.lanes["out"].outcomes.outage.failed_at:  # one failure, later than `max_age`
