@@ -21,6 +21,7 @@ from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.messages.message_names import name_messages
 from esb.admin.repair.commands import UPDATE
+from esb.admin.repair.inputs import includes_changed
 from esb.admin.repair.kinds import Cause
 from esb.admin.request_parsing import check_name, format_cursor, parse_action, parse_cursor
 from esb.admin.request_types import OutdatedRequest, UpdateWaitingRequest
@@ -29,7 +30,6 @@ from esb.admin.store import outdated_deliveries, replay
 from esb.admin.store.outdated_deliveries import Candidate
 from esb.admin.store.replay import Selected
 from esb.config.tools.affected_routes import routes_reaching
-from esb.dry_run.stale_inputs import includes_changed
 from esb.engine.bus import Bus
 from esb.engine.delivery.flow_control import Pause
 from esb.engine.store.journal_chain import OperatorAction
@@ -191,7 +191,7 @@ async def _compare(
     bus = control.require_bus()
     tried = await try_items(control, await _find_planning(control), [Selected(item.row) for item in batch])
     trials = {item.id: item for item in tried}
-    outputs = {item.id: item.outputs for item in tried if item.verdict in UPDATE.verdicts and not item.is_unclear}
+    outputs = {item.id: item.outputs for item in tried if item.is_sent}
     conflicts = await control.query(outdated_deliveries.find_conflicts, NewerValues(bus.config), outputs)
     is_restored = (pause := _find_pause(bus, target)) is not None and pause.by == RESTORE_ACTOR
     findings: Findings = {}

@@ -7,10 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial
 from itertools import groupby
-from pathlib import Path
 from typing import Literal
 
 from msgspec import Struct
@@ -21,9 +20,8 @@ from esb.admin.held.release_preview import StoredRequests, preview_release, read
 from esb.admin.messages.message_words import describe_release
 from esb.admin.messages.past_configs import ConfigUnavailable
 from esb.admin.repair import deliveries
-from esb.admin.repair.commands import DEAD_REPLAY, REPLAY, Command
-from esb.admin.repair.comparison import Rules
-from esb.admin.repair.difference import Compared, Difference, list_other_marks
+from esb.admin.repair.commands import DEAD_REPLAY, REPLAY, UPDATE, Command
+from esb.admin.repair.comparison import Compared, Difference, Rules, list_other_marks
 from esb.admin.repair.families import Family, FamilyReader, Sent, has_body
 from esb.admin.repair.inputs import Inputs, Origins
 from esb.admin.repair.kinds import Cause
@@ -40,8 +38,8 @@ from esb.engine.staged.repeated_requests import has_succeeded
 from esb.engine.staged.resume import read_body
 from esb.engine.store.outbox.engine_queries import body_sha256
 from esb.engine.store.outbox.rows import DeliveryParams
-from esb.engine.store.records import NewDelivery, StoredDelivery
-from esb.engine.store.sqlite.body_file import body_file_of
+from esb.engine.store.records import NewDelivery
+from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.staged.open_messages import messages_with_answers
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import BodyDamaged, NotReady
@@ -64,6 +62,8 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
     message would cause more than its outputs."""
 
     id: str
+    row: int = 0
+    command: Command = REPLAY
     route: str
     target: str
     accepted_at: float
@@ -96,14 +96,20 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
     def rows(self) -> Sequence[Difference]:
         return self.repeat.differences if self.repeat else ()
 
+    @property
+    def is_sent(self) -> bool:
+        if self.command is UPDATE and self.is_unclear:
+            return False
+        return self.verdict == "passes" or (self.verdict in self.command.verdicts and bool(self.outputs))
+
     def untried(self, why: str, cause: Cause | None = None) -> DeliveryTrial:
         return replace(self, verdict="untried", details=(*self.details, why), outputs=(), cause=cause)
 
-    def marked(self, mark: Callable[[Family, Sequence[Difference]], list[Difference]]) -> DeliveryTrial:
+    def marked(self, mark: Callable[[Compared], Compared]) -> DeliveryTrial:
         """The trial with marks on the findings of its repeat. Its output lacks the outdated ones."""
         if self.repeat is None or not self.outputs:
             return self
-        trial = replace(self, repeat=Compared(self.repeat.family, mark(self.repeat.family, self.rows)))
+        trial = replace(self, repeat=mark(self.repeat))
         outdated = [row.position for row in trial.rows if row.kind == "outdated"]
         if not outdated:
             return trial
@@ -116,42 +122,35 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
 
 
 class StoredItem(Struct, frozen=True):
-    """The stored data that a trial needs. `sent` is None for a message that ended in planning."""
+    """The stored data that a trial needs. A message that ended in planning has no `sent` and no `family`."""
 
     letter: DeadLetter
     message: OpenMessage
-    sent: StoredDelivery | None
-    sent_sha256: bytes | None = None
+    sent: Sent | None = None
     family: Family | None = None
+    sent_sha256: bytes | None = None
     requests: StoredRequests | None = None
-    round: Sent | None = None
-    """The delivery in its family."""
 
 
-def read_stored(
-    db: sqlite3.Connection, store: Path, rows: Sequence[tuple[int, bool]], config: Config | None = None
-) -> list[StoredItem]:
-    """Reads the rows of deliveries, and of messages (True). Pruned rows are left out. With `config` trials also compare
-    the requests that its targets build."""
+def read_stored(db: sqlite3.Connection, items: Sequence[Selected], config: Config | None = None) -> list[StoredItem]:
+    """Leaves out pruned items. With `config` trials also compare the requests that its targets build."""
     reader = FamilyReader(db, config)
     read_family = cache(reader.read_family)
     found = []
-    for row, is_message in rows:
-        letter = read_by_row(db, "message" if is_message else "delivery", row)
-        if letter is not None and is_message:
-            (message,) = messages_with_answers(db, [row], partial(body_file_of, store))
-            requests = read_requests(db, partial(body_file_of, store), row)
+    for item in items:
+        letter = read_by_row(db, "message" if item.is_message else "delivery", item.row)
+        if letter is not None and item.is_message:
+            (message,) = messages_with_answers(db, [item.row], partial(file_of, db))
+            requests = read_requests(db, partial(file_of, db), item.row)
             message = message if requests is None else _without_refusals(message)
-            found.append(StoredItem(letter, message, None, requests=requests))
+            found.append(StoredItem(letter, message, requests=requests))
         elif letter is not None:
-            for sent in reader.read_round(row):
+            for sent in reader.read_round(item.row):
                 family = read_family(reader.find_head(sent.delivery.message))
                 if family is not None:
                     owner = deliveries.find_owner(family, sent.delivery)
                     sha256 = body_sha256(db, sent.delivery.body_file) if sent.delivery.body_file else None
-                    found.append(
-                        StoredItem(letter, owner.message, sent.delivery, sent_sha256=sha256, family=family, round=sent)
-                    )
+                    found.append(StoredItem(letter, owner.message, sent, family, sent_sha256=sha256))
     return found
 
 
@@ -161,27 +160,23 @@ def _without_refusals(message: OpenMessage) -> OpenMessage:
     return replace(message, answers={}, recorded=recorded)
 
 
-def try_stored(
-    items: Iterable[StoredItem], rules: Rules | None, mask: Mask, *, as_sent: bool = False
-) -> Iterator[DeliveryTrial]:
-    """Yields the trial of each item. `rules` is None where the route does not run. With `as_sent` deliveries keep
-    their content."""
-    for item in items:
-        try:
-            yield _try_item(item, rules, mask, as_sent)
-        except KeyError:
-            why = f"the configuration does not run route {item.letter.route} here"
-            yield _new_trial(item.letter, mask, "untried", (why,))
-        except (OSError, BodyDamaged, NotReady) as error:
-            yield _new_trial(item.letter, mask, "untried", (str(error),))
+def try_stored(item: StoredItem, rules: Rules | None, mask: Mask, *, as_sent: bool = False) -> DeliveryTrial:
+    """`rules` is None where the route does not run. With `as_sent` a delivery keeps its content."""
+    try:
+        return _try_item(item, rules, mask, as_sent)
+    except KeyError:
+        why = f"the configuration does not run route {item.letter.route} here"
+    except (OSError, BodyDamaged, NotReady) as error:
+        why = str(error)
+    return _new_trial(item.letter, mask, "untried", (why,))
 
 
 def _try_item(item: StoredItem, rules: Rules | None, mask: Mask, as_sent: bool) -> DeliveryTrial:
-    sent = item.round
+    sent = item.sent
     if sent and sent.delivery.content is None and sent.file is None:
         raise FileNotFoundError("the sent body is deleted")
     if sent and sent.edited_at and rules and rules.command.sends_edit:
-        (planned,) = try_stored([item], replace(rules, command=DEAD_REPLAY), mask)
+        planned = try_stored(item, replace(rules, command=DEAD_REPLAY), mask)
         if planned.verdict == "elsewhere":  # an edited body fits only its own target
             return planned.untried(Cause.EDITED.value, Cause.EDITED)
         as_sent = True
@@ -207,7 +202,7 @@ def _stored_trial(item: StoredItem, sent: Sent, rules: Rules | None, mask: Mask)
     details: tuple[str, ...] = ()
     if sent.edited_at and item.letter.ended_at and sent.edited_at > item.letter.ended_at:
         details = ("the edited body",)
-    elif rules is not None and rules.inputs.requests.differs_as_stored(sent.request, old, body):
+    elif rules is not None and rules.inputs.differs_as_stored(sent.request, old, body):
         details = (f"the stored body, in another text or envelope: {old.target} has changed since",)
     trial = _new_trial(item.letter, mask, "changes" if details else "same", details)
     if item.family and sent.state == "delivered":
@@ -221,6 +216,7 @@ def _stored_trial(item: StoredItem, sent: Sent, rules: Rules | None, mask: Mask)
 def _new_trial(letter: DeadLetter, mask: Mask, verdict: Verdict, details: tuple[str, ...]) -> DeliveryTrial:
     return DeliveryTrial(
         id=letter.id,
+        row=letter.row,
         route=letter.route,
         target=letter.target,
         accepted_at=letter.accepted_at,
@@ -262,9 +258,9 @@ def _with_requests(
 
 def _delivery_trial(item: StoredItem, compared: Compared, rules: Rules) -> DeliveryTrial:
     """The trial of a delivery, from the result of `compare_delivery`."""
-    assert item.round is not None
+    assert item.sent is not None
     found = compared.differences
-    own = deliveries.list_own(found, item.round.delivery)
+    own = deliveries.list_own(found, item.sent.delivery)
     gaps = [one for one in found if one.kind == "left_out" and not one.target]
     doubts = [one for one in gaps if one.cause in (Cause.PARTLY, Cause.OLD_REPLY)]
     gaps = [one for one in gaps if one.cause not in (Cause.PARTLY, Cause.OLD_REPLY)]
@@ -274,7 +270,7 @@ def _delivery_trial(item: StoredItem, compared: Compared, rules: Rules) -> Deliv
     mask = sides.find_hidden() if sides and (obstacles or item.letter.reason) else rules.inputs.mask
     trial = replace(
         _new_trial(item.letter, mask, "untried", ()),
-        is_edited=bool(item.round.edited_at),
+        is_edited=bool(item.sent.edited_at),
         edited_body=read_body(item.message) if item.letter.edited else None,
         origin=next((one.message.uid for one in compared.family.origins), ""),
         is_partial=is_successor(item.message) or any(not one.names for one in doubts),
@@ -284,15 +280,15 @@ def _delivery_trial(item: StoredItem, compared: Compared, rules: Rules) -> Deliv
         first = obstacles[0]
         trial = trial.untried(mask.text(first.failure) or first.note, first.cause)
         return replace(trial, verdict="fails") if first.cause is Cause.FAILS else trial
-    trial = replace(trial, missing=tuple(sorted({one.target for one in deliveries.list_missing(found, item.round)})))
+    trial = replace(trial, missing=tuple(sorted({one.target for one in deliveries.list_missing(found, item.sent)})))
     if not own and rules.before is not None:  # that change has no effect on it
         return replace(trial, verdict="same")
     if not own:
         return trial.untried(Cause.COPY.value, Cause.COPY)
     try:
         if any(one.wanted for one in own):
-            return _paired_trial(trial, item.round, own, compared, rules.command)
-        return _moved_trial(trial, item.round, own, found, rules.inputs.replanner.config)
+            return _paired_trial(trial, item.sent, own, compared, rules.command)
+        return _moved_trial(trial, item.sent, own, found, rules.inputs.replanner.config)
     except deliveries.RowsApart as reason:
         return replace(trial, verdict="fails", details=(str(reason),))
 
@@ -389,16 +385,14 @@ class Planning(Struct, frozen=True):
     before: Inputs | None = None
     """As in `Rules`."""
 
-    def rules(self, replanner: Replanner) -> Rules:
-        return Rules(inputs=Inputs(replanner, self.origins), command=self.command, before=self.before)
-
-    async def try_all(
-        self, items: Iterable[StoredItem], replanner: Replanner | None, mask: Mask, running: Config
-    ) -> list[DeliveryTrial]:
-        """Tries the items in a thread. The bus and the commands both plan a replay in this way."""
-        rules = None if replanner is None else self.rules(replanner)
-        trials = await asyncio.to_thread(list, try_stored(items, rules, mask, as_sent=self.as_sent))
-        return [_check_runs(trial, self.config, running) for trial in trials]
+    def try_all(self, items: Iterable[StoredItem], replanner: Replanner | None, running: Config) -> list[DeliveryTrial]:
+        """The bus and the commands both plan a replay in this way. Blocks."""
+        rules = None
+        if replanner is not None:
+            rules = Rules(inputs=Inputs(replanner, self.origins), command=self.command, before=self.before)
+        mask = build_mask(self.config)
+        trials = [try_stored(item, rules, mask, as_sent=self.as_sent) for item in items]
+        return [_check_runs(replace(trial, command=self.command), self.config, running) for trial in trials]
 
 
 def _list_routes(item: StoredItem) -> list[str]:
@@ -409,16 +403,13 @@ def _list_routes(item: StoredItem) -> list[str]:
 
 async def try_items(control: ControlBus, planning: Planning, items: Sequence[Selected]) -> list[DeliveryTrial]:
     """The trial of each item that still exists, in the same order."""
-    bus, mask = control.require_bus(), build_mask(planning.config)
-    stored = await control.query(
-        read_stored, bus.store.folder, [(item.row, item.is_message) for item in items], planning.config
-    )
+    stored = await control.query(read_stored, items, planning.config)
     trials: list[DeliveryTrial] = []
     for (route, *earlier), group in groupby(stored, _list_routes):
         some = list(group)
         try:
             async with control.past_configs.open_rerun(planning.config, route, planning.registry, earlier) as replanner:
-                trials += await planning.try_all(some, replanner, mask, bus.config)
+                trials += await asyncio.to_thread(planning.try_all, some, replanner, control.config)
         except ConfigUnavailable:
-            trials += await planning.try_all(some, None, mask, bus.config)
+            trials += await asyncio.to_thread(planning.try_all, some, None, control.config)
     return trials

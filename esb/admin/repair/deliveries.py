@@ -6,12 +6,10 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from esb.admin.repair.comparison import Rules, compare
-from esb.admin.repair.difference import Compared, Difference
-from esb.admin.repair.families import Family, Member, Sent
+from esb.admin.repair.comparison import Compared, Difference, Rules, compare
+from esb.admin.repair.families import Family, Member, Sent, divide_head
 from esb.admin.repair.kinds import Cause
 from esb.admin.repair.pairing import Pairing, Wanted
-from esb.admin.repair.rows import divide_head
 from esb.config.model import Config
 from esb.engine.store.records import StoredDelivery
 from esb.message.joined_rows import DeliveryRows, name_part

@@ -14,35 +14,39 @@ from itertools import accumulate
 from pathlib import Path
 from typing import Any, Final
 
-from msgspec import Struct
+from msgspec import Struct, msgpack
+from msgspec.structs import replace
 
-from esb.admin.held.sent_requests import SentRequest, SentRequestReader
 from esb.admin.store.dead_letter_queries import Selection
 from esb.admin.store.message_queries import last_action_times
+from esb.admin.store.replay import IS_SELECTED, bind_selection
 from esb.config.model import Config
 from esb.dry_run.successors import is_successor
+from esb.engine.routing.request_builders import builds_request
 from esb.engine.staged.resume import read_body
 from esb.engine.staged.row_parts import divide_part
-from esb.engine.store.journeys import DELIVERY_CAUSE, MESSAGE_CAUSE, list_routes
-from esb.engine.store.notice_table import MESSAGES_OF_NOTICE
+from esb.engine.store.config_changes import read_history
+from esb.engine.store.journeys import DELIVERY_CAUSE, MESSAGE_CAUSE
 from esb.engine.store.outbox.accounting import IS_PROBE, PRUNED_PREFIX, hour_of
+from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.outbox.facts import is_request
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, unpack_keys, unpack_values
 from esb.engine.store.outbox.transaction import read_deliveries
 from esb.engine.store.reader import open_reader
-from esb.engine.store.records import BusinessKeys, StoredDelivery
+from esb.engine.store.records import BusinessKeys, SentRecord, StoredDelivery
 from esb.engine.store.sqlite.body_file import BodyFile, body_file_of
 from esb.engine.store.sqlite.body_table import file_of, folder_of
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.sqlite.uid_index import find_row
-from esb.engine.store.staged import inherited
+from esb.engine.store.staged.left_rows import keys_of_row
 from esb.engine.store.staged.open_messages import messages_with_answers, stored_messages
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.staged.step_requests import read_sender_answer
 from esb.errors import BodyDamaged
-from esb.groups import batched
+from esb.groups import batched, group_by
+from esb.message.built_request import BuiltRequest
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, UNEDITED_KEY, VARIABLES_KEY
-from esb.message.joined_rows import UNSTORED_KEY, DeliveryRows, read_part_rows
+from esb.message.joined_rows import UNSTORED_KEY, DeliveryRows, Layout, read_part_rows
 
 BATCH_BYTES: Final = 1_000_000
 """No further family is read with others that have this size."""
@@ -51,12 +55,7 @@ RESPONSE_KEYS: Final = (RESPONSE_ROUTE_KEY, VARIABLES_KEY)
 
 _LISTED: Final = "IN (SELECT value FROM json_each({}))"
 _HEADS: Final = f"""SELECT m.id FROM message m WHERE m.id > :after AND {{}}
-AND m.made NOT IN ('tap', 'event', 'call') AND NOT ({IS_PROBE})
-AND (:routes IS NULL OR m.route {_LISTED.format(":routes")})
-AND (:notice IS NULL OR m.id IN {MESSAGES_OF_NOTICE})
-AND (:table IS NULL OR substr({inherited.CONFIG_HASH}, 1, length(:table)) = :table)
-AND (:since IS NULL OR m.accepted_at >= :since) AND (:until IS NULL OR m.accepted_at < :until)
-ORDER BY m.id LIMIT :limit"""
+AND m.made NOT IN ('tap', 'event', 'call') AND NOT ({IS_PROBE}) AND {IS_SELECTED} ORDER BY m.id LIMIT :limit"""
 _IS_NAMED: Final = """m.id IN (WITH RECURSIVE made (id) AS (SELECT value FROM json_each(:named) UNION
 SELECT c.id FROM made JOIN message c ON c.parent = made.id) SELECT id FROM made)"""
 _END: Final = Columns(f"""m.state, {MESSAGE_CAUSE} AS cause, m.{ENDED_IN_PLANNING} AS is_held, m.edited, m.parent,
@@ -70,6 +69,14 @@ _PRUNED: Final = f"""SELECT DISTINCT name FROM account WHERE book = 'messages' A
 AND entry GLOB '{PRUNED_PREFIX}*'"""
 _VERSION: Final = f"""SELECT m.id, m.body, m.edited, d.id, d.edited FROM message m
 LEFT JOIN delivery d ON d.message = m.id WHERE m.id {_LISTED.format("?")} ORDER BY 1, 4"""
+
+
+class SentRequest(Struct, frozen=True):
+    """The `recorded` request. A delivery without one has the stored configuration that ran when it ended."""
+
+    recorded: BuiltRequest | None = None
+    config_hash: str = ""
+    definition: bytes | None = None
 
 
 class Sent(Struct, frozen=True):
@@ -105,6 +112,13 @@ class Sent(Struct, frozen=True):
             return self.delivery.content if self.file is None else self.file.read()
         except BodyDamaged:
             return None
+
+    def read_rows(self, layout: Layout) -> Sequence[bytes | None]:
+        """The body of each row, or None for each if the joined one is deleted or damaged."""
+        try:
+            return layout.divide(self.read_body() or b"")
+        except BodyDamaged:
+            return [None] * len(layout.sizes)
 
     def is_round_of(self, other: StoredDelivery) -> bool:
         own = self.delivery
@@ -163,16 +177,8 @@ class Family(Struct, frozen=True, kw_only=True):
 def select_heads(db: sqlite3.Connection, which: Selection, table: str | None, after: int, limit: int) -> list[int]:
     """The rows of messages that may be heads, the oldest first. `table` is the beginning of a configuration's hash."""
     named = filter(None, (find_row(db, name[:36]) for name in which.ids))
-    given = {
-        "named": json.dumps(list(map(FamilyReader(db).find_head, named))),
-        "routes": list_routes(which.routes),
-        "notice": which.fingerprint,
-        "table": table,
-        "since": which.since,
-        "until": which.until,
-        "after": after,
-        "limit": limit,
-    }
+    heads = json.dumps(list(map(FamilyReader(db).find_head, named)))
+    given = bind_selection(which) | {"named": heads, "table": table, "after": after, "limit": limit}
     return [row for (row,) in db.execute(_HEADS.format(_IS_NAMED if which.ids else "1"), given).fetchall()]
 
 
@@ -237,10 +243,12 @@ def is_made_by_steps(message: OpenMessage) -> bool:
 
 
 class FamilyReader:
-    """Reads the families of one batch, and their common origins only once."""
+    """Reads the families of one batch, and their common origins only once. With `config` it also reads the requests
+    that its targets have built."""
 
     def __init__(self, db: sqlite3.Connection, config: Config | None = None) -> None:
-        self._requests = SentRequestReader(db, config)
+        self._targets = {} if config is None else config.targets
+        self._read_definition = cache(partial(definition, db))
         self._db = db
         self._store = folder_of(db)
         self._read_edits = cache(partial(last_action_times, db, "edit"))
@@ -317,17 +325,28 @@ class FamilyReader:
             cells = by_row[stored.row]
             may_be_edited = cells.edited is not None and UNEDITED_KEY not in stored.values
             edited_at = self._read_edits().get(f"delivery {stored.id}") if may_be_edited else None
-            file = None if stored.body_file is None else file_of(self._db, stored.body_file)
-            request = self._requests.read(stored, cells.ended_at)
             yield Sent(
                 stored,
                 state=cells.state,
                 cause=cells.cause,
                 edited_at=edited_at,
                 is_replaced=cells.edited is not None,
-                file=file,
-                request=request,
+                file=None if stored.body_file is None else file_of(self._db, stored.body_file),
+                request=self._read_request(stored, cells.ended_at),
             )
+
+    def _read_request(self, sent: StoredDelivery, ended_at: float | None) -> SentRequest:
+        if not builds_request(self._targets.get(sent.target)):
+            return SentRequest()
+        packed = select_value(self._db, "SELECT record FROM sent WHERE delivery = ?", (sent.row,))
+        recorded = None if packed is None else msgpack.decode(packed, type=SentRecord).request
+        if recorded is not None and not recorded.compared:  # the note of a batch, or changed by an erasure
+            recorded = None
+        changes = read_history(self._db, 1, ended_at) if recorded is None and ended_at is not None else []
+        if not changes:
+            return SentRequest(recorded)
+        name = changes[0].plan.after
+        return SentRequest(config_hash=name, definition=self._read_definition(name))
 
     def _read_pruned_routes(self, hour: int) -> frozenset[str]:
         """Old entries of the accounting are kept under the first hour of their day."""
@@ -343,3 +362,36 @@ class FamilyReader:
         joined = (read_part_rows(trace) for (trace,) in parts)
         stored = sum(1 if rows is None else len(rows.index_steps) for rows in joined)
         return max(0, whole.parts_done - int(duplicates) - stored)
+
+
+def divide_head(family: Family) -> list[Member]:
+    """The rows of a part, each as if it were stored alone; else the head. Raises BodyDamaged and OSError."""
+    head = family.head
+    joined = read_part_rows(head.message.trace)
+    if joined is None or not has_body(head.message):
+        return [head]
+    messages = divide_part(head.message, read_body(head.message))
+    singles = group_by(family.single_rows, lambda single: single.message.part)
+    shares = [_divide_sent(sent, len(messages)) for sent in head.sent]
+    rows = []
+    for at, message in enumerate(messages):
+        own = singles.get(message.part, [])
+        sent = [share[at] for share in shares if at in share] + [one for single in own for one in single.sent]
+        cause = "erased" if any(single.cause == "erased" for single in own) else head.cause
+        sent.sort(key=lambda one: one.delivery.row)
+        rows.append(replace(head, message=message, sent=sent, keys=keys_of_row(head.keys, joined, at), cause=cause))
+    return rows
+
+
+def _divide_sent(sent: Sent, count: int) -> dict[int, Sent]:
+    """The share of each row in a delivery. A row that has left counts as given up, until its own message says more."""
+    rows = DeliveryRows.of(sent.delivery.values)
+    if rows is None or rows.layout is None:
+        return dict.fromkeys(range(count), replace(sent, delivery=replace(sent.delivery, content=None), file=None))
+    bodies = sent.read_rows(rows.layout)
+    shares = {}
+    for at in rows.sent_positions():
+        shares[at] = replace(sent, delivery=replace(sent.delivery, content=bodies[at]), file=None, position=at)
+    if not sent.delivery.round:
+        shares |= {at: replace(sent, state="dropped", position=at) for at in rows.left}
+    return shares

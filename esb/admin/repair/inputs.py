@@ -3,29 +3,31 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final
 
-from msgspec import Struct, msgpack
+from msgspec import DecodeError, Struct, msgpack
 from msgspec.structs import replace
 
-from esb.admin.held.sent_requests import RequestComparison
-from esb.admin.repair.families import Member, has_body, read_split_rows
+from esb.admin.messages.past_configs import LoadedConfig
+from esb.admin.repair.families import Member, SentRequest, has_body, read_split_rows
 from esb.admin.repair.kinds import Cause
 from esb.admin.repair.row_order import are_in_place, hash_columns
 from esb.config.pseudonyms import build_mask
-from esb.dry_run.replan import Replanner, ReplanResult
+from esb.dry_run.replan import Replanner, ReplanResult, with_successors
+from esb.dry_run.request_changes import RequestChange, find_request_change
 from esb.dry_run.seen_messages import SeenMessages
-from esb.dry_run.stale_inputs import find_stale_routes
 from esb.engine.routing.compiled_route import CompiledStep
+from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.purpose import previewing
+from esb.engine.routing.request_builders import RequestBuilders
 from esb.engine.routing.step_runner import PlanListener
 from esb.engine.staged.resume import decisions_of, message_at_start, read_body
-from esb.engine.store.records import NewMessage
+from esb.engine.store.records import NewDelivery, NewMessage, StoredDelivery
 from esb.engine.store.staged.stages import OpenMessage
-from esb.errors import MessageError, NotReady
+from esb.errors import BodyDamaged, ConfigError, MessageError, NotReady
 from esb.message.delivery_marks import VARIABLES_KEY
 from esb.message.masking import Mask
 from esb.message.message import Message
@@ -92,7 +94,7 @@ class Origin(SeenMessages):
         self._are_in_place: bool | None = None
         self._unpack = lru_cache(MAX_ORIGINS)(_unpack_chunk)
         self.plan = inputs.plan(message, self, self._add_row)
-        self.stale_routes = find_stale_routes(inputs.replanner, message)
+        self.stale_routes = inputs.find_stale_routes(message)
         self.mask: Mask | None = None
 
     def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
@@ -154,13 +156,15 @@ Origins = dict[tuple[str, int], Origin]
 
 
 class Inputs:
-    """Plans with one configuration."""
+    """Plans with one configuration, and compares its requests with the sent ones. Blocks."""
 
     def __init__(self, replanner: Replanner, origins: Origins | None = None) -> None:
         self.replanner = replanner
-        self.requests = RequestComparison(replanner)
         self.mask = build_mask(replanner.config)
         self._origins = {} if origins is None else origins
+        self._builders = {replanner.config.hash: replanner.requests}
+        self._loaded: list[LoadedConfig] = []
+        """Keeps the files of the earlier configurations, each of which is loaded once."""
 
     def plan(
         self,
@@ -213,6 +217,52 @@ class Inputs:
         new = origin.find_row(stored, message, self.replanner) if is_row else origin.find_handed(stored, message)
         return None if new is None else new.put_into(message), [*plans, origin]
 
+    def find_stale_routes(self, message: OpenMessage) -> tuple[str, ...]:
+        """The called routes, if they may give the message another reply now. Only a plan `to_compare` runs them."""
+        route = self.replanner.config.routes.get(message.route)
+        if route is None or not route.called_routes:
+            return ()
+        with suppress(KeyError, OSError, BodyDamaged, NotReady), previewing():
+            recorded = self.replanner.plan(message)
+            called = self.replanner.plan(message, to_compare=True)
+            if not called.lacks_reply and list(_list_sent(recorded)) == list(_list_sent(called)):
+                return ()
+        return route.called_routes
+
+    def compare_request(
+        self, request: SentRequest, sent: StoredDelivery, new: NewDelivery, body: bytes
+    ) -> RequestChange | None:
+        """The change of a delivery whose `body` is the same."""
+        old = request.recorded
+        if request.definition is not None:
+            if request.config_hash not in self._builders:
+                self._builders[request.config_hash] = self._load_builders(request.config_hash, request.definition)
+            stored = replace(new, values=sent.values, headers=sent.headers, media=sent.media)
+            old = self._builders[request.config_hash].of_planned(stored, body, sent.headers, sent.uid)
+        if old is None:
+            return None
+        current = self.replanner.requests.of_planned(new, body, sent.headers, sent.uid)
+        return find_request_change(old, current, sent.values, new.values)
+
+    def differs_as_stored(self, request: SentRequest, sent: StoredDelivery, body: bytes) -> bool:
+        """Whether the target no longer builds the sent request of the stored body and values."""
+        stored = NewDelivery(target=sent.target, nr=sent.nr, values=sent.values, headers=sent.headers, media=sent.media)
+        if request.recorded is None:
+            return self.compare_request(request, sent, stored, body) is not None
+        current = self.replanner.requests.of_planned(stored, body, sent.headers, sent.uid)
+        return current is None or current.compared != request.recorded.compared
+
+    def _load_builders(self, name: str, stored: bytes) -> RequestBuilders:
+        services = self.replanner.requests.services
+        if services is None:
+            return self.replanner.requests
+        try:
+            loaded = LoadedConfig(name, services.config.file, services.registry, stored)
+        except (ConfigError, DecodeError):
+            return RequestBuilders(None)
+        self._loaded.append(loaded)
+        return RequestBuilders(BusServices(loaded.config, services.registry, services.clock))
+
 
 def _is_as_read(row: OpenMessage, whole: OpenMessage) -> bool:
     """False for a row that has values of `carry` or of a removed step, if its message can be split again."""
@@ -230,3 +280,15 @@ def _with_event(message: OpenMessage, old: OpenMessage, new: OpenMessage) -> Ope
 
 def _with_body(message: OpenMessage, body: bytes) -> OpenMessage:
     return replace(message, body=body, body_file=None, body_sha256=None, size=len(body))
+
+
+def includes_changed(routes: Collection[str], changed: Collection[str] | None) -> bool:
+    """Whether one of the routes is among the `changed` ones. With None any route may have changed."""
+    return any(changed is None or route in changed for route in routes)
+
+
+def _list_sent(result: ReplanResult) -> Iterator[object]:
+    """The deliveries of a plan with their content. Copies are left out: only one kind of plan has them all."""
+    for plan in with_successors(result):
+        if not plan.tapped:
+            yield from ((delivery, plan.content(delivery)) for delivery in plan.deliveries)

@@ -8,13 +8,13 @@ from __future__ import annotations
 import json
 import sqlite3
 import time
-from collections.abc import Iterator, Sequence
-from typing import Final
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
 
 from msgspec.structs import replace
 
-from esb.admin.repair.commands import PROCESS_AGAIN, Command
-from esb.admin.repair.difference import Difference
+from esb.admin.repair.commands import Command
+from esb.admin.repair.comparison import Compared, Difference
 from esb.admin.repair.families import Family
 from esb.admin.repair.kinds import Cause
 from esb.config.model import Config
@@ -44,11 +44,12 @@ _DELIVERIES: Final = "SELECT target, message FROM delivery WHERE id IN (SELECT v
 
 
 class LaterMessages:
-    """Serves one search. With `overwrites` the operator insists."""
+    """Serves one search. Without a `guard` the operator insists."""
 
-    def __init__(self, config: Config, overwrites: bool) -> None:
+    def __init__(self, config: Config, request: Mapping[str, Any], command: Command) -> None:
         self._config = config
-        self._overwrites = overwrites
+        self._command = command
+        self.guard = None if request.get("overwrite") or request.get("keep_newer") is False else NewerValues(config)
         self._guarded = set(NewerValues(config).exact_targets)
         self._expires = 0.0
         self._newest: dict[tuple[str, ...], list[int]] = {}
@@ -67,17 +68,44 @@ class LaterMessages:
         age_of = age_reader(db)
         return (row for row in messages if (target, age_of(row)) not in self._repeated)
 
-    def mark(self, db: sqlite3.Connection, family: Family, found: Sequence[Difference]) -> list[Difference]:
-        """Returns the findings of a family with their notes."""
+    def mark_outdated(self, db: sqlite3.Connection, compared: Compared) -> Compared:
+        """Marks the findings that would overwrite a newer value."""
+        family = compared.family
+        return Compared(family, [self._judge_value(db, family, item) for item in compared.differences])
+
+    def _judge_value(self, db: sqlite3.Connection, family: Family, item: Difference) -> Difference:
+        guard = self.guard
+        if guard is None or not _goes_last(item):
+            return item
+        start = item.wanted.start if item.wanted else None
+        if item.target.startswith(TOPIC_PREFIX) and start and start.reach.intersection(guard.targets):
+            return item.because(Cause.OUTDATED_EVENT, kind="outdated")
+        is_strict = guard.records.config.is_strict(item.member.message.route)
+        if item.target not in guard.targets or (self._command.overwrites and not is_strict):
+            return item
+        if guard.takes_lists(item.target) and not self._command.is_whole:  # `reenter` keeps a later list
+            return item
+        found = _find_newer_than(db, guard, family, item)
+        if found is None:
+            return item
+        if not found.doubt:
+            cause = Cause.OUTDATED if found.replaced else Cause.PARTLY_OUTDATED
+            return replace(item, kind="outdated", cause=cause, replaced=found.replaced, is_overtaken=False)
+        # Where a key has several records, the later value may be for another one.
+        stops = self._command.is_whole or is_strict or guard.records.targets[item.target].has_one_record_per_key
+        return item.because(Cause.MAYBE_OUTDATED, found.doubt, kind="outdated" if stops else None)
+
+    def mark_overtaken(self, db: sqlite3.Connection, compared: Compared) -> Compared:
+        """Marks the findings that would follow a later message of their key."""
         if time.monotonic() > self._expires:
             self._newest.clear()
             self._lines.clear()
             self._expires = time.monotonic() + CACHE_S
-        marked = [self._judge(db, family, item) for item in found]
-        skipped = [new for old, new in zip(found, marked, strict=True) if old.kind != new.kind]
-        return _skip_dependents(marked, skipped, family) if skipped else marked
+        marked = [self._judge_order(db, compared.family, item) for item in compared.differences]
+        skipped = [new for old, new in zip(compared.differences, marked, strict=True) if old.kind != new.kind]
+        return Compared(compared.family, _skip_dependents(marked, skipped, compared.family) if skipped else marked)
 
-    def _judge(self, db: sqlite3.Connection, family: Family, item: Difference) -> Difference:
+    def _judge_order(self, db: sqlite3.Connection, family: Family, item: Difference) -> Difference:
         if not _goes_last(item) or item.cause is Cause.MAYBE_OUTDATED:
             return item
         start = item.wanted.start if item.wanted else None
@@ -86,7 +114,7 @@ class LaterMessages:
             key = self._find_key(db, family, item, target)
             if key:
                 item = item.because(Cause.OVERTAKEN, key, target)
-                if not self._overwrites and any(map(self._config.is_strict, item.routes)):
+                if self.guard is not None and any(map(self._config.is_strict, item.routes)):
                     return replace(item, kind="outdated")
                 return replace(item, is_overtaken=True)
         return item
@@ -141,39 +169,6 @@ def _skip_dependents(found: Sequence[Difference], skipped: Sequence[Difference],
         checked.append(item)
     unsent = set(map(row_of, skipped)) - {row_of(item) for item in checked if item.kind == "missing"}
     return [replace(it, kind="wrong") if it.kind == "withdrawn" and row_of(it) in unsent else it for it in checked]
-
-
-def mark_outdated(
-    db: sqlite3.Connection,
-    guard: NewerValues | None,
-    family: Family,
-    found: Sequence[Difference],
-    command: Command = PROCESS_AGAIN,
-) -> list[Difference]:
-    """Marks the findings that would overwrite a newer value. Without a `guard` the operator insists."""
-    return [_judge_value(db, guard, family, item, command) if guard and _goes_last(item) else item for item in found]
-
-
-def _judge_value(
-    db: sqlite3.Connection, guard: NewerValues, family: Family, item: Difference, command: Command
-) -> Difference:
-    start = item.wanted.start if item.wanted else None
-    if item.target.startswith(TOPIC_PREFIX) and start and start.reach.intersection(guard.targets):
-        return item.because(Cause.OUTDATED_EVENT, kind="outdated")
-    is_strict = guard.records.config.is_strict(item.member.message.route)
-    if item.target not in guard.targets or (command.overwrites and not is_strict):
-        return item
-    if guard.takes_lists(item.target) and not command.is_whole:  # `reenter` keeps a later list
-        return item
-    found = _find_newer_than(db, guard, family, item)
-    if found is None:
-        return item
-    if not found.doubt:
-        cause = Cause.OUTDATED if found.replaced else Cause.PARTLY_OUTDATED
-        return replace(item, kind="outdated", cause=cause, replaced=found.replaced, is_overtaken=False)
-    # Where a key has several records, the later value may be for another one.
-    stops = command.is_whole or is_strict or guard.records.targets[item.target].has_one_record_per_key
-    return item.because(Cause.MAYBE_OUTDATED, found.doubt, kind="outdated" if stops else None)
 
 
 def _find_newer_than(db: sqlite3.Connection, guard: NewerValues, family: Family, item: Difference) -> Outdated | None:

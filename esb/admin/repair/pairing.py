@@ -33,7 +33,6 @@ from esb.dry_run.differences import FAILED_STATES
 from esb.dry_run.replan import ReplanResult
 from esb.dry_run.request_changes import RequestChange
 from esb.dry_run.seen_messages import SeenMessages
-from esb.dry_run.stale_inputs import find_stale_routes
 from esb.engine.routing.purpose import previewing
 from esb.engine.staged.resume import decisions_of, read_body
 from esb.engine.store.records import NewDelivery, NewMessage, has_unplanned
@@ -139,7 +138,7 @@ class Pairing:
         """The change in what the target builds around the same body. A waiting delivery is built when it is sent."""
         if sent.state in ("due", "forwarded"):
             return None
-        return self.inputs.requests.compare(sent.request, sent.delivery, wanted.delivery, wanted.body)
+        return self.inputs.compare_request(sent.request, sent.delivery, wanted.delivery, wanted.body)
 
     def list_other_settings(self, sent: Sent, wanted: Wanted) -> Iterator[str]:
         """The differences that are no reason to process a delivered message again, but count for a selected one."""
@@ -248,7 +247,7 @@ class Pairing:
         if plan.state in FAILED_STATES and not self._command.is_whole:
             raise LeftOut(Cause.FAILS, failure=f"{plan.state}: {plan.reason}")
         self._check(Cause.OTHER_SHAPE, _has_other_shape(member, plan))
-        stale_routes = find_stale_routes(self.inputs.replanner, member.message)
+        stale_routes = self.inputs.find_stale_routes(member.message)
         if stale_routes:
             self.left_out.append((member, routes, LeftOut(Cause.OLD_REPLY, *stale_routes)))
         if member.message.made == "event" and plan.body != read_body(member.message):

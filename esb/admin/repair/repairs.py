@@ -6,17 +6,20 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from esb.admin.repair import rows
-from esb.admin.repair.difference import Difference, list_other_marks
+from esb.admin.repair.comparison import Difference, list_other_marks
 from esb.admin.repair.families import RESPONSE_KEYS, Family, Member, Sent, find_last
 from esb.admin.repair.pairing import Start, Wanted
 from esb.config.model import Config
+from esb.engine.staged.resume import decisions_of
 from esb.engine.store.outbox.reentry import Add, Output, PlanAgain, Replay, Update, Withdraw
 from esb.engine.store.outbox.rows import DeliveryParams
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.groups import group_by
 from esb.message.delivery_marks import PAIR_KEY, PROCESSED_KEY, ROWS_KEY, UNEDITED_KEY
-from esb.message.joined_rows import ANY_KEY, has_joined_rows, read_part_rows
+from esb.message.ids import derived_uid
+from esb.message.joined_rows import ANY_KEY, DeliveryRows, has_joined_rows, join_bodies, read_part_rows
+
+SINGLE_ROUNDS = 1000
 
 Repair = Add | PlanAgain | Replay | Update | Withdraw
 
@@ -69,7 +72,7 @@ def make_output(sent: Sent, wanted: Mapping[int, Wanted]) -> NewDelivery:
     new = replace(first.delivery, body=NewBody(data=first.body, size=len(first.body), media=first.delivery.media))
     values = dict(new.values)
     if has_joined_rows(sent.delivery.values):
-        joined = rows.change_rows(sent, {at: one.body for at, one in wanted.items()}, ())
+        joined = _change_rows(sent, {at: one.body for at, one in wanted.items()}, ())
         assert joined is not None
         has_one_key = all(one.delivery.order_key == new.order_key for one in wanted.values())
         new = replace(new, body=joined.body, order_key=new.order_key if has_one_key else ANY_KEY)
@@ -139,13 +142,13 @@ def _repair_part(head: Member, found: Sequence[Difference], config: Config) -> I
                 bodies[item.position] = item.wanted.body
             else:
                 alone.append((item, _new_delivery(item.wanted, config)))
-        joined = rows.join_missing(head, [new for _, new in alone], config) if alone and last is None else None
+        joined = _join_missing(head, [new for _, new in alone], config) if alone and last is None else None
         if joined is not None:
             yield Add(head.message.row, outputs=[_output_of(joined)])
         elif alone:
-            yield Add(head.message.row, messages=[rows.make_single_row(*pair) for pair in alone])
+            yield Add(head.message.row, messages=[_make_single_row(*pair) for pair in alone])
         if last and (bodies or withdrawn):
-            yield _change(last, rows.change_rows(last, bodies, withdrawn), releases=bool(bodies))
+            yield _change(last, _change_rows(last, bodies, withdrawn), releases=bool(bodies))
 
 
 def _fits_round(sent: Sent, wanted: Wanted, last: Sent) -> bool:
@@ -157,3 +160,70 @@ def _delivery_name(item: Difference) -> tuple[str, int]:
     side = item.sent or item.wanted
     assert side is not None
     return side.delivery.target, side.delivery.nr
+
+
+def _change_rows(sent: Sent, bodies: dict[int, bytes], withdrawn: Sequence[int]) -> NewDelivery | None:
+    """A delivery of a part with new `bodies`, by position. None if no row is left in it.
+
+    A further round sends only these rows. One that has not arrived sends all but the `withdrawn` ones.
+    """
+    old = sent.delivery
+    rows = DeliveryRows.of(old.values)
+    assert rows is not None
+    assert rows.layout is not None
+    divided = sent.read_rows(rows.layout)
+    data, layout = join_bodies([bodies.get(at, body or b"") for at, body in enumerate(divided)])
+    if sent.state == "delivered":
+        rows = replace(rows, layout=layout, unchanged=tuple(at for at in range(len(divided)) if at not in bodies))
+    else:
+        rows = replace(rows, layout=layout, left=(*rows.left, *withdrawn))
+    if not rows.sent_positions():
+        return None
+    body = NewBody(data=data, size=len(data), media=old.media)
+    values = rows.added_to(old.values)
+    return NewDelivery(target=old.target, nr=old.nr, body=body, values=values, headers=old.headers, head=old.head)
+
+
+def _join_missing(head: Member, deliveries: Sequence[NewDelivery], config: Config) -> NewDelivery | None:
+    """One delivery for the part, if all its rows go to a target alike."""
+    rows = read_part_rows(head.message.trace)
+    assert rows is not None
+    first = deliveries[0]
+    are_alike = all(replace(item, body=first.body, order_key=first.order_key) == first for item in deliveries)
+    if len(deliveries) != len(rows.index_steps) or not are_alike or "rows" not in config.targets[first.target].traits:
+        return None
+    data, layout = join_bodies([item.body.data or b"" for item in deliveries if item.body])
+    values = DeliveryRows(head.message.parent or "", rows.index_steps, layout).added_to(first.values)
+    order_key = first.order_key if all(item.order_key == first.order_key for item in deliveries) else ANY_KEY
+    return replace(
+        first, body=NewBody(data=data, size=len(data), media=first.media), values=values, order_key=order_key
+    )
+
+
+def _make_single_row(item: Difference, delivery: NewDelivery) -> NewMessage:
+    """A message for one row that goes without its part. The target gets an id that it has not seen."""
+    assert item.wanted is not None
+    row = item.member.message
+    earlier = [sent.delivery for sent in item.member.sent]
+    repeats = sum(one.target == delivery.target for one in earlier)
+    # The later rounds of the part have low numbers, and must not use the same id.
+    number = SINGLE_ROUNDS + repeats if repeats else 0
+    index, _, _, line = decisions_of(row).part or (0, None, False, None)
+    others = tuple(sorted({one.target for one in earlier} - {delivery.target}))
+    place = DeliveryRows(row.parent or "", [index], round=number, line=line, part_row=row.row)
+    return NewMessage(
+        uid=derived_uid(row.uid, "again", delivery.target, f"{delivery.nr}.{len(earlier)}"),
+        made="part",
+        route=row.route,
+        accepted_at=row.accepted_at,
+        body=NewBody(data=row.body, size=row.size, media=row.media),
+        headers=row.headers,
+        source=row.source,
+        caller=row.caller,
+        keys=item.member.keys,
+        trace=row.trace,
+        part=index,
+        last=row.last,
+        config_hash=row.config_hash,
+        deliveries=[replace(delivery, values=replace(place, others=others).added_to(delivery.values))],
+    )

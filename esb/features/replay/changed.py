@@ -19,22 +19,19 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, StoredItem, read_stored
 from esb.admin.messages.past_configs import running_replanner
 from esb.admin.repair.commands import CHANGED
-from esb.admin.repair.inputs import Inputs
+from esb.admin.repair.inputs import Inputs, includes_changed
 from esb.admin.request_parsing import parse_limit, parse_selection, parse_time
 from esb.admin.serializers import format_time
 from esb.admin.store.dead_letter_queries import read_keys
-from esb.admin.store.replay import read_comparable
-from esb.config.pseudonyms import build_mask
+from esb.admin.store.replay import Selected, read_comparable
 from esb.dry_run.changed_fields import FieldNames
 from esb.dry_run.replan import Replanner
-from esb.dry_run.stale_inputs import includes_changed
 from esb.engine.routing.purpose import previewing
 from esb.features.replay.defaults import NO_IDS
 from esb.features.replay.handlers import ReplayStarted, describe_trial, start_replay
 from esb.features.replay.job import BATCH_ITEMS
-from esb.features.replay.repeats import Remarks, RepeatFilter, count_marks
 from esb.features.replay.requests import ChangedRequest, ListingChanged, ResendChanged, ResendChangedRequest
-from esb.features.replay.trials import is_sent
+from esb.features.replay.trials import Remarks, RepeatFilter, count_marks
 from esb.groups import batched
 
 MAX_COMPARED: Final = 10_000
@@ -107,10 +104,10 @@ async def _try_rows(
     replanner = running_replanner(bus)
     planning = Planning(config, bus.registry, command=CHANGED, before=Inputs(change.before) if change else None)
     repeats = await control.query(RepeatFilter, config, {**request, **_AS_REPLAY})
-    for batch in batched([(row, False) for row in reversed(rows[:MAX_COMPARED])], BATCH_ITEMS):
-        items = await control.query(read_stored, bus.store.folder, batch, config)
+    for batch in batched([Selected(row) for row in reversed(rows[:MAX_COMPARED])], BATCH_ITEMS):
+        items = await control.query(read_stored, batch, config)
         with previewing():
-            trials = await planning.try_all(items, replanner, build_mask(config), config)
+            trials = await asyncio.to_thread(planning.try_all, items, replanner, config)
         for pair in zip(items, await control.query(repeats.check, trials), strict=True):
             yield pair
 
@@ -124,9 +121,9 @@ def _is_unknown(item: StoredItem, trial: DeliveryTrial, running: str, change: Ch
 
 
 def _list_fields(names: FieldNames, item: StoredItem, trial: DeliveryTrial) -> list[str]:
-    assert item.round is not None
+    assert item.sent is not None
     new = trial.outputs[0]
-    return names.list_changed(item.round.read_body() or b"", new.body, (item.round.delivery.media, new.media))
+    return names.list_changed(item.sent.read_body() or b"", new.body, (item.sent.delivery.media, new.media))
 
 
 async def _describe(
@@ -134,7 +131,7 @@ async def _describe(
 ) -> ChangedDelivery:
     redactor = masking_redactor(control.config, request)
     keys = await control.query(read_keys, [trial.id[:36]])
-    shown = await describe_trial(control, replace(trial, outputs=()), redactor, request, "delivered")
+    shown = await describe_trial(control, replace(trial, outputs=()), redactor, request)
     return {
         "id": trial.id,
         "route": trial.route,
@@ -152,7 +149,7 @@ async def find_changed(control: ControlBus, request: ListingChanged, change: Cha
     limit = parse_limit(request, 100)
     names = FieldNames(running_replanner(control.require_bus()))
     rows = await _select(control, request, change)
-    remarks = Remarks(only_changed=True)
+    remarks = Remarks()
     counts = Counter[str]()
     changed = Counter[str]()
     deliveries: list[ChangedDelivery] = []
@@ -162,7 +159,7 @@ async def find_changed(control: ControlBus, request: ListingChanged, change: Cha
         counts.update(count_marks([trial]))
         counts["elsewhere"] += trial.verdict in ("elsewhere", "fails")
         counts["not_compared"] += _is_unknown(item, trial, config.hash, change)
-        if is_sent(trial, "delivered", only_changed=True):
+        if trial.is_sent:
             changed[trial.target] += 1
             last = max(last, item.letter.ended_at or 0.0)
             if len(deliveries) < limit:
@@ -185,7 +182,7 @@ async def find_changed(control: ControlBus, request: ListingChanged, change: Cha
 async def resend_found(control: ControlBus, request: ResendChanged, change: Change | None) -> ReplayStarted:
     """Starts the replay of the deliveries that `find_changed` lists."""
     tried = _try_rows(control, request, change, await _select(control, request, change))
-    ids = [trial.id async for _, trial in tried if is_sent(trial, "delivered", only_changed=True)]
+    ids = [trial.id async for _, trial in tried if trial.is_sent]
     fields: Any = {name: value for name, value in request.items() if name != "table"}
     fields["lookup"] = request.get("table")
     started = await start_replay(control, fields | _AS_REPLAY | {"ids": ids or NO_IDS, "all": True})

@@ -23,7 +23,6 @@ from esb.admin.held.resent_files import read_letters, warn_of_repeats
 from esb.admin.held.running_release import keeps_newer
 from esb.admin.held.unguarded_ways import warn_of_ways
 from esb.admin.messages.step_view import OutputJson, with_request
-from esb.admin.repair.commands import command_of
 from esb.admin.request_parsing import (
     ONLY_ROUTES,
     SELECTION_OPTIONS,
@@ -51,11 +50,10 @@ from esb.features.replay.records import MAX_RECORDED_IDS, ReplayRun
 from esb.features.replay.requests import PreviewRequest, StartReplayRequest, StopReplayRequest
 from esb.features.replay.trials import (
     TrialJson,
-    check_changed,
     count_replaced_edits,
     count_unstored,
     count_verdicts,
-    is_sent,
+    parse_through,
     select_items,
     targets_of,
     trial_json,
@@ -163,18 +161,14 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
     trials: list[DeliveryTrial] = []
     shown: list[TrialDetails] = []
     guard, outdated = NewerValues(control.config), list[Outdated]()
-    async with open_planning(control, through) as opened:
-        planning = replace(opened, command=command_of(request))
+    async with open_planning(control, request) as planning:
         for start in range(0, min(len(items), MAX_TRIED), BATCH_ITEMS):
             batch = await try_items(control, planning, items[start : start + BATCH_ITEMS])
-            shown += [
-                await describe_trial(control, item, redactor, request, request["kind"])
-                for item in batch[: limit - len(shown)]
-            ]
+            shown += [await describe_trial(control, item, redactor, request) for item in batch[: limit - len(shown)]]
             outdated += await control.query(read_outdated, control.config, (), batch, guard)
             trials += [replace(item, outputs=tuple(replace(out, body=b"") for out in item.outputs)) for item in batch]
     outdated += await control.query(read_outdated, control.config, items, [item for item in trials if item.target])
-    ready = [item for item in trials if is_sent(item, request["kind"])]
+    ready = [item for item in trials if item.is_sent]
     return {
         "selected": len(items),
         "not_kept": await control.query(count_unstored, request),
@@ -201,7 +195,7 @@ async def redactor_for(control: ControlBus, redactor: Redactor, name: str) -> Re
 
 
 async def describe_trial(
-    control: ControlBus, trial: DeliveryTrial, redactor: Redactor, request: Withholding, kind: str
+    control: ControlBus, trial: DeliveryTrial, redactor: Redactor, request: Withholding
 ) -> TrialDetails:
     """A trial with its outputs, as the caller may see it."""
     if trial.origin:
@@ -231,7 +225,7 @@ async def describe_trial(
         **trial_json(trial),
         "failure": redactor.redact_text(trial.failure),
         "details": [] if request.get("withhold") else [redactor.redact_text(line) for line in trial.details],
-        "sent": is_sent(trial, kind),
+        "sent": trial.is_sent,
         "outputs": outputs,
     }
 
@@ -240,13 +234,12 @@ async def start_replay(control: ControlBus, request: StartReplayRequest) -> Repl
     """Starts a replay and returns at once. A second request with the same name starts nothing. A held item stays
     held if it would overwrite a newer value, unless `keep_newer` is false. With `changed`, or in a `strict` route, such
     a delivered item is left out too."""
-    through = request.get("through") or "now"
     parse_required_selection(request)
-    check_changed(request, through)
+    through = parse_through(request)
     known = await control.query(records.read_run, request["name"])
     if known:
         return _started_json(known)
-    async with open_planning(control, through):
+    async with open_planning(control, request):
         items = await control.query(select_items, request, MAX_ROWS)
     configuration = control.config.stable_hash
     job = Resending(control, {**request, "through": through, "keep_newer": keeps_newer(request)}, items)

@@ -30,7 +30,7 @@ from esb.admin.repair.commands import REPLAY, command_of
 from esb.admin.store import config_history, message_queries
 from esb.admin.store.dead_letters import read_maybe_sent
 from esb.admin.store.released_items import Watched, read_dropped
-from esb.admin.store.replay import Selected, read_deliveries, resend_outputs
+from esb.admin.store.replay import Selected, resend_outputs
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow, list_deliveries, read_journey
 from esb.engine.store.outbox.newer_values import NewerValues
@@ -42,8 +42,7 @@ from esb.errors import EsbError, describe
 from esb.features.replay import records
 from esb.features.replay.defaults import describe_unsure
 from esb.features.replay.records import Phase, Setback
-from esb.features.replay.repeats import RepeatFilter, count_marks
-from esb.features.replay.trials import check_through, is_sent, targets_of
+from esb.features.replay.trials import RepeatFilter, count_marks, parse_through, targets_of
 from esb.groups import batched, group_by
 
 log = logging.getLogger("esb.admin")
@@ -62,19 +61,21 @@ _Stored = Mapping[str, Sequence[Output]]
 
 
 @asynccontextmanager
-async def open_planning(control: ControlBus, through: str) -> AsyncIterator[Planning]:
+async def open_planning(control: ControlBus, request: Mapping[str, Any]) -> AsyncIterator[Planning]:
     """The configuration that `through` names: the running one, the one on disk, or one that a plan has applied. Raises
     BadRequest, PlanOutdated and ConfigUnavailable."""
-    bus, past, plan = control.require_bus(), control.past_configs, check_through(through).removeprefix("plan:")
+    bus = control.require_bus()
+    through = parse_through(request)
+    plan = through.removeprefix("plan:")
     if plan == through:
-        yield Planning(bus.config, bus.registry, through == "sent")
+        yield Planning(bus.config, bus.registry, through == "sent", command_of(request))
     elif applied := await control.query(config_history.find_applied, plan):
-        async with past.open_config(applied) as config:
-            yield Planning(config, bus.registry)
+        async with control.past_configs.open_config(applied) as config:
+            yield Planning(config, bus.registry, command=command_of(request))
     elif len(plan) < 8:
         raise PlanOutdated(f"there is no plan {plan}: esb plan")
     else:
-        yield Planning(*await load_planned(bus, plan, {}))
+        yield Planning(*await load_planned(bus, plan, {}), command=command_of(request))
 
 
 class Pace(Struct, frozen=True):
@@ -235,8 +236,7 @@ class Resending(ReplayJob):
     @asynccontextmanager
     async def _open(self) -> AsyncIterator[Groups]:
         groups = await self._control.query(_group_by_batch, self._items)
-        async with open_planning(self._control, self._request["through"]) as planning:
-            self._planning = replace(planning, command=command_of(self._request))
+        async with open_planning(self._control, self._request) as self._planning:
             await self._prepare_filter()
             yield groups
 
@@ -257,8 +257,7 @@ class Resending(ReplayJob):
             await self._check_running()
             trials = await try_items(self._control, self._planning, batch)
             checked = await self._control.query(self._repeats.check, trials)
-            names = [trial.id for trial in checked if is_sent(trial, self._kind)]
-            going += [Selected(delivery.row) for delivery in await self._control.query(read_deliveries, names)]
+            going += [Selected(trial.row) for trial in checked if trial.is_sent]
         return going
 
     def _describe_end(self) -> str:
@@ -274,9 +273,7 @@ class Resending(ReplayJob):
         # New rows of a lookup make a new configuration with the same name.
         if not self._request["through"].startswith("plan:") and self._planning.config is not self._bus.config:
             self._planning = replace(self._planning, config=self._bus.config, origins={})
-        planning = self._planning
-        sends = partial(is_sent, kind=self._kind, only_changed=bool(self._request.get("changed")))
-        ready = list(filter(sends, await try_items(control, planning, items)))
+        ready = [trial for trial in await try_items(control, self._planning, items) if trial.is_sent]
         if self._guard is not None:  # this also reads the newer values before the transaction
             outdated = await control.query(read_outdated, self._bus.config, items, ready, self._guard)
             needless = {item.id for item in outdated if item.is_needless} & {it.id for it in ready if not it.target}

@@ -18,7 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.admin.changes.waiting_report import REPLACED, count_findings
-from esb.admin.held.failed_deliveries import Planning, StoredItem, read_stored
+from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, read_stored
 from esb.admin.held.outdated_items import read_warnings
 from esb.admin.repair.commands import command_of
 from esb.admin.repair.kinds import Cause
@@ -33,23 +33,21 @@ from esb.cli.terminal import print_line, print_lines
 from esb.cli.waiting_update import print_report, request_report
 from esb.clock import SystemClock
 from esb.config.model import Config
-from esb.config.pseudonyms import build_mask
 from esb.dry_run.replan import open_watched_replanner
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, StoreError
 from esb.features.replay.commands import close_interrupted, follow_replay, print_progress
 from esb.features.replay.defaults import DEFAULT_RATE, MISSING_HINT, NO_IDS, ReplayOptions
-from esb.features.replay.repeats import Remarks, RepeatFilter
 from esb.features.replay.trials import (
     VERDICT_WORDS,
+    Remarks,
+    RepeatFilter,
     TrialJson,
-    check_changed,
-    check_through,
     count_replaced_edits,
     count_unstored,
     count_verdicts,
-    is_sent,
+    parse_through,
     select_items,
     targets_of,
     trial_json,
@@ -59,7 +57,6 @@ from esb.redaction import printable
 
 if TYPE_CHECKING:
     from esb.admin.held.dead_letter_commands import Resent
-    from esb.admin.held.failed_deliveries import DeliveryTrial
     from esb.admin.monitoring.part_status import TargetStatus
     from esb.admin.monitoring.status import BusStatus
     from esb.features.replay.handlers import ReplayJson, ReplayPreview, ReplayStarted
@@ -112,7 +109,7 @@ def run_replay(
     partly = sum(item.is_partial or bool(item.stale_routes) for item in trials if item.verdict == "same")
     trials = [item for item in trials if item.verdict == "changes"] if only_changed else trials
     trials, has_more = trials[:MAX_DELIVERIES], len(trials) > MAX_DELIVERIES
-    ready = [item for item in trials if is_sent(item, request["kind"])]
+    ready = [item for item in trials if item.is_sent]
     response: _Trials = {
         "deliveries": [trial_json(item) for item in trials],
         "counts": counts if only_changed else count_verdicts(trials),
@@ -235,7 +232,7 @@ def _try_deliveries(
 
     try:
         parse_selection(request)
-        check_changed(request, through)
+        parse_through({**request, "through": through})
         with _open_planning(file, through) as (opened, running), silence_logging():
             planning = replace(opened, command=command_of({**request, "through": through}))
             trials, unstored, warnings = asyncio.run(_try_stores(planning, running, request))
@@ -250,9 +247,9 @@ def _try_deliveries(
 async def _try_stores(
     planning: Planning, running: Config, request: Mapping[str, Any]
 ) -> tuple[list[DeliveryTrial], int, list[str]]:
-    config, trials, unstored, warnings = planning.config, list["DeliveryTrial"](), 0, list[str]()
+    config, trials, unstored, warnings = planning.config, list[DeliveryTrial](), 0, list[str]()
     only_changed = bool(request.get("changed"))
-    remarks = Remarks(only_changed)
+    remarks = Remarks()
     async with open_watched_replanner(config, planning.registry, SystemClock()) as replanner:
         for store in find_stores(config.data_folder).values():
             with open_reader(store, seconds=600.0) as reader:
@@ -261,23 +258,18 @@ async def _try_stores(
                 repeats = reader.query(RepeatFilter, running, request, items)
                 first = len(trials)
                 unsent: set[int] = set()
-                for batch in batched([(item.row, item.is_message) for item in items], BATCH_SIZE):
-                    stored = reader.query(read_stored, store, batch, config)
-                    found = await planning.try_all(stored, replanner, build_mask(config), running)
+                for batch in batched(items, BATCH_SIZE):
+                    stored = reader.query(read_stored, batch, config)
+                    found = await asyncio.to_thread(planning.try_all, stored, replanner, running)
                     checked = reader.query(repeats.check, found)
                     remarks.add(checked)
-                    unsent.update(_list_left_out(stored, checked))
+                    if request["kind"] == "delivered":  # an item or a row that is not sent overwrites nothing
+                        unsent.update(trial.row for trial in checked if not trial.rows)
+                        unsent.update(trial.row for trial in checked for row in trial.rows if row.kind == "outdated")
                     trials += [replace(trial, repeat=None) for trial in found]
                 sent = [item for item in items if item.row not in unsent]
                 warnings += reader.query(read_warnings, running, sent, trials[first:])
     return trials, unstored, warnings + remarks.list_warnings()
-
-
-def _list_left_out(items: Sequence[StoredItem], trials: Sequence[DeliveryTrial]) -> Iterator[int]:
-    """The rows of the delivered items that overwrite nothing, because they or their outdated rows are not sent."""
-    for item, trial in zip(items, trials, strict=True):
-        if item.letter.state == "delivered" and (not trial.rows or any(row.kind == "outdated" for row in trial.rows)):
-            yield item.letter.row
 
 
 @contextmanager
@@ -285,7 +277,6 @@ def _open_planning(file: Path | None, through: str) -> Iterator[tuple[Planning, 
     """The configuration that `--through` names, with its plugins, and the running one."""
     from esb.cli.running_config import open_planned_config, open_running_config
 
-    check_through(through)
     config, registry = load_config(file)
     with open_running_config(file, config, registry) as running:
         if through.startswith("plan:"):
@@ -331,7 +322,7 @@ def _update(
 ) -> None:
     """Replaces the outputs of waiting deliveries; they are sent in their usual order. The bus does this by itself for
     the running configuration, on all nodes and without a limit."""
-    ready = [item for item in trials if is_sent(item, "waiting")]
+    ready = [item for item in trials if item.is_sent]
     response: dict[str, object] = {**found, "next": f"esb waiting --target {target}"}
     if options.through == "now":
         report = request_report(load_reachable_config(file)[0], target, True, options.why or None)

@@ -1,20 +1,26 @@
-"""Selects the items of a replay and interprets their trials. Commands import this module, so it loads no engine."""
+"""Selects the items of a replay, filters their trials, and says what is sent and what is left out."""
 
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypedDict
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any, Final, TypedDict
 
-from esb.admin.repair.commands import KEEPING_EDITS, command_of
+from esb.admin.held.failed_deliveries import DeliveryTrial
+from esb.admin.held.outdated_items import MAX_NAMED, read_outdated
+from esb.admin.repair.commands import CHANGED, KEEPING_EDITS, command_of
+from esb.admin.repair.comparison import Difference
+from esb.admin.repair.kinds import Cause
+from esb.admin.repair.later_messages import LaterMessages
 from esb.admin.request_parsing import BadRequest, parse_kind, parse_selection
 from esb.admin.serializers import format_time
 from esb.admin.store import dead_letter_queries
 from esb.admin.store.replay import Selected, read_delivered, read_unsent
 from esb.admin.store.route_figures import read_unsaved_count
-
-if TYPE_CHECKING:
-    from esb.admin.held.failed_deliveries import DeliveryTrial
+from esb.config.model import Config
+from esb.errors import counted
 
 VERDICT_WORDS: Final = {
     "changes": "have new content",
@@ -63,25 +69,14 @@ def count_unstored(db: sqlite3.Connection, request: Mapping[str, Any]) -> int:
     return sum(read_unsaved_count(db, name, selection.target, selection.since, selection.until) for name in routes)
 
 
-def check_through(through: str) -> str:
-    """Returns the word. Raises BadRequest."""
+def parse_through(request: Mapping[str, Any]) -> str:
+    """Raises BadRequest."""
+    through: str = request.get("through") or "now"
     if through not in ("now", "sent", KEEPING_EDITS) and not through.startswith("plan:"):
         raise BadRequest(f"--through {through:.60}: write plan:HASH, now or sent")
-    return through
-
-
-def check_changed(request: Mapping[str, Any], through: str) -> None:
-    """Raises BadRequest."""
     if request.get("changed") and through == "sent":
         raise BadRequest("--changed compares with a new plan; write --through now or plan:HASH")
-
-
-def is_sent(trial: DeliveryTrial, kind: str, *, only_changed: bool = False) -> bool:
-    """Whether a replay of this kind sends the item."""
-    if kind == "waiting" and trial.is_unclear:
-        return False
-    verdicts = command_of({"kind": kind, "changed": only_changed}).verdicts
-    return trial.verdict == "passes" or (trial.verdict in verdicts and bool(trial.outputs))
+    return through
 
 
 def targets_of(trials: Sequence[DeliveryTrial]) -> set[str]:
@@ -110,3 +105,83 @@ def trial_json(item: DeliveryTrial) -> TrialJson:
         "verdict": item.verdict,
         "details": list(item.details),
     }
+
+
+class RepeatFilter:
+    """Serves one request in one store. Its methods return all trials, without the outputs that are left out."""
+
+    def __init__(
+        self, db: sqlite3.Connection, config: Config, request: Mapping[str, Any], items: Sequence[Selected] = ()
+    ) -> None:
+        self._later = LaterMessages(config, request, command_of(request))
+        if request["kind"] == "delivered" and not request.get("changed"):
+            self._later.add_repeated(db, [item.row for item in items])
+
+    def check(self, db: sqlite3.Connection, trials: Sequence[DeliveryTrial]) -> list[DeliveryTrial]:
+        return self.check_order(db, self.check_values(db, trials))
+
+    def check_values(self, db: sqlite3.Connection, trials: Sequence[DeliveryTrial]) -> list[DeliveryTrial]:
+        mark = partial(self._later.mark_outdated, db)
+        return [trial if self._is_newest_part(db, trial) else trial.marked(mark) for trial in trials]
+
+    def _is_newest_part(self, db: sqlite3.Connection, trial: DeliveryTrial) -> bool:
+        """Asks once for all rows of a part, because a question for each would block a commit for seconds."""
+        guard = self._later.guard
+        if guard is None or len(trial.rows) < 2:
+            return False
+        return not read_outdated(db, guard.records.config, [Selected(trial.row)], [trial], guard)
+
+    def check_order(self, db: sqlite3.Connection, trials: Sequence[DeliveryTrial]) -> list[DeliveryTrial]:
+        return [trial.marked(partial(self._later.mark_overtaken, db)) for trial in trials]
+
+
+def count_marks(trials: Iterable[DeliveryTrial]) -> Counter[str]:
+    """`replaced` counts values, and the others count deliveries. The names are those of `ReplayRun`."""
+    counts = Counter[str]()
+    for trial in trials:
+        causes = {row.cause for row in trial.rows if row.kind == "outdated"}
+        counts["replaced"] += sum(row.replaced for row in trial.rows)
+        counts["unsure"] += bool(causes - {Cause.OUTDATED, Cause.OVERTAKEN})
+        counts["too_late"] += Cause.OVERTAKEN in causes
+        counts["overtaken"] += any(row.is_overtaken for row in trial.rows)
+    return counts
+
+
+class Remarks:
+    """Names the first deliveries for each remark, and counts the others."""
+
+    def __init__(self) -> None:
+        self._named: dict[str, list[str]] = {}
+        self._counts = Counter[str]()
+
+    def add(self, trials: Iterable[DeliveryTrial]) -> None:
+        for trial in trials:
+            for remark in dict.fromkeys(self._list_remarks(trial)):
+                self._counts[remark] += 1
+                if self._counts[remark] <= MAX_NAMED:
+                    self._named.setdefault(remark, []).append(trial.id)
+
+    def _list_remarks(self, trial: DeliveryTrial) -> Iterator[str]:
+        yield from (_describe_mark(row) for row in trial.rows if row.kind == "outdated" or row.is_overtaken)
+        is_repair = trial.command is CHANGED or trial.failure
+        if is_repair and trial.cause:
+            yield f"is left out: {trial.cause.value}"
+        if is_repair and trial.missing:
+            yield f"has a message that is missing at {', '.join(trial.missing)}: --process-again sends it there"
+
+    def list_warnings(self) -> list[str]:
+        warnings = []
+        for remark, names in self._named.items():
+            warnings += [f"{name} {remark}" for name in names]
+            more = self._counts[remark] - len(names)
+            if more:
+                warnings.append(f"the same applies to {counted(more, 'further delivery', 'further deliveries')}")
+        return warnings
+
+
+def _describe_mark(row: Difference) -> str:
+    if row.is_overtaken:
+        return f"arrives out of order: {row.note}"
+    if row.cause is Cause.OVERTAKEN:
+        return f"is left out, because {row.note}; --overwrite sends it"
+    return "has an outdated value: left out" if row.replaced else "may overwrite a newer value: left out"

@@ -21,6 +21,7 @@ from esb.admin.repair.inputs import Inputs
 from esb.admin.request_parsing import KINDS, BadRequest
 from esb.admin.store.dead_letter_queries import DeadLetter, Selection, read_dead_letters
 from esb.admin.store.message_queries import HeldQueue
+from esb.admin.store.replay import Selected
 from esb.dry_run.differences import FAILED_STATES
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.purpose import MissedRow, previewing
@@ -48,12 +49,12 @@ async def examine_held(
     only_messages: bool = False,
 ) -> AsyncIterator[tuple[HeldQueue, DeadLetter, T]]:
     """The held items for which `examine`, which runs in a thread, finds something."""
-    folder, after = control.require_bus().store.folder, (sys.maxsize if only_messages else 0, 0)
+    after = (sys.maxsize if only_messages else 0, 0)
     for kind, selection in ((kind, selection) for kind in KINDS for selection in selections):
         letters = await control.query(read_dead_letters, kind, selection, limit=limit, after=after)
         for start in range(0, len(letters), BATCH_ITEMS):
-            rows = [(item.row, item.kind == "message") for item in letters[start : start + BATCH_ITEMS]]
-            items = await control.query(read_stored, folder, rows)
+            rows = [Selected(item.row, item.kind == "message") for item in letters[start : start + BATCH_ITEMS]]
+            items = await control.query(read_stored, rows)
             results: list[T] = await asyncio.to_thread(list, map(examine, items))
             for item, found in zip(items, results, strict=True):
                 if found:
@@ -91,12 +92,10 @@ def has_its_row_now(
 def is_altered(before: Inputs, after: Inputs, item: StoredItem) -> bool:
     """Whether the change gives an item another outcome. A delivery that was corrected, that is parked or that may have
     arrived needs an operator."""
-    if item.sent is not None and (item.letter.edited or item.sent.maybe_sent or item.letter.state != "dead"):
+    if item.sent is not None and (item.letter.edited or item.sent.delivery.maybe_sent or item.letter.state != "dead"):
         return False
     with previewing():
-        old, new = (
-            next(try_stored([item], Rules(inputs=side, command=DEAD_REPLAY), Mask(()))) for side in (before, after)
-        )
+        old, new = (try_stored(item, Rules(inputs=side, command=DEAD_REPLAY), Mask(())) for side in (before, after))
     if new.verdict == "passes":
         return old.verdict == "fails"
     return new.verdict in ("changes", "elsewhere") and bool(new.outputs) and old.outputs != new.outputs

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ from support.wrong_plant import open_plant
 
 from esb.admin.changes.applying import save_change
 from esb.admin.held.failed_deliveries import Planning, read_stored
+from esb.admin.store.replay import Selected
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.dry_run.differences import PlanComparison
@@ -173,8 +175,8 @@ async def test_a_replay_previews_the_mail_and_waits_for_a_text_that_is_only_plan
         assert "Deer Vega" in preview
         assert "Cx9" not in preview
         planned = load(write_config(tmp_path, CONFIG.replace("Deer", "Dear"), FILES), bus.registry)
-        items = await bus.store.query(read_stored, bus.store.folder, [(1, False)], planned)
+        items = await bus.store.query(read_stored, [Selected(1)], planned)
         async with open_watched_replanner(planned, bus.registry, bus.clock) as replanner:
-            [trial] = await Planning(planned, bus.registry).try_all(items, replanner, Mask(), bus.config)
+            [trial] = await asyncio.to_thread(Planning(planned, bus.registry).try_all, items, replanner, bus.config)
         assert trial.verdict == "untried"
         assert "esb apply" in trial.details[-1]

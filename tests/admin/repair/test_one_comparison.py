@@ -15,7 +15,7 @@ from esb.admin.held.failed_deliveries import Planning, try_items
 from esb.admin.repair.commands import KEEPING_EDITS
 from esb.admin.store.replay import Selected
 from esb.dry_run.replan import Replanner
-from esb.features.replay.repeats import Remarks
+from esb.features.replay.trials import Remarks
 
 pytestmark = pytest.mark.slow
 

@@ -9,15 +9,15 @@ from collections.abc import Mapping
 import pytest
 from support import held_items
 
-from esb.admin.held.failed_deliveries import Planning, read_stored, try_stored
+from esb.admin.held.failed_deliveries import Planning, read_stored
 from esb.admin.store.dead_letter_queries import Selection
+from esb.admin.store.replay import Selected
 from esb.dry_run.replan import open_replanner
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import list_deliveries, read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import Invalid
-from esb.message.masking import Mask
 from esb.plugin.targets import Reply
 from esb.plugin.watchdog import Watchdog
 from esb.testing.harness import Harness, open_harness
@@ -145,9 +145,9 @@ async def test_a_copy_is_made_again_only_for_its_own_target() -> None:
         watchdog = Watchdog(2.0)
         with watchdog.watching():
             async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, watchdog) as rerun:
-                stored = await bus.bus.store.query(read_stored, bus.bus.store.folder, [(dead.row, False)])
+                stored = await bus.bus.store.query(read_stored, [Selected(dead.row)])
                 (trial,) = await asyncio.to_thread(
-                    list, try_stored(stored, Planning(rerun.config, bus.bus.registry).rules(rerun), Mask())
+                    Planning(rerun.config, bus.bus.registry).try_all, stored, rerun, rerun.config
                 )
         assert (trial.target, trial.verdict, len(trial.outputs)) == ("lab", "same", 1)
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.past_configs import LoadedConfig
 from esb.admin.repair.commands import PROCESS_AGAIN
-from esb.admin.repair.difference import Difference
+from esb.admin.repair.comparison import Difference
 from esb.admin.repair.families import Family, Member, Sent
 from esb.admin.repair.inputs import Inputs
 from esb.admin.repair.kinds import Cause

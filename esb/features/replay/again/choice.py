@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from itertools import groupby
 from typing import Any
 
-from esb.admin.repair.difference import Compared, Difference
+from esb.admin.repair.comparison import Compared, Difference
 from esb.admin.repair.families import Family, Member
 from esb.config.model import Config
 from esb.engine.store.outbox.newer_values import NewerValues

@@ -14,7 +14,7 @@ from esb.admin.access.redactor import masking_redactor
 from esb.admin.access.route_scope import WITHIN
 from esb.admin.api.members import Members
 from esb.admin.control_bus import ControlBus
-from esb.admin.repair.difference import Compared, Difference
+from esb.admin.repair.comparison import Compared, Difference
 from esb.admin.repair.families import Family
 from esb.admin.repair.kinds import Kind
 from esb.admin.request_parsing import SELECTION_OPTIONS, BadRequest, format_cursor, parse_cursor, parse_limit

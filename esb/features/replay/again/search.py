@@ -14,17 +14,15 @@ from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.resent_files import find_resent, read_letters
 from esb.admin.messages.past_configs import running_replanner
-from esb.admin.repair.comparison import Rules, compare, is_selected
-from esb.admin.repair.difference import Compared, Difference
-from esb.admin.repair.families import Family, Member, read_families, select_heads
+from esb.admin.repair.commands import PROCESS_AGAIN
+from esb.admin.repair.comparison import Compared, Difference, Rules, compare, is_selected
+from esb.admin.repair.families import Family, Member, divide_head, read_families, select_heads
 from esb.admin.repair.inputs import Inputs
 from esb.admin.repair.kinds import Cause
-from esb.admin.repair.later_messages import LaterMessages, mark_outdated
-from esb.admin.repair.rows import divide_head
+from esb.admin.repair.later_messages import LaterMessages
 from esb.admin.request_parsing import parse_selection, parse_time
 from esb.admin.store.message_queries import key_spellings
 from esb.config.route_graph import RouteGraph
-from esb.engine.store.outbox.newer_values import NewerValues
 from esb.errors import BodyDamaged
 from esb.features.replay.changed import TIME_STEP_S, Change
 from esb.features.replay.job import BATCH_ITEMS
@@ -33,7 +31,7 @@ SELECTED_ROWS: Final = 2000
 
 
 class Search:
-    """One selection and the running configuration. `guard` is None where newer values may be overwritten."""
+    """One selection and the running configuration."""
 
     def __init__(self, control: ControlBus, request: Mapping[str, Any], change: Change | None) -> None:
         bus = control.require_bus()
@@ -44,9 +42,7 @@ class Search:
         # A user who has signed in must not try out hidden values.
         self._redactor = Redactor(bus.config, unmasked=not request.get("actor"))
         self.config = bus.config
-        overwrites = bool(request.get("overwrite")) or request.get("keep_newer") is False
-        self.guard = None if overwrites else NewerValues(bus.config)
-        self._later = LaterMessages(bus.config, overwrites)
+        self.later = LaterMessages(bus.config, request, PROCESS_AGAIN)
         selection = parse_selection(request)
         self.rules = Rules(
             inputs=Inputs(running_replanner(bus)),
@@ -84,8 +80,7 @@ class Search:
             families, count = await self._control.query(read_families, rows[:BATCH_ITEMS], self.config)
             compared = await asyncio.to_thread(list, map(self._compare, families))
             compared = await self._leave_out_resent(compared)
-            compared = await self._control.query(self.mark_outdated, compared)
-            yield await self._control.query(self._mark_overtaken, compared), rows[count - 1]
+            yield await self._control.query(self._mark, compared), rows[count - 1]
             rows = rows[count:]
 
     async def _leave_out_resent(self, compared: list[Compared]) -> list[Compared]:
@@ -128,9 +123,5 @@ class Search:
     def _has_key(self, row: Member) -> bool:
         return any(self._redactor.shows_key(row.message.route, row.key_texts, key) for key in self._row_keys)
 
-    def mark_outdated(self, db: sqlite3.Connection, batch: Sequence[Compared]) -> list[Compared]:
-        """Marks the deliveries that would overwrite a newer value."""
-        return [Compared(one.family, mark_outdated(db, self.guard, one.family, one.differences)) for one in batch]
-
-    def _mark_overtaken(self, db: sqlite3.Connection, batch: Sequence[Compared]) -> list[Compared]:
-        return [Compared(one.family, self._later.mark(db, one.family, one.differences)) for one in batch]
+    def _mark(self, db: sqlite3.Connection, batch: Sequence[Compared]) -> list[Compared]:
+        return [self.later.mark_overtaken(db, self.later.mark_outdated(db, one)) for one in batch]

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from esb.admin.changes.config_versions import withdraw_rows
 from esb.admin.control_bus import ControlBus
-from esb.admin.repair.difference import Compared
+from esb.admin.repair.comparison import Compared
 from esb.admin.repair.families import read_version
 from esb.admin.repair.repairs import Repair, list_repairs
 from esb.admin.store.replay import Selected, read_deliveries
@@ -137,7 +137,7 @@ class ProcessingAgain(ReplayJob):
                 self._missed.add(one.compared.family.head.message.row)
                 continue
             repairs = [item for item in one.repairs if not (isinstance(item, Update | Withdraw) and item.row in busy)]
-            results = reenter(transaction, repairs, act, self._search.guard)
+            results = reenter(transaction, repairs, act, self._search.later.guard)
             if sum(map(bool, results)) < len(one.repairs):
                 self._missed.add(one.compared.family.head.message.row)
             pairs = zip(repairs, results, strict=True)
@@ -149,7 +149,7 @@ class ProcessingAgain(ReplayJob):
         family = compared.family
         if read_version(db, family.head.message.row) != family.version:
             return False
-        return self._search.mark_outdated(db, [compared]) == [compared]
+        return self._search.later.mark_outdated(db, compared) == compared
 
     async def _await_planning(self, rows: Sequence[int]) -> None:
         clock = self._bus.clock
