@@ -11,7 +11,7 @@ from functools import partial
 from typing import Annotated, NotRequired, cast
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from esb.admin.access.redactor import masking_redactor
 from esb.admin.api.merge_rules import Cursors, NewestFirst, OldestFirst, SortedBy
@@ -70,6 +70,7 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow, list_deliveries
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.reentry import Edit, Output, PlanAgain, reenter
+from esb.engine.store.records import NewBody
 from esb.engine.store.staged.final_answers import Choice
 
 MAX_ROWS = 1_000_000
@@ -310,28 +311,21 @@ async def resend_deliveries(control: ControlBus, request: OutputsRequest) -> Res
     return {"replayed": new_ids, "next": "esb status"}
 
 
-def parse_outputs(text: str) -> Sequence[EncodedOutput]:
+def parse_outputs(text: str) -> Sequence[Output]:
     """Decodes the outputs that a command has planned. Raises BadRequest."""
     try:
-        return _decode_outputs(base64.b64decode(text, validate=True)) if text else []
+        encoded = _decode_outputs(base64.b64decode(text, validate=True)) if text else []
     except (ValueError, msgspec.DecodeError) as error:
         raise BadRequest(f"the output is not from esb held replay: {error}") from None
-
-
-async def write_outputs(control: ControlBus, outputs: Sequence[EncodedOutput]) -> Sequence[Output]:
-    """Stores the bodies of planned outputs."""
     return [
-        Output(
-            replace(await control.access.bodies.write(item.body), media=item.media),
-            item.params,
-            item.target,
-            item.nr,
-            item.order_key,
-            item.due,
-            item.expires,
-        )
-        for item in outputs
+        Output(NewBody(data=body, size=len(body), media=media), *rest) for body, media, *rest in map(astuple, encoded)
     ]
+
+
+async def write_outputs(control: ControlBus, outputs: Sequence[Output]) -> Sequence[Output]:
+    """Stores the bodies of planned outputs."""
+    write = control.access.bodies.write
+    return [replace(item, body=replace(await write(item.content), media=item.body.media)) for item in outputs]
 
 
 async def list_delivery_states(control: ControlBus, request: DeliveriesRequest) -> DeliveryList:

@@ -19,15 +19,15 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.release_preview import StoredRequests, preview_release, read_requests
 from esb.admin.messages.message_words import describe_release
 from esb.admin.messages.past_configs import ConfigUnavailable
-from esb.admin.repair import deliveries
 from esb.admin.repair.commands import DEAD_REPLAY, REPLAY, UPDATE, Command
-from esb.admin.repair.comparison import Compared, Difference, Rules, list_other_marks
-from esb.admin.repair.families import Family, FamilyReader, Sent, has_body
+from esb.admin.repair.comparison import Compared, Difference, Rules, compare, list_other_marks
+from esb.admin.repair.families import Family, FamilyReader, Member, Sent, divide_head, has_body
 from esb.admin.repair.inputs import Inputs, Origins
 from esb.admin.repair.kinds import Cause
-from esb.admin.repair.repairs import make_output
+from esb.admin.repair.pairing import Pairing, Wanted
+from esb.admin.repair.repairs import make_output, output_of
 from esb.admin.store.dead_letter_queries import DeadLetter, read_by_row
-from esb.admin.store.replay import EncodedOutput, Selected
+from esb.admin.store.replay import Selected
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
 from esb.dry_run.differences import FAILED_STATES
@@ -37,15 +37,15 @@ from esb.dry_run.successors import is_successor
 from esb.engine.staged.repeated_requests import has_succeeded
 from esb.engine.staged.resume import read_body
 from esb.engine.store.outbox.engine_queries import body_sha256
-from esb.engine.store.outbox.rows import DeliveryParams
-from esb.engine.store.records import NewDelivery
+from esb.engine.store.outbox.reentry import Output
+from esb.engine.store.records import NewDelivery, StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.staged.open_messages import messages_with_answers
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import BodyDamaged, NotReady
 from esb.groups import group_by
 from esb.message.delivery_marks import planned_values
-from esb.message.joined_rows import DeliveryRows, has_joined_rows, with_rows
+from esb.message.joined_rows import DeliveryRows, has_joined_rows, name_part, with_rows
 from esb.message.masking import Mask
 from esb.plugin.registry import Registry
 
@@ -70,7 +70,7 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
     failure: str
     verdict: Verdict
     details: tuple[str, ...] = ()
-    outputs: tuple[EncodedOutput, ...] = ()
+    outputs: tuple[Output, ...] = ()
     is_edited: bool = False
     edited_body: bytes | None = None
     is_partial: bool = False
@@ -148,7 +148,7 @@ def read_stored(db: sqlite3.Connection, items: Sequence[Selected], config: Confi
             for sent in reader.read_round(item.row):
                 family = read_family(reader.find_head(sent.delivery.message))
                 if family is not None:
-                    owner = deliveries.find_owner(family, sent.delivery)
+                    owner = _find_owner(family, sent.delivery)
                     sha256 = body_sha256(db, sent.delivery.body_file) if sent.delivery.body_file else None
                     found.append(StoredItem(letter, owner.message, sent, family, sent_sha256=sha256))
     return found
@@ -187,12 +187,8 @@ def _try_item(item: StoredItem, rules: Rules | None, mask: Mask, as_sent: bool) 
     if rules is None:
         raise KeyError(item.message.route)
     if sent and item.family:
-        return _delivery_trial(item, deliveries.compare_delivery(item.family, sent.delivery, rules), rules)
-    seen = SeenMessages()
-    result = rules.inputs.replanner.plan(item.message, seen)
-    mask = seen.hidden_by(mask)
-    trial = _with_requests(_message_trial(item.letter, result, mask), item.requests, rules.inputs.replanner, mask)
-    return replace(trial, edited_body=result.content() if item.letter.edited else None)
+        return _try_delivery(item, sent, item.family, rules)
+    return _try_message(item, rules.inputs.replanner, mask)
 
 
 def _stored_trial(item: StoredItem, sent: Sent, rules: Rules | None, mask: Mask) -> DeliveryTrial:
@@ -206,11 +202,11 @@ def _stored_trial(item: StoredItem, sent: Sent, rules: Rules | None, mask: Mask)
         details = (f"the stored body, in another text or envelope: {old.target} has changed since",)
     trial = _new_trial(item.letter, mask, "changes" if details else "same", details)
     if item.family and sent.state == "delivered":
-        owner = deliveries.find_owner(item.family, old)
+        owner = _find_owner(item.family, old)
         same = Difference(kind="same", member=owner, routes=tuple(_list_routes(item)), target=old.target, sent=sent)
         trial = replace(trial, repeat=Compared(item.family, [same]))
-    params = DeliveryParams(planned_values(old.values), old.headers)
-    return replace(trial, outputs=(EncodedOutput(body, old.media, params),), is_as_stored=True)
+    stored = NewDelivery(target="", values=planned_values(old.values), headers=old.headers, media=old.media)
+    return replace(trial, outputs=(output_of(stored, body),), is_as_stored=True)
 
 
 def _new_trial(letter: DeadLetter, mask: Mask, verdict: Verdict, details: tuple[str, ...]) -> DeliveryTrial:
@@ -232,7 +228,7 @@ def _message_trial(letter: DeadLetter, result: ReplanResult, mask: Mask) -> Deli
     if result.state in FAILED_STATES:
         return _new_trial(letter, mask, "fails", (mask.text(f"{result.state}: {result.reason}"),))
     plans = list(result.with_inner())
-    outputs = tuple(_encode(new, plan.content(new)) for plan in plans for new in plan.deliveries)
+    outputs = tuple(output_of(new, plan.content(new)) for plan in plans for new in plan.deliveries)
     names = ", ".join(sorted({output.target for output in outputs}))
     if result.state == "unknown":
         details = [f"what goes out depends on {result.reason}"]
@@ -243,24 +239,25 @@ def _message_trial(letter: DeadLetter, result: ReplanResult, mask: Mask) -> Deli
     return replace(_new_trial(letter, mask, "passes", tuple(details)), outputs=outputs, has_more=has_more)
 
 
-def _with_requests(
-    trial: DeliveryTrial, requests: StoredRequests | None, replanner: Replanner, mask: Mask
-) -> DeliveryTrial:
+def _try_message(item: StoredItem, replanner: Replanner, mask: Mask) -> DeliveryTrial:
     """The trial of a held message with its writes. A replay makes no choice, so it leaves a message that needs one."""
-    if requests is None:
+    seen = SeenMessages()
+    result = replanner.plan(item.message, seen)
+    mask = seen.hidden_by(mask)
+    trial = _message_trial(item.letter, result, mask)
+    trial = replace(trial, edited_body=result.content() if item.letter.edited else None)
+    if item.requests is None:
         return trial
-    preview = preview_release(requests, replanner.config, replanner, lambda describe: describe(mask))
+    preview = preview_release(item.requests, replanner.config, replanner, lambda describe: describe(mask))
     lines = tuple(describe_release(preview))
     if preview["changed"]:
         return replace(trial, verdict="undecided", details=lines, outputs=())
     return replace(trial, details=(*trial.details, *lines))
 
 
-def _delivery_trial(item: StoredItem, compared: Compared, rules: Rules) -> DeliveryTrial:
-    """The trial of a delivery, from the result of `compare_delivery`."""
-    assert item.sent is not None
-    found = compared.differences
-    own = deliveries.list_own(found, item.sent.delivery)
+def _try_delivery(item: StoredItem, sent: Sent, family: Family, rules: Rules) -> DeliveryTrial:
+    found = _compare_delivery(family, sent.delivery, rules)
+    own = _list_own(found, sent.delivery)
     gaps = [one for one in found if one.kind == "left_out" and not one.target]
     doubts = [one for one in gaps if one.cause in (Cause.PARTLY, Cause.OLD_REPLY)]
     gaps = [one for one in gaps if one.cause not in (Cause.PARTLY, Cause.OLD_REPLY)]
@@ -270,9 +267,9 @@ def _delivery_trial(item: StoredItem, compared: Compared, rules: Rules) -> Deliv
     mask = sides.find_hidden() if sides and (obstacles or item.letter.reason) else rules.inputs.mask
     trial = replace(
         _new_trial(item.letter, mask, "untried", ()),
-        is_edited=bool(item.sent.edited_at),
+        is_edited=bool(sent.edited_at),
         edited_body=read_body(item.message) if item.letter.edited else None,
-        origin=next((one.message.uid for one in compared.family.origins), ""),
+        origin=next((one.message.uid for one in family.origins), ""),
         is_partial=is_successor(item.message) or any(not one.names for one in doubts),
         stale_routes=tuple({name for one in doubts for name in one.names}),
     )
@@ -280,16 +277,16 @@ def _delivery_trial(item: StoredItem, compared: Compared, rules: Rules) -> Deliv
         first = obstacles[0]
         trial = trial.untried(mask.text(first.failure) or first.note, first.cause)
         return replace(trial, verdict="fails") if first.cause is Cause.FAILS else trial
-    trial = replace(trial, missing=tuple(sorted({one.target for one in deliveries.list_missing(found, item.sent)})))
+    trial = replace(trial, missing=tuple(sorted({one.target for one in _list_missing(found, sent)})))
     if not own and rules.before is not None:  # that change has no effect on it
         return replace(trial, verdict="same")
     if not own:
         return trial.untried(Cause.COPY.value, Cause.COPY)
     try:
         if any(one.wanted for one in own):
-            return _paired_trial(trial, item.sent, own, compared, rules.command)
-        return _moved_trial(trial, item.sent, own, found, rules.inputs.replanner.config)
-    except deliveries.RowsApart as reason:
+            return _paired_trial(trial, sent, own, Compared(family, found), rules.command)
+        return _moved_trial(trial, sent, own, found, rules.inputs.replanner.config)
+    except _RowsApart as reason:
         return replace(trial, verdict="fails", details=(str(reason),))
 
 
@@ -301,7 +298,7 @@ def _paired_trial(
     changed = [one for one in own if one.kind != "same"]
     needs_same = "same" in command.verdicts or sent.state != "delivered"
     chosen = [one for one in own if one.kind == "different" or (one.kind == "same" and needs_same)]
-    deliveries.check_together(own, [[one.wanted] if one.wanted else [] for one in own])
+    _check_together(own, [[one.wanted] if one.wanted else [] for one in own])
     wanted = {one.position: one.wanted for one in chosen if one.wanted}
     details = changed[0].describe() if changed else []
     if changed and has_joined_rows(sent.delivery.values):
@@ -317,7 +314,7 @@ def _paired_trial(
         trial,
         verdict="changes" if changed else "same",
         details=tuple(details),
-        outputs=(_encode(make_output(sent, wanted)),) if wanted else (),
+        outputs=(make_output(sent, wanted),) if wanted else (),
         is_built_otherwise=bool(changed) and has_same_output,
         repeat=Compared(compared.family, chosen) if sent.state == "delivered" else None,
         is_unclear=has_unpaired and (bool(changed) or new.delivery.nr != sent.delivery.nr),
@@ -328,11 +325,11 @@ def _moved_trial(
     trial: DeliveryTrial, sent: Sent, own: Sequence[Difference], found: Sequence[Difference], config: Config
 ) -> DeliveryTrial:
     """The trial of a delivery whose message now goes to other targets, or to none. Other routes are not entered."""
-    missing = deliveries.list_missing(found, sent)
+    missing = _list_missing(found, sent)
     by_message = group_by((one for one in missing if one.start is None), lambda one: one.member.message.uid)
     ways = [by_message.get(one.member.message.uid, []) for one in own]
-    deliveries.check_together(own, ways)
-    deliveries.check_move(sent, own[0], ways[0], config)
+    _check_together(own, ways)
+    _check_move(sent, own[0], ways[0], config)
     positions = [one.position for one in own]
     added = [make_output(sent, dict(zip(positions, rows, strict=True))) for rows in zip(*ways, strict=True)]
     names = {new.target for new in added}
@@ -346,18 +343,89 @@ def _moved_trial(
         trial,
         verdict="elsewhere",
         details=tuple(details),
-        outputs=tuple(map(_encode, added)),
+        outputs=tuple(added),
         missing=lacking,
         is_unclear=bool(added) and is_unclear,
     )
 
 
-def _encode(new: NewDelivery, shared_body: bytes = b"") -> EncodedOutput:
-    body = shared_body if new.body is None else new.body.data or b""
-    params = DeliveryParams(new.values, headers=new.headers, head=new.head)
-    return EncodedOutput(
-        body, new.media, params, target=new.target, nr=new.nr, order_key=new.order_key, due=new.due, expires=new.expires
-    )
+def _compare_delivery(family: Family, sent: StoredDelivery, rules: Rules) -> list[Difference]:
+    """The differences of the message or the rows of a delivery. Raises BodyDamaged and OSError.
+
+    Where earlier steps cannot run again, only the later ones do, with the stored input.
+    """
+    found = _compare_rows(family, sent, rules)
+    owner = _find_owner(family, sent)
+    is_derived = (family.origins or owner is not family.head) and owner.message.made != "tap"
+    unplanned = {item.cause for item in found if item.sides and not _has_stored(item.sides, sent)}
+    is_unmatched = (unplanned & {Cause.OTHER_ROWS, Cause.MOVED_ROWS}) - rules.command.ignores
+    fails_itself = any(item.failure and item.member.message.row == owner.message.row for item in found)
+    if not is_derived or not unplanned or is_unmatched or fails_itself:
+        return found
+    return _compare_rows(replace(family, head=owner, origins=(), is_cut=True), sent, rules)
+
+
+def _has_stored(sides: Pairing, sent: StoredDelivery) -> bool:
+    return any(stored.last.is_round_of(sent) for stored in sides.stored)
+
+
+def _compare_rows(family: Family, sent: StoredDelivery, rules: Rules) -> list[Difference]:
+    heads = divide_head(family)
+    rows = DeliveryRows.of(sent.values)
+    if rows and len(heads) > 1:
+        if rows.layout is None:
+            heads = [head for head in heads if head.message.part == rows.index_steps[0]]
+        else:
+            heads = [head for at, head in enumerate(heads) if at not in rows.left]
+    return compare(family, rules, heads)
+
+
+def _find_owner(family: Family, sent: StoredDelivery) -> Member:
+    """The message of a delivery; for a row that has left its part, that part."""
+    return next((one for one in family.head.with_children() if one.message.row == sent.message), family.head)
+
+
+def _list_own(found: Sequence[Difference], sent: StoredDelivery) -> list[Difference]:
+    """The finding of a delivery, or one for each of its rows. A round that has not arrived has only its own rows."""
+    rounds = [(item, item.sent) for item in found if item.sent and item.sent.is_round_of(sent)]
+    rounds = [(item, last) for item, last in rounds if item.cause is not Cause.WRONG_ADDRESS]
+    unsent = [item for item, last in rounds if last.delivery.row == sent.row and last.state != "delivered"]
+    return unsent or [item for item, _ in rounds]
+
+
+def _list_missing(found: Sequence[Difference], sent: Sent) -> list[Wanted]:
+    """The wanted deliveries without a stored one. A row that has left its part knows the other targets of that part."""
+    rows = DeliveryRows.of(sent.delivery.values)
+    reached = rows.others if rows else ()
+    return [item.wanted for item in found if item.wanted and not item.sent and item.target not in reached]
+
+
+class _RowsApart(Exception):
+    """The rows of a delivery cannot be replaced as a whole."""
+
+
+def _check_together(rows: Sequence[Difference], wanted: Sequence[Sequence[Wanted]]) -> None:
+    """Raises _RowsApart unless the wanted deliveries of all rows are alike."""
+    ways = [[(one.target, one.delivery.values, one.delivery.headers) for one in own] for own in wanted]
+    for row, way in zip(rows, ways, strict=True):
+        if way != ways[0]:
+            name = name_part(row.member.message.part, row.member.message.trace)
+            raise _RowsApart(f"{name} no longer goes with the other rows of its part: use --process-again")
+
+
+def _check_move(sent: Sent, row: Difference, added: Sequence[Wanted], config: Config) -> None:
+    """Raises _RowsApart if rows cannot move from their target to the `added` ones."""
+    rows = DeliveryRows.of(sent.delivery.values)
+    targets = {one.target for one in row.sides.wanted} if row.sides else set()
+    if rows is None or not targets:
+        return
+    for name in sorted(set(rows.others) - targets):
+        raise _RowsApart(f"its part also went to {name}, so it is unclear which target takes the place of {row.target}")
+    if targets.issubset(rows.others):
+        raise _RowsApart("its part has gone to each target that it has now; discard it")
+    for one in added:
+        if rows.layout and "rows" not in config.targets[one.target].traits:
+            raise _RowsApart(f"it has many rows, and {one.target} takes one message at a time")
 
 
 def _check_runs(trial: DeliveryTrial, planned_by: Config, running: Config) -> DeliveryTrial:
@@ -397,8 +465,7 @@ class Planning(Struct, frozen=True):
 
 def _list_routes(item: StoredItem) -> list[str]:
     """The route of an item, and those in which its planning may begin."""
-    earlier = [] if item.family is None else [*item.family.origins, item.family.head]
-    return [item.message.route, *(member.message.route for member in earlier)]
+    return [item.message.route, *(item.family.routes if item.family else ())]
 
 
 async def try_items(control: ControlBus, planning: Planning, items: Sequence[Selected]) -> list[DeliveryTrial]:

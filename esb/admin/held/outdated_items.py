@@ -80,7 +80,7 @@ def read_outdated(
 
 
 def _list_planned(trial: DeliveryTrial) -> list[Planned]:
-    return [Planned(it.target, it.order_key, it.body, it.params.values) for it in trial.outputs]
+    return [Planned(it.target, it.order_key, it.content, it.params.values) for it in trial.outputs]
 
 
 def list_warnings(outdated: Sequence[Outdated]) -> list[str]:

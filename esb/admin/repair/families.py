@@ -173,6 +173,15 @@ class Family(Struct, frozen=True, kw_only=True):
     is_cut: bool = False
     """Its origins are left out, because their steps cannot run again."""
 
+    @property
+    def routes(self) -> tuple[str, ...]:
+        """The routes that the head has passed."""
+        return tuple(member.message.route for member in (*self.origins, self.head))
+
+    def head_of(self, member: Member) -> Member:
+        """The head, or its row, with which a member was compared."""
+        return member if member.message.row == self.head.message.row else self.head
+
 
 def select_heads(db: sqlite3.Connection, which: Selection, table: str | None, after: int, limit: int) -> list[int]:
     """The rows of messages that may be heads, the oldest first. `table` is the beginning of a configuration's hash."""

@@ -156,8 +156,7 @@ def _skip_dependents(found: Sequence[Difference], skipped: Sequence[Difference],
     """The bus plans a message for all its targets. And only a message that gets another delivery may lose one."""
 
     def row_of(item: Difference) -> int | None:
-        is_head = item.member.message.row == family.head.message.row
-        return (item.member if is_head else family.head).message.part
+        return family.head_of(item.member).message.part
 
     names = {item.wanted.start: item.names for item in skipped if item.wanted}
     checked = []

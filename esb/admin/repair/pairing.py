@@ -117,11 +117,10 @@ class Pairing:
         self._origins: list[Origin] = []
         self.is_planned = False
         self.lacks_origin = False
-        routes = tuple(member.message.route for member in (*family.origins, head))
         try:
-            self._pair_head(head, routes)
+            self._pair_head(head, family.routes)
         except LeftOut as reason:
-            self.left_out.append((head, routes, reason))
+            self.left_out.append((head, family.routes, reason))
 
     def reach_of(self, route: str) -> frozenset[str]:
         """The targets behind a route or a topic. A removed route may have had any."""

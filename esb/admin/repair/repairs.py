@@ -47,12 +47,12 @@ def _new_delivery(wanted: Wanted, config: Config) -> NewDelivery:
     return replace(wanted.delivery, body=body, order_key=wanted.line_key, values={**values, PROCESSED_KEY: config.hash})
 
 
-def _output_of(new: NewDelivery) -> Output:
-    assert new.body is not None
+def output_of(new: NewDelivery, shared: bytes = b"") -> Output:
+    """A delivery without a body of its own has the `shared` one of its message."""
+    data = shared if new.body is None else new.body.data or b""
+    body = NewBody(data=data, size=len(data), media=new.media)
     params = DeliveryParams(new.values, headers=new.headers, head=new.head)
-    return Output(
-        new.body, params, target=new.target, nr=new.nr, order_key=new.order_key, due=new.due, expires=new.expires
-    )
+    return Output(body, params, target=new.target, nr=new.nr, order_key=new.order_key, due=new.due, expires=new.expires)
 
 
 def _in_place_of(sent: Sent, new: NewDelivery) -> NewDelivery:
@@ -63,8 +63,8 @@ def _in_place_of(sent: Sent, new: NewDelivery) -> NewDelivery:
     return replace(new, target="", values={**older, **new.values})
 
 
-def make_output(sent: Sent, wanted: Mapping[int, Wanted]) -> NewDelivery:
-    """The delivery that replaces a selected one, from its wanted rows by position. It has no target if it stays there.
+def make_output(sent: Sent, wanted: Mapping[int, Wanted]) -> Output:
+    """The output that replaces a selected one, from its wanted rows by position. It has no target if it stays there.
 
     Any other delivery than that of a part has one row.
     """
@@ -82,7 +82,7 @@ def make_output(sent: Sent, wanted: Mapping[int, Wanted]) -> NewDelivery:
     if PROCESSED_KEY in sent.delivery.values or any(one.has_new_input for one in wanted.values()):
         values[PROCESSED_KEY] = ""
     new = replace(new, values=values)
-    return _in_place_of(sent, new) if new.target == sent.delivery.target else new
+    return output_of(_in_place_of(sent, new) if new.target == sent.delivery.target else new)
 
 
 def _change(sent: Sent, new: NewDelivery | None, *, releases: bool = True) -> Repair:
@@ -90,7 +90,7 @@ def _change(sent: Sent, new: NewDelivery | None, *, releases: bool = True) -> Re
     old = sent.delivery
     if new is None:
         return Withdraw(old.row)
-    output = _output_of(_in_place_of(sent, new))
+    output = output_of(_in_place_of(sent, new))
     if sent.state == "due" or not releases:
         return Update(old.row, [output], may_be_dead=True)
     return Replay(old.row, [output], takes_key=True)
@@ -101,7 +101,7 @@ def _add_missing(wanted: Sequence[Wanted], start: Start | None, config: Config) 
     row = member.message.row
     if start is None:
         deliveries = _with_free_numbers(member, [_new_delivery(one, config) for one in wanted])
-        return Add(row, outputs=list(map(_output_of, deliveries)))
+        return Add(row, outputs=list(map(output_of, deliveries)))
     if start.record is None:
         return PlanAgain(row, is_dropped=not member.is_held)
     if start.is_planned_later:
@@ -144,7 +144,7 @@ def _repair_part(head: Member, found: Sequence[Difference], config: Config) -> I
                 alone.append((item, _new_delivery(item.wanted, config)))
         joined = _join_missing(head, [new for _, new in alone], config) if alone and last is None else None
         if joined is not None:
-            yield Add(head.message.row, outputs=[_output_of(joined)])
+            yield Add(head.message.row, outputs=[output_of(joined)])
         elif alone:
             yield Add(head.message.row, messages=[_make_single_row(*pair) for pair in alone])
         if last and (bodies or withdrawn):
@@ -181,7 +181,9 @@ def _change_rows(sent: Sent, bodies: dict[int, bytes], withdrawn: Sequence[int])
         return None
     body = NewBody(data=data, size=len(data), media=old.media)
     values = rows.added_to(old.values)
-    return NewDelivery(target=old.target, nr=old.nr, body=body, values=values, headers=old.headers, head=old.head)
+    return NewDelivery(
+        target=old.target, nr=old.nr, body=body, values=values, headers=old.headers, media=old.media, head=old.head
+    )
 
 
 def _join_missing(head: Member, deliveries: Sequence[NewDelivery], config: Config) -> NewDelivery | None:

@@ -11,14 +11,13 @@ from msgspec import Struct
 
 from esb.admin.repair.later_messages import find_newer
 from esb.admin.store.message_queries import find_delivery
-from esb.admin.store.replay import EncodedOutput
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import ordering, transitions
 from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, IS_TO_RECIPIENT, is_slip
 from esb.engine.store.outbox.newer_values import NewerValues, Planned
-from esb.engine.store.outbox.reentry import UNSENT
+from esb.engine.store.outbox.reentry import UNSENT, Output
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.staged import inherited, topic_events
 from esb.groups import group_pairs
@@ -78,7 +77,6 @@ class Candidate(Struct, frozen=True):
     id: str
     row: int
     uid: str
-    nr: int
     round: int
     state: str
     is_unsent: bool
@@ -97,7 +95,7 @@ def read_candidates(
     rows = [row for (row,) in db.execute(_WAITING, {"target": target, "after": after, "limit": SCANNED_ROWS})]
     given = {"rows": json.dumps(rows), "current": json.dumps(current), "started": started, "limit": limit}
     found = [
-        Candidate(delivery_id(uid, target, nr, round_), row, uid, nr, round_, *rest)
+        Candidate(delivery_id(uid, target, nr, round_), row, uid, round_, *rest)
         for row, uid, nr, round_, *rest in db.execute(_CANDIDATES, given)
     ]
     if len(found) == limit:
@@ -135,7 +133,7 @@ def _to_groups(rows: Iterable[tuple[str, str, int, str]]) -> list[UnplannedGroup
 
 
 def find_conflicts(
-    db: sqlite3.Connection, guard: NewerValues, wanted: Mapping[str, Sequence[EncodedOutput]]
+    db: sqlite3.Connection, guard: NewerValues, wanted: Mapping[str, Sequence[Output]]
 ) -> dict[str, Conflict]:
     """The deliveries, by id, that these outputs must not replace."""
     rows = {name: row for name in wanted if (row := db.execute(_WAITING_CELLS, (find_delivery(db, name),)).fetchone())}
@@ -151,7 +149,7 @@ def _find_conflict(
     db: sqlite3.Connection,
     guard: NewerValues,
     row: tuple[int, str, str | None],
-    outputs: Sequence[EncodedOutput],
+    outputs: Sequence[Output],
     latest: Mapping[tuple[str, str | None], int],
 ) -> Conflict | None:
     message, target, key = row
@@ -159,7 +157,7 @@ def _find_conflict(
     if added and any(is_slip(name) for name in (key, *(item.order_key for item in added)) if name):
         return "unclear"
     for item in added or [item for item in outputs if item.order_key != key]:
-        planned = Planned(item.target or target, item.order_key, item.body, item.params.values)
+        planned = Planned(item.target or target, item.order_key, item.content, item.params.values)
         newer = find_newer(db, guard, message, planned)
         # A newer value that still waits at the same target may be behind it, in the line of the old key.
         overwrites = newer and not newer.doubt and (item.target or newer.has_arrived)

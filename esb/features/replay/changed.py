@@ -123,7 +123,7 @@ def _is_unknown(item: StoredItem, trial: DeliveryTrial, running: str, change: Ch
 def _list_fields(names: FieldNames, item: StoredItem, trial: DeliveryTrial) -> list[str]:
     assert item.sent is not None
     new = trial.outputs[0]
-    return names.list_changed(item.sent.read_body() or b"", new.body, (item.sent.delivery.media, new.media))
+    return names.list_changed(item.sent.read_body() or b"", new.content, (item.sent.delivery.media, new.body.media))
 
 
 async def _describe(

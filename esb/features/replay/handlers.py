@@ -7,9 +7,9 @@ import asyncio
 import re
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Annotated, Any, Final, TypedDict, TypeVar, get_args
+from typing import Annotated, Any, Final, TypedDict, TypeVar, cast, get_args
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from esb.admin.access.redactor import Redactor, masking_redactor
 from esb.admin.api.merge_rules import Earliest, Identity, Latest, OldestFirst
@@ -41,11 +41,10 @@ from esb.admin.store.replay import Selected
 from esb.engine.bus import Bus
 from esb.engine.routing.request_builders import RequestBuilders
 from esb.engine.store.outbox.newer_values import NewerValues, Outdated
-from esb.engine.store.records import NewDelivery
+from esb.engine.store.records import NewBody, NewDelivery
 from esb.features.replay import records
 from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT
-from esb.features.replay.job import BATCH_ITEMS, Pace, ReplayJob, Resending, TargetHalt, find_halts, open_planning
-from esb.features.replay.recorded_command import read_command
+from esb.features.replay.job import BATCH_ITEMS, ReplayJob, Resending, TargetHalt, find_halts, open_planning
 from esb.features.replay.records import MAX_RECORDED_IDS, ReplayRun
 from esb.features.replay.requests import PreviewRequest, StartReplayRequest, StopReplayRequest
 from esb.features.replay.trials import (
@@ -58,7 +57,8 @@ from esb.features.replay.trials import (
     targets_of,
     trial_json,
 )
-from esb.features.replay.unfinished import is_unfinished
+from esb.features.replay.unfinished import is_unfinished, read_command
+from esb.groups import batched
 from esb.message.delivery_marks import planned_values
 from esb.plugin.option_types import Duration, Rate
 
@@ -162,11 +162,13 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
     shown: list[TrialDetails] = []
     guard, outdated = NewerValues(control.config), list[Outdated]()
     async with open_planning(control, request) as planning:
-        for start in range(0, min(len(items), MAX_TRIED), BATCH_ITEMS):
-            batch = await try_items(control, planning, items[start : start + BATCH_ITEMS])
+        for some in batched(items[:MAX_TRIED], BATCH_ITEMS):
+            batch = await try_items(control, planning, some)
             shown += [await describe_trial(control, item, redactor, request) for item in batch[: limit - len(shown)]]
             outdated += await control.query(read_outdated, control.config, (), batch, guard)
-            trials += [replace(item, outputs=tuple(replace(out, body=b"") for out in item.outputs)) for item in batch]
+            trials += [
+                replace(item, outputs=tuple(replace(out, body=NewBody()) for out in item.outputs)) for item in batch
+            ]
     outdated += await control.query(read_outdated, control.config, items, [item for item in trials if item.target])
     ready = [item for item in trials if item.is_sent]
     return {
@@ -208,16 +210,16 @@ async def describe_trial(
         target = item.target or trial.target
         view: OutputJson = {
             "target": target,
-            "body": await redactor.redact_output(item.body, item.media, PREVIEW_BYTES),
+            "body": await redactor.redact_output(item.content, item.body.media, PREVIEW_BYTES),
         }
         if builders.find(target) is not None:
             journey = await control.past_configs.read_journey(trial.id)
             values = planned_values(item.params.values)
             planned = NewDelivery(
-                target=target, nr=item.nr, values=values, headers=item.params.headers, media=item.media
+                target=target, nr=item.nr, values=values, headers=item.params.headers, media=item.body.media
             )
             built = await asyncio.to_thread(
-                builders.of_planned, planned, item.body, journey.headers, journey.message.uid
+                builders.of_planned, planned, item.content, journey.headers, journey.message.uid
             )
             view = await with_request(view, built, redactor.with_placeholders(values), PREVIEW_BYTES)
         outputs.append(view)
@@ -284,7 +286,7 @@ async def start_job(
         period=_recorded_period(request, now),
     )
     if await control.access.commit(partial(records.begin_run, run=run)):
-        bus.tasks.start(job.run(Pace(rate.per_second * share, float(wait))), name=f"replay {run.name}")
+        bus.tasks.start(job.run(rate.per_second * share, float(wait)), name=f"replay {run.name}")
     return _started_json(run)
 
 
@@ -356,27 +358,14 @@ async def _find_run(control: ControlBus, request: Named) -> ReplayRun:
 async def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> ReplayJson:
     is_orphan = run.phase == "running" and (control.bus is None or control.bus.started != run.bus_started)
     selection = {name: value for name, value in run.selection.items() if name not in (ONLY_ROUTES, "row_key_at")}
+    recorded = {name: value for name, value in asdict(run).items() if name in ReplayJson.__annotations__}
     return {
-        "name": run.name,
-        "kind": run.kind,
+        **cast(ReplayJson, recorded),
         "selection": selection,
-        "period": dict(run.period),
-        "through": run.through,
-        "rate": run.rate,
-        "actor": run.actor,
-        "why": run.why,
         "started": format_time(run.started),
         "last": format_time(run.last),
-        "selected": run.selected,
         "phase": "interrupted" if is_orphan else run.phase,
         "note": redactor.redact_text(run.note),
-        "replayed": run.replayed,
-        "succeeded": run.succeeded,
-        "had": run.had,
-        "skipped": run.skipped,
-        "replaced": run.replaced,
-        "overtaken": run.overtaken,
-        "too_late": run.too_late,
         "failed": [{"id": item.id, "reason": redactor.redact_text(item.reason)} for item in run.failed],
         "open": [{"id": item.id, "target": item.target} for item in run.open],
         "left": run.left,

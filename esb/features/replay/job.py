@@ -14,7 +14,6 @@ from functools import partial
 from itertools import chain
 from typing import Any, Final
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.api.members import Members
@@ -52,8 +51,6 @@ BATCH_ITEMS: Final = 50
 POLL_S: Final = 0.1
 ASK_OTHERS_S: Final = 2.0
 SAVE_RETRY_S: Final = 5.0
-MAX_SETBACKS: Final = 20
-"""Failures that the record of a replay names."""
 
 Groups = deque[list[Selected]]
 """Items in groups that no commit may divide."""
@@ -78,13 +75,6 @@ async def open_planning(control: ControlBus, request: Mapping[str, Any]) -> Asyn
         yield Planning(*await load_planned(bus, plan, {}), command=command_of(request))
 
 
-class Pace(Struct, frozen=True):
-    """The highest rate of this store, and how long a step waits for its outcomes."""
-
-    per_second: float
-    wait_s: float
-
-
 class Ended(Exception):
     """The replay cannot go on."""
 
@@ -100,7 +90,7 @@ class ReplayJob(ABC):
         self._bus = control.require_bus()
         self._request = request
         self._name: str = request["name"]
-        self._pace: Pace
+        self._wait_s: float
         self._dropped: list[str] = []
         self._configuration = self._bus.config.stable_hash
         self._outdated: set[tuple[str, str]] = set()
@@ -118,12 +108,13 @@ class ReplayJob(ABC):
     def _describe_end(self) -> str:
         """A note on the items that were left alone; "" without any."""
 
-    async def run(self, pace: Pace) -> None:
-        """Returns when the replay has ended and its record says why. No error of a replay ends the bus."""
-        self._pace = pace
+    async def run(self, per_second: float, wait_s: float) -> None:
+        """Returns when the replay has ended and its record says why. No error of a replay ends the bus.
+        `per_second` is the highest rate of this store, and `wait_s` how long a step waits for its outcomes."""
+        self._wait_s = wait_s
         end = Ended("done")
         try:
-            await self._send_all()
+            await self._send_all(per_second)
         except Ended as ended:
             end = ended
         except Exception as error:
@@ -140,7 +131,7 @@ class ReplayJob(ABC):
             except EsbError:  # the store reports its own trouble
                 await self._bus.clock.sleep(SAVE_RETRY_S)
 
-    async def _send_all(self) -> None:
+    async def _send_all(self, per_second: float) -> None:
         size, next_step = 1, 0.0
         async with self._open() as groups:
             while groups:
@@ -148,8 +139,8 @@ class ReplayJob(ABC):
                 began, step = self._bus.clock.now(), _take(groups, size)
                 sent = await self._send_step(step)
                 if sent:
-                    next_step = began + max(1.0, sent / self._pace.per_second)
-                    size = max(1, min(size * 2, math.floor(self._pace.per_second)))
+                    next_step = began + max(1.0, sent / per_second)
+                    size = max(1, min(size * 2, math.floor(per_second)))
 
     async def _wait_for_turn(self, moment: float) -> None:
         """Waits for the time of the next step. Raises Ended when the replay has failed in another store, whose record
@@ -198,24 +189,23 @@ class ReplayJob(ABC):
     async def _await_outcomes(self, sent: Sequence[str]) -> None:
         """Waits until each item has arrived or failed, or the time is over. Raises Ended unless all have arrived."""
         clock, pending = self._bus.clock, list(sent)
-        deadline = clock.now() + self._pace.wait_s
-        troubles: Mapping[str, Setback] = {}
+        deadline = clock.now() + self._wait_s
+        failed: dict[str, Setback] = {}
+        late: dict[str, Setback] = {}
         while pending:
-            is_late = clock.now() > deadline
-            troubles = {**_failures(troubles), **await self._control.query(read_troubles, pending, self._outdated)}
-            pending = [] if is_late else [name for name, item in troubles.items() if not item.reason]
+            is_over = clock.now() > deadline
+            troubles = await self._control.query(_read_troubles, pending, self._outdated)
+            failed |= {name: item for name, item in troubles.items() if item.reason}
+            late = {name: item for name, item in troubles.items() if not item.reason}
+            pending = [] if is_over else list(late)
             await clock.sleep(POLL_S if pending else 0)
-        failed, late = list(_failures(troubles).values()), [item for item in troubles.values() if not item.reason]
         if sent:
-            dropped = await self._control.query(_find_dropped, [name for name in sent if name not in troubles])
+            ended = [name for name in sent if name not in failed and name not in late]
+            dropped = await self._control.query(_find_dropped, ended)
             self._dropped += dropped
-            arrived = len(sent) - len(troubles) - len(dropped)
-            await self._control.access.commit(
-                lambda transaction: records.count_outcomes(
-                    transaction, self._name, arrived, failed[:MAX_SETBACKS], late[:MAX_SETBACKS]
-                )
-            )
-        if troubles:
+            count = partial(records.count_outcomes, name=self._name, failed=failed.values(), late=late.values())
+            await self._control.access.commit(partial(count, succeeded=len(ended) - len(dropped)))
+        if failed or late:
             raise Ended("failed" if failed else "slow")
 
 
@@ -327,10 +317,6 @@ def _take(groups: Groups, items: int) -> Groups:
     return taken
 
 
-def _failures(troubles: Mapping[str, Setback]) -> dict[str, Setback]:
-    return {name: item for name, item in troubles.items() if item.reason}
-
-
 class TargetHalt(HaltJson):
     name: Identity[str]
 
@@ -341,13 +327,14 @@ async def find_halts(control: ControlBus, targets: Iterable[str]) -> list[Target
     return [{"name": name, **halt} for name in sorted(targets) if (halt := halt_json(name, halts.get(name)))]
 
 
-def read_troubles(db: sqlite3.Connection, sent: Sequence[str], outdated: set[tuple[str, str]]) -> dict[str, Setback]:
+def _read_troubles(db: sqlite3.Connection, sent: Sequence[str], outdated: set[tuple[str, str]]) -> dict[str, Setback]:
     """The sent items that have not arrived. An item is the id of a message, or the ids of deliveries with spaces."""
-    found: dict[str, list[Setback]] = {item: [] for item in sent}
+    found = {}
     for item in sent:
-        for name in item.split():
-            found[item] += [one for one in _troubles_of(db, name) if (name, one.target) not in outdated]
-    return {item: max(troubles, key=lambda one: bool(one.reason)) for item, troubles in found.items() if troubles}
+        own = [one for name in item.split() for one in _troubles_of(db, name) if (name, one.target) not in outdated]
+        if own:
+            found[item] = max(own, key=lambda one: bool(one.reason))
+    return found
 
 
 def _find_dropped(db: sqlite3.Connection, sent: Sequence[str]) -> list[str]:

@@ -8,14 +8,14 @@ import base64
 import os
 import shlex
 import sys
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict, cast
 
 import click
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from esb.admin.changes.waiting_report import REPLACED, count_findings
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, read_stored
@@ -23,6 +23,7 @@ from esb.admin.held.outdated_items import read_warnings
 from esb.admin.repair.commands import command_of
 from esb.admin.repair.kinds import Cause
 from esb.admin.request_parsing import BadRequest, parse_selection
+from esb.admin.store.replay import EncodedOutput
 from esb.cli.bus_config import load_reachable_config
 from esb.cli.client import call_api, record_view
 from esb.cli.config_files import load_config
@@ -229,13 +230,20 @@ def _try_deliveries(
     because they were not kept; the other nodes of the group; and the warnings."""
     from esb.cli.offline_store import read_other_nodes
     from esb.cli.plan import silence_logging
+    from esb.cli.running_config import open_planned_config, open_running_config
 
     try:
         parse_selection(request)
         parse_through({**request, "through": through})
-        with _open_planning(file, through) as (opened, running), silence_logging():
-            planning = replace(opened, command=command_of({**request, "through": through}))
-            trials, unstored, warnings = asyncio.run(_try_stores(planning, running, request))
+        config, registry = load_config(file)
+        with open_running_config(file, config, registry) as running, ExitStack() as stack:
+            planned = (running.config, running.registry)
+            if through.startswith("plan:"):
+                plan = through.removeprefix("plan:")
+                planned = stack.enter_context(open_planned_config(plan, running, config, registry))
+            planning = Planning(*planned, through == "sent", command_of({**request, "through": through}))
+            with silence_logging():
+                trials, unstored, warnings = asyncio.run(_try_stores(planning, running.config, request))
             others = read_other_nodes(planning.config.data_folder)
     except (BadRequest, ConfigError) as error:
         raise CommandError(str(error), 2) from error
@@ -270,20 +278,6 @@ async def _try_stores(
                 sent = [item for item in items if item.row not in unsent]
                 warnings += reader.query(read_warnings, running, sent, trials[first:])
     return trials, unstored, warnings + remarks.list_warnings()
-
-
-@contextmanager
-def _open_planning(file: Path | None, through: str) -> Iterator[tuple[Planning, Config]]:
-    """The configuration that `--through` names, with its plugins, and the running one."""
-    from esb.cli.running_config import open_planned_config, open_running_config
-
-    config, registry = load_config(file)
-    with open_running_config(file, config, registry) as running:
-        if through.startswith("plan:"):
-            with open_planned_config(through.removeprefix("plan:"), running, config, registry) as planned:
-                yield Planning(*planned), running.config
-        else:
-            yield Planning(running.config, running.registry, through == "sent"), running.config
 
 
 def _send(
@@ -344,7 +338,10 @@ def _update(
 
 
 def _replan(file: Path | None, items: Sequence[DeliveryTrial], options: ReplayOptions) -> int:
-    outputs = {item.id: base64.b64encode(msgspec.msgpack.encode(item.outputs)).decode() for item in items}
+    outputs = {}
+    for item in items:
+        encoded = [EncodedOutput(one.content, one.body.media, *astuple(one)[1:]) for one in item.outputs]
+        outputs[item.id] = base64.b64encode(msgspec.msgpack.encode(encoded)).decode()
     request = {"deliveries": outputs, "reason": options.why or f"through {options.through}"}
     return len(cast("Resent", call_api(file, "POST", "/replan", request, local=False))["replayed"])
 

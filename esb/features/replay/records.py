@@ -7,7 +7,7 @@ of the bus nor a second replay of the same items sends one twice.
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, Literal
 
 import msgspec
@@ -27,6 +27,8 @@ stores the first one wins."""
 
 MAX_RECORDS: Final = 100
 """Replays that a store remembers."""
+MAX_SETBACKS: Final = 20
+"""Failures that the record of a replay names."""
 MAX_RECORDED_IDS: Final = 50
 """Ids of a selection that the record of a replay keeps: as many as can be ticked on a page."""
 
@@ -196,13 +198,13 @@ def add_counts(transaction: Transaction, name: str, **counts: int) -> None:
 
 
 def count_outcomes(
-    transaction: Transaction, name: str, succeeded: int, failed: Sequence[Setback], late: Sequence[Setback]
+    transaction: Transaction, name: str, succeeded: int, failed: Collection[Setback], late: Collection[Setback]
 ) -> None:
     """Counts the outcomes of a step. A failure or a missing outcome ends the replay."""
     if (run := read_run(transaction.db, name)) is not None:
         phase: Phase = "failed" if failed else "slow" if late and run.phase == "running" else run.phase
-        outcomes = replace(run, succeeded=run.succeeded + succeeded, failed=tuple(failed), open=tuple(late))
-        _save(transaction, replace(outcomes, phase=phase))
+        outcomes = replace(run, failed=tuple(failed)[:MAX_SETBACKS], open=tuple(late)[:MAX_SETBACKS])
+        _save(transaction, replace(outcomes, phase=phase, succeeded=run.succeeded + succeeded))
 
 
 def end_run(transaction: Transaction, name: str, phase: Phase, note: str = "") -> None:

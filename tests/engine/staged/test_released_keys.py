@@ -17,7 +17,7 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.admin.store.message_queries import HeldQueue
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Conflict
-from esb.features.replay.send_again import reopen_dropped
+from esb.features.replay.send_again import send_message_again
 from esb.testing.harness import Harness, open_harness
 
 pytestmark = pytest.mark.slow
@@ -168,8 +168,7 @@ async def test_a_message_that_nobody_got_loses_its_key_and_its_replay_is_a_confl
         await release(bus, text)
         assert await sent_and_held(bus) == (1, [])
         await bus.apply_config(config())
-        await bus.bus.store.write(lambda transaction: reopen_dropped(transaction, draft, ACTION))
-        bus.bus.outbound.wake()
+        await send_message_again(create_control_bus(bus.bus), {"id": draft})
         await bus.settled()
         assert await sent_and_held(bus) == (1, ["conflict"])
 

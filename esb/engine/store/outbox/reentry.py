@@ -86,6 +86,11 @@ class Output(Struct, frozen=True):
     due: float = 0.0
     expires: float | None = None
 
+    @property
+    def content(self) -> bytes:
+        """The body while it is in memory."""
+        return self.body.data or b""
+
 
 class Release(Struct, frozen=True):
     """A dead or parked delivery begins again. It keeps its id, so that the target still recognises a repeat."""
@@ -251,8 +256,7 @@ def _find_outdated(db: sqlite3.Connection, items: Sequence[Item], guard: NewerVa
             if not _moves(item.outputs):
                 rows.append(item.row)
             for output in item.outputs[:1]:
-                body = output.body.data or b""
-                replanned[item.row] = Planned(output.target, output.order_key, body, output.params.values)
+                replanned[item.row] = Planned(output.target, output.order_key, output.content, output.params.values)
     return {row for row, finding in guard.find(db, rows, replanned=replanned).items() if not finding.is_weak}
 
 

@@ -1,4 +1,7 @@
-"""Finds the changes that cause a finding, by planning its message with each configuration that has run since."""
+"""Finds the changes that cause a finding, by planning its message with each configuration that has run since.
+
+A preview or a run is then limited to the causes that an operator has chosen.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ import asyncio
 import hashlib
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from itertools import pairwise
+from itertools import groupby, pairwise
 from typing import Any, Final
 
 from msgspec import DecodeError, Struct
@@ -15,17 +18,19 @@ from msgspec.structs import replace
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.past_configs import LoadedConfig
 from esb.admin.repair.commands import PROCESS_AGAIN
-from esb.admin.repair.comparison import Difference
+from esb.admin.repair.comparison import Compared, Difference
 from esb.admin.repair.families import Family, Member, Sent
 from esb.admin.repair.inputs import Inputs
 from esb.admin.repair.kinds import Cause
 from esb.admin.repair.pairing import Pairing, Wanted
 from esb.config.locations import decode_companion_files
+from esb.config.model import Config
 from esb.config.tools.diff import MAX_TEXT_LENGTH, compare_configs, compare_files
 from esb.dry_run.replan import open_replanner
 from esb.engine.routing.purpose import planning_with
 from esb.engine.store.config_changes import LOOKUP_CHANGE, MAX_CHANGES, TABLE_CHANGE, Change, read_history
 from esb.engine.store.outbox.engine_queries import definition
+from esb.engine.store.outbox.newer_values import NewerValues
 from esb.errors import ConfigError
 from esb.groups import group_by
 from esb.message.delivery_marks import planned_values
@@ -49,16 +54,20 @@ class CausingChange(Struct, frozen=True):
     details: str = ""
 
 
+Explained = tuple[Difference, Sequence[CausingChange]]
+
+
 class _Version(Struct, frozen=True):
     loaded: LoadedConfig
     files: Mapping[str, bytes]
 
 
 @asynccontextmanager
-async def open_history(control: ControlBus) -> AsyncIterator[History]:
+async def open_choice(control: ControlBus, request: Mapping[str, Any]) -> AsyncIterator[Choice]:
     changes = await control.query(read_history, MAX_CHANGES)
+    changes = [item for item in reversed(changes) if item.plan.before != item.plan.after]
     async with AsyncExitStack() as stack:
-        yield History(control, [item for item in reversed(changes) if item.plan.before != item.plan.after], stack)
+        yield Choice(History(control, changes, stack), control.config, request)
 
 
 class History:
@@ -83,8 +92,7 @@ class History:
         last = len(self._changes) - 1
         has_one_change = not any(start < at < last for at in self._tried)
         traced = [item for item in found if _can_trace(item) and (item.kind == "left_out" or not has_one_change)]
-        routes = frozenset(member.message.route for member in (*family.origins, head))
-        versions = {at: await self._open(at, routes) for at in self._tried if traced and at >= start}
+        versions = {at: await self._open(at, frozenset(family.routes)) for at in self._tried if traced and at >= start}
         traces = await asyncio.to_thread(_trace, versions, family, head, traced) if traced else {}
         causes = []
         for item in found:
@@ -218,3 +226,55 @@ def _find_spans(trace: Mapping[int, Mapping[str, Any]], start: int) -> list[Span
             spans.append((begin, end))
         paths.intersection_update(earlier)
     return spans
+
+
+class Choice:
+    """The `causes` and `declined` of one request."""
+
+    def __init__(self, history: History, config: Config, request: Mapping[str, Any]) -> None:
+        self._history = history
+        self._config = config
+        self._chosen = set(request.get("causes") or ())
+        self._declines = bool(request.get("declined"))
+        self._overwriting = set(NewerValues(config).exact_targets)
+
+    async def explain(self, compared: Compared) -> list[Explained]:
+        """Each finding with its causes."""
+        explained: list[Explained] = []
+        for head, group in groupby(compared.differences, lambda item: compared.family.head_of(item.member)):
+            found = list(group)
+            causes = await self._history.explain(compared.family, head, found)
+            explained += _join_moves(list(zip(found, causes, strict=True)))
+        return explained
+
+    def is_repeat(self, item: Difference) -> bool:
+        """Whether a target that does not overwrite would get the message a second time."""
+        if not item.is_sent or item.sent is None or item.target in self._overwriting:
+            return False
+        delivered = [(sent.delivery.target, sent.delivery.nr) for sent in item.member.sent if sent.state == "delivered"]
+        return (item.target, item.sent.delivery.nr) in delivered
+
+    def includes(self, item: Difference, causes: Sequence[CausingChange]) -> bool:
+        if self._chosen:
+            return not causes or any(cause.name in self._chosen for cause in causes)
+        return not (self._declines and self.is_strict_repeat(item))
+
+    def is_strict_repeat(self, item: Difference) -> bool:
+        return self.is_repeat(item) and any(map(self._config.is_strict, item.routes))
+
+    async def narrow(self, batch: Sequence[Compared]) -> list[Compared]:
+        narrowed = []
+        for one in batch:
+            found = await self.explain(one) if self._chosen else [(item, ()) for item in one.differences]
+            narrowed.append(Compared(one.family, [item for item, causes in found if self.includes(item, causes)]))
+        return narrowed
+
+
+def _join_moves(found: list[Explained]) -> list[Explained]:
+    """Only a message that gets another delivery may lose one, and the bus plans a message for all its targets."""
+    starts = [item.wanted.start for item, _ in found if item.wanted and item.wanted.start]
+    if not any(start.is_planned_later for start in starts) and all(item.kind != "withdrawn" for item, _ in found):
+        return found
+    moves = ("missing", "withdrawn")
+    joined = [cause for item, causes in found if item.kind in moves for cause in causes]
+    return [(item, joined if item.kind in moves else causes) for item, causes in found]

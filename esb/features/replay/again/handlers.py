@@ -19,8 +19,7 @@ from esb.admin.repair.families import Family
 from esb.admin.repair.kinds import Kind
 from esb.admin.request_parsing import SELECTION_OPTIONS, BadRequest, format_cursor, parse_cursor, parse_limit
 from esb.admin.serializers import format_time
-from esb.features.replay.again.causes import CausingChange, open_history
-from esb.features.replay.again.choice import Choice
+from esb.features.replay.again.causes import CausingChange, Choice, open_choice
 from esb.features.replay.again.report import (
     MAX_EXAMPLES,
     AgainPreview,
@@ -35,10 +34,10 @@ from esb.features.replay.again.sending import OpenChange, ProcessingAgain, list_
 from esb.features.replay.changed import Change
 from esb.features.replay.handlers import ReplayStarted, redactor_for, start_job
 from esb.features.replay.job import find_halts
-from esb.features.replay.recorded_command import locate_key
 from esb.features.replay.records import read_runs
 from esb.features.replay.requests import AgainPreviewRequest, ListingAgain, ProcessAgainRequest, ResendChanged
 from esb.features.replay.trials import count_unstored
+from esb.features.replay.unfinished import locate_key
 from esb.message.joined_rows import name_part
 
 REQUEST_S: Final = 5.0
@@ -110,8 +109,7 @@ async def find_differences(control: ControlBus, request: ListingAgain, change: C
         unstored = await control.query(count_unstored, {**request, "kind": "delivered", "target": None})
         tally.counts["left_out"]['it was not kept (keep = "undelivered")'] = unstored
     deadline = None
-    async with open_history(control) as history:
-        choice = Choice(history, search.config, request)
+    async with open_choice(control, request) as choice:
         async for batch, row in search.scan(cursor[0]):
             for compared in batch:
                 await tally.add(compared, choice, seeks_causes=change is None)

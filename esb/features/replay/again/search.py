@@ -101,8 +101,7 @@ class Search:
         return [Compared(one.family, list(map(check, one.differences))) for one in compared]
 
     def _compare(self, family: Family) -> Compared:
-        routes = tuple(member.message.route for member in (*family.origins, family.head))
-        gap = Difference(kind="left_out", member=family.head, routes=routes)
+        gap = Difference(kind="left_out", member=family.head, routes=family.routes)
         found: list[Difference] = []
         try:
             for head in self._select_rows(family):

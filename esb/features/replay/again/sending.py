@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from esb.admin.changes.config_versions import withdraw_rows
 from esb.admin.control_bus import ControlBus
+from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.repair.comparison import Compared
 from esb.admin.repair.families import read_version
 from esb.admin.repair.repairs import Repair, list_repairs
@@ -30,8 +31,7 @@ from esb.engine.store.outbox.reentry import PlanAgain, Update, Withdraw, reenter
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.selects import select_value
 from esb.features.replay import records
-from esb.features.replay.again.causes import open_history
-from esb.features.replay.again.choice import Choice
+from esb.features.replay.again.causes import Choice, open_choice
 from esb.features.replay.again.search import Search
 from esb.features.replay.changed import Change
 from esb.features.replay.job import POLL_S, Ended, Groups, ReplayJob
@@ -70,9 +70,8 @@ class ProcessingAgain(ReplayJob):
     @asynccontextmanager
     async def _open(self) -> AsyncIterator[Groups]:
         """Finds the messages first, so that the progress has a total. Only their rows stay in memory."""
-        async with self._open_change() as change, open_history(self._control) as history:
+        async with self._open_change() as change, open_choice(self._control, self._request) as self._choice:
             self._search = Search(self._control, self._request, change)
-            self._choice = Choice(history, self._search.config, self._request)
             groups: Groups = deque()
             async for found, _ in self._search.scan():
                 batch = await self._choice.narrow(found)
@@ -109,11 +108,7 @@ class ProcessingAgain(ReplayJob):
     async def _store_bodies(self, repair: Repair) -> Repair:
         if isinstance(repair, PlanAgain | Withdraw):
             return repair
-        outputs = []
-        for output in repair.outputs:
-            body = await self._control.access.bodies.write(output.body.data or b"")
-            outputs.append(replace(output, body=replace(body, media=output.body.media)))
-        return replace(repair, outputs=outputs)
+        return replace(repair, outputs=await write_outputs(self._control, repair.outputs))
 
     async def _send(self, group: Sequence[_Prepared]) -> list[str]:
         changed = [
@@ -153,7 +148,7 @@ class ProcessingAgain(ReplayJob):
 
     async def _await_planning(self, rows: Sequence[int]) -> None:
         clock = self._bus.clock
-        deadline = clock.now() + self._pace.wait_s
+        deadline = clock.now() + self._wait_s
         while rows and await self._control.query(select_value, _IS_PLANNING, (json.dumps(rows),)):
             if clock.now() > deadline:
                 raise Ended("slow", "a released message is still in its route")
