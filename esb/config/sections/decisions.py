@@ -77,8 +77,8 @@ def read_rules(file: CsvFile, options: DecisionOptions, results: Sequence[str]) 
     others = [column for column in file.columns if column not in results]
 
     @cache  # most cells of a long table are repeated
-    def parse(column: str, cell: str) -> Condition:
-        return parse_condition(cell, file.parse_number, is_text=options.types.get(column) == "text")
+    def parse(cell: str) -> Condition:
+        return parse_condition(cell, file.parse_number)
 
     return [_build_rule(file, row, options, others, parse) for row in file.rows]
 
@@ -115,13 +115,13 @@ def _build_rule(
     row: CsvRecord,
     options: DecisionOptions,
     without: Sequence[str],
-    parse: Callable[[str, str], Condition],
+    parse: Callable[[str], Condition],
 ) -> Rule:
     tests: list[Condition] = []
     for column in options.when:
         index = file.columns.index(column)
         try:
-            tests.append(parse(column, row.cells[index]))
+            tests.append(parse(row.cells[index]))
         except ValueError as error:
             file.report_fault(row, index, "E354", f"{column}: {error}")
     values_given = file.convert_row(row, options.types, without)
@@ -139,11 +139,12 @@ def _warn_about_gaps(file: CsvFile, rules: Sequence[Rule], options: DecisionOpti
     for rule, column, text in find_listed_ranges(rules):
         name = list(options.when)[column]
         message = f"{name}: in a list or behind !, {text} is one value and not a range"
-        hint = "give it a row of its own"
+        hint = "for a range, write .. instead of the dash"
         file.report_fault(rows[rule.line], file.columns.index(name), "W351", message, hint, severity="warning")
     if len(rules) > MAX_ROWS_WITH_GAPS:
         return
-    for rule, column, gap in find_gaps(rules):
+    text_columns = [at for at, name in enumerate(options.when) if options.types.get(name) == "text"]
+    for rule, column, gap in find_gaps(rules, text_columns):
         name = list(options.when)[column]
         index = file.columns.index(name)
         hint = "extend a range, or add a last row for all other values"

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from decimal import Decimal
 from typing import Any, Final
-
-from msgspec.structs import replace
 
 from esb.config.tables.csv_cells import find_boolean
 from esb.config.tables.decision import Bound, Condition, type_name
@@ -21,24 +19,16 @@ _COMPARISON: Final = re.compile(r"(>=|<=|>|<)\s*([^\s<>=]+)\s*")
 _COMMA_NUMBER: Final = re.compile(r"[\d.,']*,[\d.,']*")
 _DASH_RANGE: Final = re.compile(r"([\d.,']+)\s*[-\u2013\u2014]\s*([\d.,']+)")
 _DOTS_RANGE: Final = re.compile(r"([\d.,'-]*\d)\s*(?:\.\.\.?|\u2026)\s*(-?\d[\d.,'-]*)")
+_AREA: Final = re.compile(r"(\d{3,}0)\s*[-\u2013\u2014]\s*(\d{3,}9)")
 _LOCAL_DATE: Final = re.compile(r"\d{1,2}([./])\d{1,2}\1\d{2,4}")
 _SLASH_LIST: Final = re.compile(r"[^\W\d_]{2,}(\s*/\s*[^\W\d_]{2,})+")
 _SIGNS: Final = str.maketrans({"\u2265": ">=", "\u2264": "<=", "\u2260": "!=", "\u00a0": " ", "\u202f": " "})
 """Word processors and spreadsheets replace `>=` by one sign."""
 
 
-def parse_condition(text: str, parse_number: ParseNumber, *, is_text: bool = False) -> Condition:
+def parse_condition(text: str, parse_number: ParseNumber) -> Condition:
     """Reads a cell: `DE`, `DE | AT`, `! DE | AT`, `>= 100`, `>= 100 < 500`, `100-500`, `*`, `(empty)`. Raises
-    ValueError. `is_text` says that its column has the type text."""
-    condition = _parse_cell(text, parse_number)
-    if is_text and condition.low and condition.high:
-        low, high = str(condition.low), str(condition.high)
-        if len(low) == len(high) and (low + high).isdecimal():
-            return replace(condition, code_length=len(low))
-    return condition
-
-
-def _parse_cell(text: str, parse_number: ParseNumber) -> Condition:
+    ValueError."""
     text = text.translate(_SIGNS).strip()
     if text in ("", "*"):
         return Condition()
@@ -53,8 +43,10 @@ def _parse_cell(text: str, parse_number: ParseNumber) -> Condition:
     if not all(names):
         raise ValueError(f'"{text}" contains an empty value; write DE | AT')
     values = frozenset([value for name in names for value in _values_of(name, parse_number)])
-    low, high = (None, None) if negated or len(names) > 1 else _dash_range(text, parse_number)
-    return Condition(values, negated, low, high)
+    low, high = _limits(_DASH_RANGE.fullmatch(text), parse_number)
+    if low is not None:
+        return Condition(values, low=low, high=high)
+    return Condition(values, negated, ranges=tuple(_listed_ranges(values, parse_number)))
 
 
 def _values_of(name: str, parse_number: ParseNumber) -> list[Any]:
@@ -75,9 +67,18 @@ def _values_of(name: str, parse_number: ParseNumber) -> list[Any]:
     return [name, *[value for item in items for value in _values_of(item, parse_number)]]
 
 
-def _dash_range(text: str, parse_number: ParseNumber) -> tuple[Bound | None, Bound | None]:
+def _listed_ranges(values: frozenset[Any], parse_number: ParseNumber) -> Iterator[Condition]:
+    """The ranges in a list: `1..5`, or a whole area such as `01000-01999`. `4711-5000` can be an article's number."""
+    for name in sorted(value for value in values if type(value) is str):
+        area = _AREA.fullmatch(name)
+        found = area if area and len(area[1]) == len(area[2]) else _DOTS_RANGE.fullmatch(name)
+        low, high = _limits(found, parse_number)
+        if low is not None:
+            yield Condition(frozenset([name]), low=low, high=high)
+
+
+def _limits(found: re.Match[str] | None, parse_number: ParseNumber) -> tuple[Bound | None, Bound | None]:
     """The limits of `100-500`. A code such as `2026-01` has none."""
-    found = _DASH_RANGE.fullmatch(text)
     if found is None:
         return None, None
     low, high = parse_number(found[1]), parse_number(found[2])

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from esb.errors import MessageError
 from esb.message.column_names import spell_columns
+from esb.message.readings import read_number
 
 _ISO_DATE: Final = re.compile(r"\d{4}-\d{2}-\d{2}.*")
 _LOCAL_DATE: Final = re.compile(r"\d{1,2}([./-])\d{1,2}\1\d{2,4}\b.*")
@@ -67,8 +68,8 @@ class Condition(Struct, frozen=True):
     negated: bool = False
     low: Bound | None = None
     high: Bound | None = None
-    code_length: int = 0
-    """In a column of texts, `01000-09999` has only codes of five digits. 0 stands for any length."""
+    ranges: tuple[Condition, ...] = ()
+    """The items of a list that are ranges of numbers. `values` has their texts."""
 
     @property
     def is_range(self) -> bool:
@@ -82,8 +83,18 @@ class Condition(Struct, frozen=True):
 
     @property
     def padded_to(self) -> int:
-        """The number of digits of a range that begins with leading zeros; else 0."""
-        return self.low.padded_to if self.low else 0
+        """The number of digits of both limits, if the range begins with leading zeros; else 0."""
+        return self.low.padded_to if self.low and self.high and len(str(self.high)) == self.low.padded_to else 0
+
+    def listed_ranges_with(self, value: Any) -> list[Condition]:
+        """Those of `ranges` in which a value lies."""
+        number = finite_number(value) if self.ranges else None
+        return [] if number is None else [item for item in self.ranges if item.holds(number, "")]
+
+    def meets_list(self, normalized: Any, value: Any) -> bool:
+        """Whether a value meets a cell that lists values."""
+        is_listed = normalized in self.values or bool(self.listed_ranges_with(value))
+        return is_listed is not self.negated
 
     def holds(self, value: Any, name: str, order_keys: OrderKeys = as_written) -> bool:
         """Whether a value meets the condition. Raises MessageError when its type cannot be compared."""
@@ -92,9 +103,8 @@ class Condition(Struct, frozen=True):
                 return False
             if self.values and is_label(value):
                 return value.strip() in self.values
-            is_between = _is_between(value, self.low, self.high, name, order_keys)
-            return is_between and not has_other_length(value, self.code_length)
-        return not self.values or (normalize(value) in self.values) is not self.negated
+            return _is_between(value, self.low, self.high, name, order_keys)
+        return not self.values or self.meets_list(normalize(value), value)
 
     def covers(self, other: Condition) -> bool:
         """Whether every value that meets the other condition certainly meets this one."""
@@ -102,9 +112,13 @@ class Condition(Struct, frozen=True):
             return True
         if other.is_empty or self.negated or other.negated:
             return False
+        if other.ranges and len(other.ranges) == len(other.values):
+            return all(map(self.covers, other.ranges))
+        if any(item.covers(other) for item in self.ranges):
+            return True
         if not other.is_range:
             return other.values <= self.values or self._covers_numbers(other.values)
-        if not self.is_range or self.code_length not in (0, other.code_length):
+        if not self.is_range:
             return False
         if self.may_be_one_code and other.may_be_one_code:
             return False
@@ -115,14 +129,18 @@ class Condition(Struct, frozen=True):
         numbers = [Bound(value, True) for value in values if type(value) is Decimal]
         if not self.is_range or 2 * len(numbers) != len(values):
             return False
-        if any(has_other_length(value, self.code_length) for value in values):
-            return False
         return all(_bound_covers(number, self.low, 1) and _bound_covers(number, self.high, -1) for number in numbers)
 
     @property
     def may_be_one_code(self) -> bool:
         """The Polish postcode `00-950` is written like a range."""
         return bool(self.values) and self.is_range and 1 < len(str(self.low)) < len(str(self.high))
+
+
+def finite_number(value: Any) -> Decimal | None:
+    """The number that the ranges of a list are compared with, if the value has one."""
+    number = read_number(value)
+    return Decimal(number) if number is not None and Decimal(number).is_finite() else None
 
 
 def is_label(value: Any) -> bool:

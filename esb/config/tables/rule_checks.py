@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from decimal import Decimal
 from typing import Any, Final
 
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from esb.config.tables.decision import Bound, Condition, Rule
 from esb.config.tables.rule_index import ColumnIndex, limit_type, positions_in
 
-_CODE_RANGE: Final = re.compile(r"(\d{4,})\s*(?:[-\u2013\u2014]|\.\.)\s*(\d{4,})")
+_CODE_RANGE: Final = re.compile(r"(\d{4,})\s*[-\u2013\u2014]\s*(\d{4,})")
 
 
 def find_unreachable(rules: Sequence[Rule]) -> Iterator[tuple[Rule, Rule]]:
@@ -37,7 +37,8 @@ def find_listed_ranges(rules: Sequence[Rule]) -> Iterator[tuple[Rule, int, str]]
     for rule in rules:
         for column, cell in enumerate(rule.conditions):
             is_list = cell.negated or len(cell.values) > 1
-            ranges = list(filter(_is_code_range, cell.values)) if is_list else []
+            texts = cell.values.difference(*(item.values for item in cell.ranges))
+            ranges = list(filter(_is_code_range, texts)) if is_list else []
             if ranges:
                 yield rule, column, min(ranges)
 
@@ -47,18 +48,20 @@ def _is_code_range(value: Any) -> bool:
     return found is not None and len(found[1]) == len(found[2]) and found[1] < found[2]
 
 
-def find_gaps(rules: Sequence[Rule]) -> Iterator[tuple[Rule, int, str]]:
+def find_gaps(rules: Sequence[Rule], text_columns: Collection[int] = ()) -> Iterator[tuple[Rule, int, str]]:
     """Gaps between the ranges of rules that are the same otherwise: the rule after the gap, its column, and the values
     that no rule covers."""
     for column in range(len(rules[0].conditions) if rules else 0):
         cells = [rule.conditions[column] for rule in rules]
-        has_codes = any(cell.padded_to or cell.code_length for cell in cells)
+        has_codes = column in text_columns or any(item.padded_to for cell in cells for item in (cell, *cell.ranges))
         similar: dict[Any, list[Rule]] = {}
         for rule in rules:
-            test = rule.conditions[column]
-            if test.is_range:
-                kind = (limit_type(test), test.code_length)
-                similar.setdefault((kind, *rule.conditions[:column], *rule.conditions[column + 1 :]), []).append(rule)
+            cell = rule.conditions[column]
+            before, after = rule.conditions[:column], rule.conditions[column + 1 :]
+            for test in (cell, *cell.ranges):
+                if test.is_range and not cell.negated:
+                    single = replace(rule, conditions=(*before, test, *after))
+                    similar.setdefault((limit_type(test), *before, *after), []).append(single)
         for others in similar.values():
             for rule, gap in _gaps_between(others, column):
                 if has_codes and _is_between_neighbours(gap):
@@ -77,8 +80,7 @@ def _gaps_between(rules: Sequence[Rule], column: int) -> Iterator[tuple[Rule, Co
         if end is None:
             return
         if low is not None and (end.value, end.included) < (low.value, not low.included):
-            code_length = rule.conditions[column].code_length
-            yield rule, Condition(low=_inverted(end), high=_inverted(low), code_length=code_length)
+            yield rule, Condition(low=_inverted(end), high=_inverted(low))
         if high is None or (high.value, high.included) > (end.value, end.included):
             end = high
 

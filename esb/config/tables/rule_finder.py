@@ -52,6 +52,7 @@ class Column:
         self._twins = frozenset(name for name in names if counts[key_of(name)] > 1)
         """Texts with one key, such as `1.1` and `1.10`."""
         limits = [end.value for item in conditions for end in (item.low, item.high) if end is not None]
+        self.has_padded_ranges = any(item.padded_to for cell in conditions for item in (cell, *cell.ranges))
         self._has_number_ranges = Decimal in map(type, limits)
         days = [text for text in (*names, *limits) if type(text) is str and _ISO_DAY.match(text)]
         self._has_days = bool(days) and all(map(_ISO_DAY.fullmatch, days))
@@ -148,14 +149,10 @@ class RuleFinder:
         self._format = format
         self._names = tuple(decision.when)
         self._text_columns = decision.text_columns
-        self._padded_columns = [
-            at
-            for at, name in enumerate(self._names)
-            if name not in decision.text_columns and any(rule.conditions[at].padded_to for rule in rules)
-        ]
         self._place = f"{section}.{decision.name}"
         self._compared_rules = 1 if decision.match == "first" else None
         self._columns = [Column([rule.conditions[at] for rule in rules], zone) for at in range(len(decision.when))]
+        self._padded_columns = [at for at, column in enumerate(self._columns) if column.has_padded_ranges]
         self._index = RuleIndex(replace(decision, rules=rules), partial(_by_readings, zone))
         self._is_by_value = format.applies("decision tables")
         self._own_index = self._index if self._is_by_value else RuleIndex(decision)
@@ -191,13 +188,15 @@ class RuleFinder:
         return self._noting_lengths(rules, values) if self._padded_columns else rules
 
     def _noting_lengths(self, rules: Iterator[Rule], values: Sequence[Any]) -> Iterator[Rule]:
-        """Without a type, "1067" may have lost its zero, or be the postcode of another country."""
+        """The string "1067" may have lost its zero, or be the postcode of another country."""
         for rule in rules:
             for at in self._padded_columns:
-                if rule.conditions[at].high and has_other_length(values[at], rule.conditions[at].padded_to):
+                cell = rule.conditions[at]
+                ranges = cell.listed_ranges_with(values[at]) or [cell]
+                if all(has_other_length(values[at], item.padded_to) for item in ranges):
                     meaning = "a string matches a range of codes of another length, such as 1067 in 01000-09999"
-                    remedy = f'write types = {{ {self._names[at]} = "text" }}, or int(x) in when'
-                    note_guess(meaning, remedy, is_information=True)
+                    remedy = "write int(x) in when if it has lost its zeros; else add a column for size(x)"
+                    note_guess(meaning, remedy, is_information="unless strict")
             yield rule
 
     def _lines(self, match: Callable[[], Iterator[Rule]]) -> list[int] | None:

@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import date
 from decimal import Decimal
+from itertools import zip_longest
 from typing import Any, Final
 
 from esb.config.tables.decision import (
@@ -21,6 +22,7 @@ from esb.config.tables.decision import (
     OrderKeys,
     Rule,
     as_written,
+    finite_number,
     is_label,
     normalize,
 )
@@ -122,6 +124,9 @@ class ColumnIndex:
         self._numbers = _Ranges(cells, Decimal)
         self._texts = _Ranges(cells, str)
         self._ranges = self._numbers.rows | self._texts.rows
+        nth_items = zip_longest(*(cell.ranges for cell in cells), fillvalue=Condition())
+        self._listed_ranges = [_Ranges(items, Decimal) for items in nth_items]
+        """The first range of each list, the second one, and so on."""
         self._positions: dict[Any, list[int]] = {}
         for position, cell in enumerate(cells):
             for value in cell.values:
@@ -135,6 +140,8 @@ class ColumnIndex:
     def may_match(self, normalized: Any, value: Any, order_keys: OrderKeys) -> Rows:
         """The rows that a value may meet, and those that cannot be compared with it."""
         rows = self._empty | (self._negated ^ self._listing(normalized))
+        if self._listed_ranges and (number := finite_number(value)) is not None:
+            rows |= self._lists_containing(number)
         if not self._ranges or value is NO_VALUE:
             return rows
         return rows | self._ranges_for(value, order_keys)
@@ -143,19 +150,29 @@ class ColumnIndex:
         """The rows that may cover a cell of this column."""
         if cell.is_empty:
             return self._empty
+        if cell.ranges:
+            return self.may_cover(cell.ranges[0]) | self._listing(min(cell.values, key=str))
         if cell.is_range:
             first = (cell.low.value, 0 if cell.low.included else 1) if cell.low else None
             last = (cell.high.value, 0 if cell.high.included else -1) if cell.high else None
             ranges = self._numbers if limit_type(cell) is Decimal else self._texts
             rows = self._empty | ranges.spanning(first, last)
+            if first and ranges is self._numbers:
+                rows |= self._lists_containing(first[0])
             return (rows & ~self._codes) | self._listing(min(cell.values, key=str)) if cell.may_be_one_code else rows
         listing = -1  # all rows
         containing = 0
         for value in cell.values:
             listing &= self._listing(value)
             if type(value) is Decimal:
-                containing = self._numbers.containing(value)
+                containing = self._numbers.containing(value) | self._lists_containing(value)
         return self._empty | listing | containing
+
+    def _lists_containing(self, number: Decimal) -> Rows:
+        rows = 0
+        for ranges in self._listed_ranges:
+            rows |= ranges.containing(number)
+        return rows
 
     def _listing(self, value: Any) -> Rows:
         return self._frequent.get(value) or _rows_at(self._positions.get(value, ()))
@@ -208,7 +225,7 @@ class RuleIndex:
                 if test.is_range:
                     if not test.holds(values[at], self._names[at], self._order_keys):
                         break
-                elif test.values and (normalized[at] in test.values) is test.negated:
+                elif test.values and not test.meets_list(normalized[at], values[at]):
                     break
             else:
                 yield rule

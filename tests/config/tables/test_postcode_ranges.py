@@ -13,7 +13,7 @@ from esb.config.loader import load
 from esb.config.tables.rule_finder import RuleFinder
 from esb.errors import MessageError
 from esb.message.config_format import ConfigFormat
-from esb.message.guesses import LISTENER, Guess
+from esb.message.guesses import WORK, Guess, Work, call_with
 from esb.plugin.registry import load_plugins
 
 REGISTRY = load_plugins()
@@ -30,7 +30,7 @@ to = ["erp"]
 when = { postcode = 'body.zip' }
 """
 TEXT = 'types = { postcode = "text" }'
-LISTED = "postcode: in a list or behind !, 01000-01999 is one value and not a range"
+LISTED = "postcode: in a list or behind !, 01067-01328 is one value and not a range"
 NEVER = "this row never matches: row {} matches the same messages first"
 
 
@@ -56,24 +56,43 @@ def open_finder(file: Path) -> RuleFinder:
 
 @pytest.mark.parametrize("suffix", ["csv", "xlsx"])
 @pytest.mark.parametrize("cell", ["01000-09999", "01000..09999", ">= 01000 < 10000"])
-def test_a_text_matches_the_range_with_its_number_of_digits(cell: str, suffix: str, tmp_path: Path) -> None:
+def test_a_range_compares_numbers_also_in_a_column_of_texts(cell: str, suffix: str, tmp_path: Path) -> None:
     finder = open_finder(write_table(tmp_path, [cell, "", "1000-9999"], TEXT, suffix))
-    expected = {"01067": [1], " 09999 ": [1], "1067": [2], 1067: [1, 2], "00999": [], "10000": [], "": []}
+    expected = {"01067": [1, 2], " 09999 ": [1, 2], "1067": [1, 2], 1067: [1, 2], "00999": [], "10000": [], "": []}
     assert {value: [rule.number for rule in finder.matching_rules([value])] for value in expected} == expected
 
 
-@pytest.mark.parametrize(("value", "notices"), [("01067", []), (1067, []), ("1067", [True])])
-def test_without_a_type_another_length_matches_with_information(
-    value: Any, notices: list[bool], tmp_path: Path
+@pytest.mark.parametrize("types", ["", TEXT])
+@pytest.mark.parametrize("cell", ["01000-09999", "01000-01999 | 30000-39999"])
+def test_another_length_matches_with_information_unless_strict(cell: str, types: str, tmp_path: Path) -> None:
+    finder = open_finder(write_table(tmp_path, [cell], types))
+
+    def notices(value: Any, *, is_strict: bool) -> list[bool]:
+        guesses: list[Guess] = []
+        assert call_with(WORK, Work(guesses.append, is_strict=is_strict), lambda: list(finder.matching_rules([value])))
+        return [guess.is_information for guess in guesses]
+
+    assert notices("1067", is_strict=False) == [True]
+    assert notices("1067", is_strict=True) == [False]
+    assert notices("01067", is_strict=True) == notices(1067, is_strict=True) == []
+
+
+@pytest.mark.parametrize("types", ["", TEXT])
+@pytest.mark.parametrize(
+    ("cell", "inside", "outside"),
+    [
+        ("01000-01999 | 03000-03999", ["01067", "03999", 3000, "01000-01999"], ["02000", "", None, "SW1A", True]),
+        ("01000-01999, 20095", ["01067", "20095"], ["20096"]),
+        ("01067..01328 | 1..2.5", ["01100", "2.25", 1.5], ["01329", 3]),
+        ("! 01000-01999 | 20095", ["02000", "SW1A", ""], ["01067", "20095"]),
+        ("4711-5000 | 2024-2029 | 00-959", ["4711-5000", "00-959"], ["4800", 2025, "100"]),
+    ],
+)
+def test_a_list_has_ranges_but_keeps_codes_with_a_dash(
+    cell: str, inside: list[Any], outside: list[Any], types: str, tmp_path: Path
 ) -> None:
-    finder = open_finder(write_table(tmp_path, ["01000-09999"]))
-    guesses: list[Guess] = []
-    token = LISTENER.set(guesses.append)
-    try:
-        assert list(finder.matching_rules([value]))
-    finally:
-        LISTENER.reset(token)
-    assert [guess.is_information for guess in guesses] == notices
+    finder = open_finder(write_table(tmp_path, [cell], types))
+    assert [value for value in inside + outside if list(finder.matching_rules([value]))] == inside
 
 
 def test_a_refusal_names_the_limit_with_its_zeros(tmp_path: Path) -> None:
@@ -87,12 +106,15 @@ def test_a_refusal_names_the_limit_with_its_zeros(tmp_path: Path) -> None:
     [
         (["01000-01999", "02000-09999", "10000-19999", "20000-29999"], "", []),
         (["01000-01999", "03000-03999"], "", ["no row covers postcode > 01999 < 03000"]),
+        (["10000-19999", "20000-29999"], TEXT, []),
         (["1-5", "6-9"], "", ["no row covers postcode > 5 < 6"]),
         (["10000-19999", "", "01000-09999", "02000-02999", "01067"], "", [NEVER.format(2)] * 2),
         (["01000-09999", "1000-9999"], "", [NEVER.format(1)]),
-        (["01000-09999", "1067", "1000-9999"], TEXT, []),
-        (["01000-01999 | 03000-03999"], "", [LISTED]),
-        (["! 01000-01999", "2026-01 | 2026-02"], "", [LISTED]),
+        (["01000-09999", "1067", "1000-9999"], TEXT, [NEVER.format(1)] * 2),
+        (["01000-01999 | 02000-03999", "03100-03199", "01067"], "", [NEVER.format(1)] * 2),
+        (["01000-09999", "01000-01999 | 03000-03999", "01000-01999 | 20095"], "", [NEVER.format(1)]),
+        (["01000-01999", "03000-03999", "02000-02999 | 04000-04999"], "", []),
+        (["! 01067-01328", "2026-01 | 2026-02"], "", [LISTED]),
         (["00-950", "01-234"], "", []),
         ([f"{area:03}00-{area:03}99" for area in range(600)] + ["01067"], "", [NEVER.format(11)]),
     ],

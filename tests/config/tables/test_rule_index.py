@@ -20,6 +20,7 @@ from esb.errors import MessageError
 from esb.message.typed_values import DeclaredText
 
 FORMS = ["", "", "{0}", "{0} | {1}", "! {0}", "{0}-{1}", "{0}..{1}", "> {0}", "<= {1}", ">= {0} < {1}", "> {0} <= {1}"]
+FORMS += ["{0}..{0} | {1}..{1}", "{0}..{1} | 35", "! {0}..{1}"]
 COLUMNS = {
     "code": ["001", "007", "10", "020", "35", "099", "100", "250"],
     "kg": ["-1", "0", "0.5", "1", "30", "30.5"],
@@ -32,9 +33,9 @@ def draw_rules(random: Random) -> tuple[Rule, ...]:
     rules = []
     for line in range(random.choice([0, 3, 80, 80])):
         cells = []
-        for name, limits in COLUMNS.items():
+        for limits in COLUMNS.values():
             text = random.choice(FORMS).format(*sorted(random.choices(limits, k=2), key=limits.index))
-            cells.append(parse_condition(text, cell_number, is_text=name == "code"))
+            cells.append(parse_condition(text, cell_number))
         rules.append(Rule(tuple(cells), {}, line))
     return tuple(rules)
 
