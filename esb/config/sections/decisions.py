@@ -128,12 +128,16 @@ def _build_rule(
     return Rule(tuple(tests), values_given, row.line, (options.delimiter or ",").join(row.cells), file.number_of(row))
 
 
+def describe_unreachable(winner: int) -> str:
+    return f"this row never matches: row {winner} matches the same messages first"
+
+
 def _warn_about_gaps(file: CsvFile, rules: Sequence[Rule], options: DecisionOptions) -> None:
     """Warns of rows that no message reaches, and of values between two rows that no row covers."""
     rows = {row.line: row for row in file.rows}
     if options.match == "first":
         for rule, above in find_unreachable(rules):
-            message = f"this row never matches: row {above.number} matches the same messages first"
+            message = describe_unreachable(above.number)
             hint = "move the more specific row up, or remove it"
             file.report_fault(rows[rule.line], 0, "W350", message, hint, severity="warning")
     for rule, column, text in find_listed_ranges(rules):

@@ -14,6 +14,8 @@ ParseNumber = Callable[[str], Decimal | None]
 """Returns None for a text that is not a number."""
 
 NO_VALUE_CELL: Final = "(empty)"
+_EXACTLY: Final = "(exactly) "
+"""The rest of the cell is one value, whatever signs it has."""
 
 _COMPARISON: Final = re.compile(r"(>=|<=|>|<)\s*([^\s<>=]+)\s*")
 _COMMA_NUMBER: Final = re.compile(r"[\d.,']*,[\d.,']*")
@@ -29,6 +31,8 @@ _SIGNS: Final = str.maketrans({"\u2265": ">=", "\u2264": "<=", "\u2260": "!=", "
 def parse_condition(text: str, parse_number: ParseNumber) -> Condition:
     """Reads a cell: `DE`, `DE | AT`, `! DE | AT`, `>= 100`, `>= 100 < 500`, `100-500`, `*`, `(empty)`. Raises
     ValueError."""
+    if text.strip().startswith(_EXACTLY):
+        return Condition(frozenset([text.strip().removeprefix(_EXACTLY).lstrip()]))
     text = text.translate(_SIGNS).strip()
     if text in ("", "*"):
         return Condition()
@@ -47,6 +51,19 @@ def parse_condition(text: str, parse_number: ParseNumber) -> Condition:
     if low is not None:
         return Condition(values, low=low, high=high)
     return Condition(values, negated, ranges=tuple(_listed_ranges(values, parse_number)))
+
+
+def write_condition(value: str, parse_number: ParseNumber) -> str:
+    """The cell for this text alone: `DE`, but `(exactly) A|B`."""
+    value = value.strip()
+    if not value:
+        return NO_VALUE_CELL
+    try:
+        condition = parse_condition(value, parse_number)
+    except ValueError:
+        return _EXACTLY + value
+    texts = {item for item in condition.values if isinstance(item, str)}
+    return value if texts == {value} and not condition.is_range else _EXACTLY + value
 
 
 def _values_of(name: str, parse_number: ParseNumber) -> list[Any]:

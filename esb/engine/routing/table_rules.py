@@ -24,6 +24,7 @@ from esb.expressions.tree_access import refuse_repeated
 from esb.message.element_text import operand_text
 from esb.message.message import MessageScope
 from esb.message.tree_rules import TreeRules
+from esb.message.typed_values import with_decimal_mark
 from esb.message.value_rules import has_no_value
 
 
@@ -44,7 +45,8 @@ class TableRules:
         for rule in self._finder.matching_rules(values, scope.key_mark, scope.typed_from):
             yield rule
         if rule is None:
-            note_missed(self._section, dict(zip(self._columns, values, strict=True)))
+            marked = with_decimal_mark(values, scope.key_mark)
+            note_missed(self._section, dict(zip(self._columns, marked, strict=True)))
 
     def _check_lists(self, values: list[Any], scope: MessageScope) -> None:
         is_numbered = TreeRules.of(scope.format).numbered
@@ -77,7 +79,7 @@ class RuleCases:
         self._index_by_line = {rule.line: index for index, rule in enumerate(decision.rules)}
         self._otherwise = tuple(range(len(decision.rules), len(route.cases)))
         self._usual = [Choice((index,), usual=True) for index in range(len(route.cases))]
-        self._needed_columns = list(_find_needed_columns(decision))
+        self._needed_columns = list(find_needed_columns(decision))
         self._finders_without: dict[tuple[int, ...], RuleFinder] = {}
 
     def _build_finder(self, decision: Decision) -> RuleFinder:
@@ -144,7 +146,7 @@ class RuleCases:
         return ()
 
 
-def _find_needed_columns(decision: Decision) -> Iterator[int]:
+def find_needed_columns(decision: Decision) -> Iterator[int]:
     """The columns that need a value. One with a cell `(empty)` provides for messages without."""
     for column in range(len(decision.when)):
         if not any("" in rule.conditions[column].values for rule in decision.rules):

@@ -11,8 +11,9 @@ from esb.config.policies.opening_hours import parse_closed_days, split_closed_da
 from esb.config.sections.case_file import NAME_SEPARATOR, describe_allowed
 from esb.config.sections.table_uses import TableUse
 from esb.config.tables.condition_parser import parse_condition
-from esb.config.tables.csv_cells import Mark, cell_number, cell_value
+from esb.config.tables.csv_cells import cell_value
 from esb.config.toml.diagnostics import suggest_word
+from esb.features.tables.conditions import UNKNOWN_CELL
 from esb.features.tables.files import encoding_of
 from esb.features.tables.responses import CellProblem, ColumnJson
 from esb.features.tables.table import Row, Table, is_blank, key_columns
@@ -23,7 +24,6 @@ Fault = tuple[str, str]
 """A column and a text."""
 _ABOUT: Final[Mapping[str, Mapping[str, str]]] = {
     "routing": {
-        "key": "the value in the message",
         "name": "a name for this row",
         "to": "where the message goes",
         "map": "how the message is converted",
@@ -45,20 +45,16 @@ def _choices(table: Table) -> list[str]:
     return [name for name in known if all(name in allowed for allowed in limits)]
 
 
-def _decimal_mark(table: Table) -> Mark:
-    return table.file.decimal_mark or ("." if table.file.is_workbook else "")
-
-
 def _describe_type(table: Table, kind: str) -> str:
-    number = f"a number such as 12{_decimal_mark(table) or '.'}50"
+    number = f"a number such as 12{table.decimal_mark or '.'}50"
     return {"int": "an integer", "decimal": number, "bool": "true or false"}.get(kind, "")
 
 
 def describe_columns(table: Table) -> list[ColumnJson]:
     options, is_routing = table.uses[0].options, table.kind == "routing"
     about = {name: _describe_type(table, kind) for name, kind in options.get("types", {}).items()}
-    about |= dict.fromkeys(options.get("when", ()), "a condition: DE, DE | AT, >= 100, or empty for any value")
     about |= _ABOUT.get(table.kind, {})
+    about |= dict.fromkeys(options.get("when", ()), "a condition: DE | AT, 100-199, >= 100, or empty for any value")
     if is_routing and "on" in options:
         about["key"] = f"the value of {options['on']}"
     choices = {"to": _choices(table), "map": list(table.config.named_maps)} if is_routing else {}
@@ -67,6 +63,7 @@ def describe_columns(table: Table) -> list[ColumnJson]:
             "name": name,
             "about": about.get(name, ""),
             "is_key": at in table.key,
+            "is_condition": name in options.get("when", ()),
             "choices": choices.get(name, []),
             "is_list": is_routing and name == "to",
         }
@@ -106,10 +103,10 @@ class _RowCheck:
         self._use = use
         self._key = key_columns(use)
         self._columns = dict(zip(table.columns_of(use), table.columns, strict=True))
-        self._mark = _decimal_mark(table)
+        self._mark = table.decimal_mark
         self._recipients = dict.fromkeys(_recipients(table.config))
         self._seen: dict[object, int] = {}
-        is_first = use.kind == "routing" and table.config.routes[str(use.place[1])].match == "first"
+        is_first = "on" in use.options and table.config.routes[str(use.place[1])].match == "first"
         self._is_unique = use.kind == "lookup" or is_first
 
     def find_faults(self, row: Mapping[str, str], number: int) -> Iterator[Fault]:
@@ -120,7 +117,7 @@ class _RowCheck:
     def _check_row(self, row: Mapping[str, str], number: int) -> Iterator[Fault]:
         if self._use.kind == "routing":
             yield from self._check_case(row, number)
-        elif self._use.kind == "holidays":
+        if self._use.kind == "holidays":
             yield from _check_days(row["days"], row["remark"])
         else:
             yield from self._check_values(row)
@@ -133,8 +130,11 @@ class _RowCheck:
     def _check_values(self, row: Mapping[str, str]) -> Iterator[Fault]:
         delimiter, conditions = self._table.file.delimiter, self._use.options.get("when", ())
         for column in conditions:
+            if row[column] == UNKNOWN_CELL:
+                yield column, "the message's value cannot be shown; write a condition, or empty the cell for any value"
+                continue
             try:
-                parse_condition(row[column], lambda text: cell_number(text, self._mark, delimiter))
+                parse_condition(row[column], self._table.parse_number)
             except ValueError:
                 examples = f"DE, DE | AT, ! DE, >= 100 < 500, > 12{self._mark or '.'}50 or >= 2026-12-31"
                 yield column, f'"{row[column]:.60}" is not a condition that a value can meet; write {examples}'
@@ -158,6 +158,8 @@ class _RowCheck:
             yield "drop", "a row either has a target or drops the message; empty one of the two cells"
         elif not names and not row.get("drop"):
             yield ("to", "choose a target") if "to" in row else ("drop", "write why the message is dropped")
+        if "when" in self._use.options and not row.get("name"):
+            return
         column = "name" if row.get("name") else "key"
         if (first := self._seen.setdefault(row[column], number)) != number:
             yield column, f'"{row[column]:.60}" already names row {first}'

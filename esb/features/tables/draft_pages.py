@@ -15,8 +15,9 @@ from esb.admin.request_parsing import BadRequest
 from esb.features.page.page_part import Page
 from esb.features.page.time_fields import with_offset
 from esb.features.page.visit import Notice, Refused, Visit
+from esb.features.tables.conditions import UNKNOWN_CELL
 from esb.features.tables.pages import ROWS_OF_PAGE, as_sentences, read_rows, refusal_notice, table_of, table_url
-from esb.features.tables.responses import DraftJson, Edited, Outcome, Review, Rows, TableJson
+from esb.features.tables.responses import DraftJson, Edited, MatchingRows, Outcome, Review, Rows, TableJson
 
 SHOWN_CHANGES: Final = 200
 _DECISIONS: Final = ("apply", "approve", "reject", "discard", "merge")
@@ -85,6 +86,18 @@ async def save_cells(visit: Visit) -> web.Response:
     return web.json_response(edited)
 
 
+async def match_values(visit: Visit) -> web.Response:
+    form = await visit.form()
+    values = parse_field(form, "values", dict[str, str])
+    try:
+        found = await visit.post(
+            MatchingRows, "/tables/match", table=table_of(visit), draft=form.get("draft"), values=values
+        )
+    except Refused as error:
+        return web.json_response({"title": str(error)}, status=error.status)
+    return web.json_response(found)
+
+
 async def upload(visit: Visit) -> web.Response:
     """An upload is a new draft, unless its button names the draft that it replaces."""
     form, file = await visit.form(), (await visit.request.post()).get("file")
@@ -109,6 +122,7 @@ async def add_row(visit: Visit) -> web.Response:
     """Puts a row that a message lacks into the person's draft. A second click adds no second row."""
     cells = parse_field(await visit.form(), "cells", dict[str, str]) or {}
     found = await visit.get(Rows, "/tables/rows", table=table_of(visit), limit=1)
+    cells = {column["name"]: UNKNOWN_CELL for column in found["columns"] if column["is_condition"]} | cells
     has_key = all(column["name"] in cells for column in found["columns"] if column["is_key"])
     table, edit = found["table"], {"op": "put" if has_key else "insert", "cells": cells}
     own = find_own_draft(visit, table)
@@ -199,6 +213,7 @@ PAGES: Final = (
     Page("GET", "/ui/tables/{name}/edit", show_grid),
     Page("GET", "/ui/tables/{name}/cells", read_cells),
     Page("POST", "/ui/tables/{name}/cells", save_cells),
+    Page("POST", "/ui/tables/{name}/match", match_values),
     Page("POST", "/ui/tables/{name}/upload", upload),
     Page("POST", "/ui/tables/{name}/add", add_row),
     Page("POST", "/ui/tables/{name}/undo", undo),

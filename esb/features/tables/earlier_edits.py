@@ -29,7 +29,7 @@ async def read_earlier_edits(bus: Bus, table: Table) -> OpenEdits:
             edits += await asyncio.to_thread(_list_edits_of, table, change, contents)
     file = await _read_before_start(bus, table)
     edits = await asyncio.to_thread(_without_replaced, file, edits)
-    order = [name_cells(file, cells) for _, cells in file.rows if file.kind == "decision"]
+    order = [name_cells(file, cells) for _, cells in file.rows if file.has_conditions]
     last_change = changes[0].id if changes else ""
     known = OpenEdits(order=order, last_change=last_change, file=file.version, running=file.version)
     return await asyncio.to_thread(known.with_contained, file, edits, bus.clock.now())

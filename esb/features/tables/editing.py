@@ -23,6 +23,7 @@ from esb.features.drafts.draft import actor_of
 from esb.features.tables import history
 from esb.features.tables.cell_checks import check_cells
 from esb.features.tables.changes import TableConflict
+from esb.features.tables.conditions import warn_of_unreachable
 from esb.features.tables.conflicts import read_version
 from esb.features.tables.differences import align_rows, compare_rows, count_changes, merge_rows
 from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows, save_draft
@@ -232,7 +233,8 @@ async def save_rows(control: ControlBus, caller: OnBehalf, table: Table, draft: 
     draft = draft.reopened(note).with_author(actor_of(caller))
     draft = replace(draft, edited=control.current_time, counts=count_changes(changes), error_count=len(errors))
     draft = await save_draft(control, draft, replace(content, errors=errors, changed=[item["row"] for item in changes]))
-    return {"draft": draft_json(caller, table, draft), "inserted": [], "errors": errors}
+    warnings = await asyncio.to_thread(warn_of_unreachable, table, content.rows)
+    return {"draft": draft_json(caller, table, draft), "inserted": [], "errors": errors, "warnings": warnings}
 
 
 def based_on(table: Table, base: Sequence[Cells], rows: Sequence[Cells]) -> DraftRows:

@@ -39,6 +39,15 @@ TABLES_ENDPOINTS: Final = (
         ask="first",
     ),
     Endpoint(
+        method="POST",
+        path="/tables/match",
+        role="editor",
+        about="The rows of a table or of a draft that apply to some values",
+        handler=views.match_rows,
+        request=requests.MatchRequest,
+        ask="first",
+    ),
+    Endpoint(
         method="GET",
         path="/tables/download",
         role="editor",

@@ -6,6 +6,7 @@ import asyncio
 import sys
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from datetime import tzinfo
 from functools import partial
 from typing import Any, TypeVar
 
@@ -29,6 +30,7 @@ from esb.errors import MessageError, NotReady, StoreError
 from esb.features.replay.job import BATCH_ITEMS
 from esb.features.tables import rights
 from esb.features.tables.catalog import read_catalog
+from esb.features.tables.conditions import write_cell
 from esb.features.tables.requests import MissingRequest
 from esb.features.tables.responses import MissingRow, MissingRows
 from esb.features.tables.table import Table
@@ -116,7 +118,8 @@ async def list_missing(control: ControlBus, request: MissingRequest) -> MissingR
     examine = partial(_missed_rows, running_replanner(control.require_bus()))
     async for _, letter, missed in examine_held(control, selections, examine, MAX_SEARCHED, only_messages=True):
         for table, values in _find_values(control, tables, missed[-1]):
-            cells = await _without_hidden(control, letter, values)
+            shown = await _without_hidden(control, letter, values)
+            cells = await asyncio.to_thread(_write_cells, table, shown, control.require_bus().services.zone)
             name = f"{table.name}: {', '.join(cells.values())}"
             row = rows.setdefault(
                 name,
@@ -141,20 +144,31 @@ def _find_values(
 ) -> list[tuple[Table, Mapping[str, Any]]]:
     uses = [(table, use) for table in tables for use in table.uses if use.place[:2] == missed.section]
     for table, use in uses:
-        if use.kind == "routing":
+        if "on" in use.options:
             with suppress(MessageError), previewing():
                 key = control.require_bus().services.expression(use.options["on"]).program.evaluate(missed.values)
                 found = {"key": operand_text(key)}
                 if isinstance(found["key"], str):  # no row can match another value
                     return [(table, found)]
+        elif "when" in use.options:
+            mask = Mask(table.config.hidden_fields)
+            visible = [name for name, text in use.options["when"].items() if not mask.hidden_field_in(text)]
+            columns = dict(zip(table.columns_of(use), table.columns, strict=True))
+            return [(table, {columns[name]: missed.values[name] for name in visible})]
         elif use.kind != "holidays":
             return [(table, missed.values)]
     return []
 
 
-async def _without_hidden(control: ControlBus, letter: DeadLetter, values: Mapping[str, Any]) -> dict[str, str]:
+def _write_cells(table: Table, values: Mapping[str, Any], zone: tzinfo) -> dict[str, str]:
+    if table.has_conditions:
+        return {name: write_cell(table, name, value, zone) for name, value in values.items()}
+    return {name: str(value) for name, value in values.items() if value is not None}
+
+
+async def _without_hidden(control: ControlBus, letter: DeadLetter, values: Mapping[str, Any]) -> dict[str, Any]:
     journey = await control.past_configs.read_journey(letter.id)
     body = await control.access.read_shown(journey.body, journey.body_file)
     redactor = await masking_redactor(control.config, {}).with_message(Received.of(journey, body))
-    texts = {name: str(value) for name, value in values.items() if not isinstance(value, dict | list | None)}
-    return {name: text for name, text in texts.items() if redactor.redact_text(f'"{text}"') == f'"{text}"'}
+    texts = {name: str(value) for name, value in values.items() if not isinstance(value, dict | list)}
+    return {name: values[name] for name, text in texts.items() if redactor.redact_text(f'"{text}"') == f'"{text}"'}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Sequence
+from decimal import Decimal
 from typing import Final
 
 from esb.config.sections.csv_file import CsvFile
@@ -82,7 +83,11 @@ def _changed(rows: list[Cells], columns: set[int], change: Callable[[str], str])
 
 def _convert(table: Table, text: str, mark: Mark) -> str:
     number = cell_number(text.strip(), mark) if "," in text or "." in text else None
-    return text if number is None else _clear(table, f"{number:f}".replace(".", table.file.decimal_mark or "."))
+    return text if number is None else write_number(table, number)
+
+
+def write_number(table: Table, number: Decimal) -> str:
+    return _clear(table, f"{number:f}".replace(".", table.file.decimal_mark or "."))
 
 
 def _clear(table: Table, text: str) -> str:

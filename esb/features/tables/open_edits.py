@@ -173,8 +173,8 @@ def record_change(config: Config, change: TableChange, before: bytes, after: byt
 
 
 def _order_after(known: OpenEdits, table: TableFile, edits: list[RowEdit]) -> list[NamedCells]:
-    """The order of a decision's rules after these edits, with the rules that a deployment has taken back."""
-    if table.kind != "decision":
+    """The order of rows with conditions after these edits, with the rows that a deployment has taken back."""
+    if not table.has_conditions:
         return []
     moved = {key_of_edit(table, edit) for edit in edits if edit.kind != "changed"}
     others = [edit for edit in known.edits if known.undecided and key_of_edit(table, edit) not in moved]

@@ -63,12 +63,20 @@ def print_tables(response: TableList) -> None:
             print_line(f"! {item['file']} lacks applied changes: esb tables export", err=True)
 
 
+def _format_row(number: int, id: int) -> int | str:
+    """`--row` takes the id, which a row keeps when a draft moves it."""
+    return number if number == id else f"{number} (--row {id})"
+
+
 def print_rows(response: Rows) -> None:
-    rows = [[row["id"], *row["cells"], row["used"], row["last"]] for row in response["rows"]]
+    rows = [
+        [_format_row(row["number"], row["id"]), *row["cells"], row["used"], row["last"]] for row in response["rows"]
+    ]
     print_table(rows, ["row", *(column["name"] for column in response["columns"]), "used", "last"])
     if (end := response["offset"] + len(rows)) < response["found"]:
         print_line(f"and {counted(response['found'] - end, 'more row', 'more rows')}: --offset {end}", err=True)
     _print_problems("error", response["errors"])
+    _print_problems("warning", response.get("warnings", ()))
 
 
 def print_missing(response: MissingRows) -> None:
@@ -86,7 +94,11 @@ def print_missing(response: MissingRows) -> None:
 
 def _print_problems(severity: str, problems: Sequence[CellProblem]) -> None:
     for item in problems:
-        place = [item["table"], f"row {item['row']}" if item["row"] else "", item["column"]]
+        place = [
+            item["table"],
+            f"row {_format_row(item['number'], item['row'])}" if item["row"] else "",
+            item["column"],
+        ]
         print_line(f"{severity}: {', '.join(filter(None, place))}: {item['text']}", err=True)
 
 

@@ -20,6 +20,13 @@ class RowsRequest(TableRequest, Limited, total=False):
     only: Literal["changed", "errors"]
 
 
+class MatchRequest(TableRequest):
+    """`values` has a text for each column of conditions. A column that is left out has no value."""
+
+    values: dict[str, str]
+    draft: NotRequired[str]
+
+
 class DownloadRequest(TableRequest, total=False):
     """The format "file" is the table's own file, byte for byte."""
 

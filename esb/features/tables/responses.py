@@ -71,6 +71,7 @@ class ColumnJson(TypedDict):
     name: str
     about: str
     is_key: bool
+    is_condition: bool
     choices: list[str]
     is_list: bool
 
@@ -100,7 +101,7 @@ class RowJson(TypedDict):
 
 
 class Rows(TypedDict):
-    """`total` counts all rows, `found` those that the request selects."""
+    """`total` counts all rows, `found` those that the request selects. `warnings` name rows that never match."""
 
     table: TableJson
     draft: DraftJson | None
@@ -110,6 +111,19 @@ class Rows(TypedDict):
     found: int
     offset: int
     errors: list[CellProblem]
+    warnings: list[CellProblem]
+
+
+class MatchingRow(TypedDict):
+    """`results` are the filled cells that are no conditions, by column."""
+
+    id: int
+    number: int
+    results: dict[str, str]
+
+
+class MatchingRows(TypedDict):
+    rows: list[MatchingRow]
 
 
 class Download(TypedDict):
@@ -126,6 +140,7 @@ class Edited(TypedDict):
     draft: DraftJson
     inserted: list[int]
     errors: list[CellProblem]
+    warnings: list[CellProblem]
 
 
 class RowChange(TypedDict):

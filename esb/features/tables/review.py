@@ -24,6 +24,7 @@ from esb.features.tables import history
 from esb.features.tables.aftermath import targets_of
 from esb.features.tables.catalog import with_feeding_routes
 from esb.features.tables.cell_checks import check_cells
+from esb.features.tables.conditions import warn_of_unreachable
 from esb.features.tables.conflicts import find_conflicts
 from esb.features.tables.differences import compare_rows
 from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_rows
@@ -105,11 +106,14 @@ def _at_cells(table: Table, rows: Sequence[Row], data: bytes, problems: Sequence
         return
     file, filled = table.read(data), [(id, number) for number, (id, cells) in enumerate(rows, 1) if not is_blank(cells)]
     by_line = {record.line: (record, *row) for record, row in zip(file.rows, filled, strict=False)}
+    unreachable = {item["row"]: item["text"] for item in warn_of_unreachable(table, rows)}
     for problem in problems[:100]:
         found = _of_table(table, "; ".join(filter(None, (problem.message, problem.hint))))
         is_own = Path(problem.file or "").name == table.name
         if is_own and problem.line in by_line:
             record, id, number = by_line[problem.line]
+            if problem.code == "W350" and id in unreachable:  # the file lacks the blank rows that the grid numbers
+                found["text"] = f"{unreachable[id]}; {problem.hint}"
             columns = {file.position_of(record, at)[1]: name for at, name in enumerate(table.columns)}
             yield {**found, "row": id, "number": number, "column": columns.get(problem.column or 0, table.columns[0])}
         elif is_own or problem.severity == "error":

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import codecs
 from collections.abc import Sequence
+from decimal import Decimal
 from functools import cached_property
 from typing import Final
 
 from esb.config.model import CaseSpec, Config
 from esb.config.person_names import listed_names
 from esb.config.policies.opening_hours import split_closed_days
-from esb.config.sections.case_file import COLUMNS
+from esb.config.sections.case_file import CASE_COLUMNS
 from esb.config.sections.csv_file import CsvFile, FileForm
 from esb.config.sections.table_uses import TableUse
 from esb.config.stored_tables import version_of
+from esb.config.tables.csv_cells import Mark, cell_number
 from esb.errors import DecodeError
 from esb.features.tables.files import quote_cell, read_table, rewrite_table
 from esb.features.tables.row_uses import KEY_SEPARATOR
@@ -24,7 +26,7 @@ from esb.message.value_rules import key_of
 Cells = list[str]
 Row = tuple[int, Cells]
 """The id of a row, and its cells."""
-_CASE_COLUMNS: Final = ["name", "when", "to", "outcome", "note"]
+_WRITTEN_COLUMNS: Final = ["name", "when", "to", "outcome", "note"]
 _BOM: Final = codecs.BOM_UTF8
 
 
@@ -39,13 +41,13 @@ def key_columns(use: TableUse) -> list[str]:
         case "holidays":
             return ["days"]
         case "routing":
-            return ["key" if use.file else "name"]
+            return list(use.options.get("when", ["key" if use.file else "name"]))
 
 
 def named_columns(use: TableUse) -> list[str]:
     """The columns that a use names. The file may have them in another letter case."""
     if use.kind == "routing":
-        return list(COLUMNS)
+        return [*key_columns(use), *CASE_COLUMNS]
     return [*key_columns(use), *use.options.get("types", ()), *filter(None, [use.options.get("value")])]
 
 
@@ -57,6 +59,7 @@ class TableFile:
         self.content = content
         self.name = use.name
         self.kind = use.kind
+        self.has_conditions = "when" in use.options
         self.version = version_of(content)
         self.file = self.read(content)
         self.columns = list(self.file.columns)
@@ -91,6 +94,13 @@ class TableFile:
             gap = b"" if line.strip() else gap + line + newline
         lines = [known.get((days, remark), f"{days} {remark}".strip().encode()) for _, (days, remark) in rows]
         return (_BOM if self.content.startswith(_BOM) else b"") + b"".join(line + newline for line in lines if line)
+
+    @property
+    def decimal_mark(self) -> Mark:
+        return self.file.decimal_mark or ("." if self.file.is_workbook else "")
+
+    def parse_number(self, text: str) -> Decimal | None:
+        return cell_number(text, self.decimal_mark, self.file.delimiter)
 
     def key_of(self, cells: Cells) -> tuple[str, ...]:
         return tuple([cells[at].strip() for at in self.key])
@@ -134,7 +144,7 @@ class Table(TableFile):
         """Also gives the rows of a table that has no file."""
         use = self.use
         if not use.file:
-            return self._as_file([_CASE_COLUMNS, *map(_case_cells, self.config.routes[str(use.place[1])].cases)])
+            return self._as_file([_WRITTEN_COLUMNS, *map(_case_cells, self.config.routes[str(use.place[1])].cases)])
         if use.options.get("sql") and use.place[1] not in self.config.lookups:
             return self._as_file([key_columns(use)])
         return super().read(content)
@@ -143,8 +153,11 @@ class Table(TableFile):
         """The columns as one use spells them."""
         return self.columns if use is self.uses[0] else spell_columns(self.columns, named_columns(use))
 
-    def use_key(self, use: TableUse, cells: Cells) -> str:
+    def use_key(self, use: TableUse, id: int, cells: Cells) -> str:
         """The key under which the uses of a row are counted."""
+        if use.kind == "routing" and "when" in use.options:
+            is_running = id <= len(self.rows) and self.key_of(self.rows[id - 1][1]) == self.key_of(cells)
+            return self.config.routes[str(use.place[1])].cases[id - 1].name if is_running else ""
         row = {name: cell.strip() for name, cell in zip(self.columns_of(use), cells, strict=True)}
         if use.kind == "routing":
             return row.get("name") or row.get("key", "")

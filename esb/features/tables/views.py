@@ -21,12 +21,22 @@ from esb.config.sections.csv_file import LOOKUPS_FOLDER, CsvFile
 from esb.features.tables import history, rights
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.cell_checks import describe_columns
+from esb.features.tables.conditions import find_matching_rows, warn_of_unreachable
 from esb.features.tables.deployments import read_undecided
 from esb.features.tables.differences import changed_cells
 from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows
 from esb.features.tables.files import WORKBOOK_SUFFIX, refusing_as_decode_error, sheet_name
-from esb.features.tables.requests import DownloadRequest, HistoryRequest, RowsRequest, UseRequest
-from esb.features.tables.responses import Download, RowJson, Rows, TableChangeJson, TableHistory, TableJson, TableList
+from esb.features.tables.requests import DownloadRequest, HistoryRequest, MatchRequest, RowsRequest, UseRequest
+from esb.features.tables.responses import (
+    Download,
+    MatchingRows,
+    RowJson,
+    Rows,
+    TableChangeJson,
+    TableHistory,
+    TableJson,
+    TableList,
+)
 from esb.features.tables.row_uses import UseRecorder
 from esb.features.tables.table import Table
 from esb.message.csv_formulas import write_list
@@ -94,7 +104,7 @@ async def list_tables(control: ControlBus, request: OnBehalf) -> TableList:
 
 
 async def _open_rows(
-    control: ControlBus, request: RowsRequest | DownloadRequest
+    control: ControlBus, request: RowsRequest | MatchRequest | DownloadRequest
 ) -> tuple[Table, Draft | None, DraftRows]:
     if request.get("draft"):
         table, draft = await open_draft(control, request, request["draft"])
@@ -137,7 +147,15 @@ async def show_rows(control: ControlBus, request: RowsRequest) -> Rows:
         "found": len(found),
         "offset": offset,
         "errors": content.errors,
+        "warnings": await asyncio.to_thread(warn_of_unreachable, table, content.rows),
     }
+
+
+async def match_rows(control: ControlBus, request: MatchRequest) -> MatchingRows:
+    """Nothing is changed, and no use is counted."""
+    table, _, content = await _open_rows(control, request)
+    zone = control.require_bus().services.zone
+    return {"rows": await asyncio.to_thread(find_matching_rows, table, content.rows, request["values"], zone)}
 
 
 def _select_rows(content: DraftRows, searched: Table | DraftRows, request: RowsRequest) -> Sequence[int]:
@@ -153,7 +171,7 @@ def _select_rows(content: DraftRows, searched: Table | DraftRows, request: RowsR
 
 async def _add_uses(control: ControlBus, table: Table, rows: Sequence[RowJson]) -> None:
     for use in table.uses if table.kind != "holidays" else ():
-        keys = [table.use_key(use, row["cells"]) for row in rows]
+        keys = [table.use_key(use, row["id"], row["cells"]) for row in rows]
         request: UseRequest = {"table": f"{use.place[0]}.{use.place[1]}", "keys": keys}
         others = await Members(control).ask(find_endpoint("POST", "/tables/uses"), request)
         for response in (await count_uses(control, request), *others.answers.values()):

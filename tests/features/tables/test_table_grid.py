@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from playwright.async_api import Browser, Page, expect
+from support import table_depots
 from support.page_bus import PageBus, check_accessibility, open_page_bus, open_tab, take_screenshots
 from support.page_steps import press, sign_in
 from support.table_shop import FILES, PARTNERS, shop_config
@@ -152,3 +153,53 @@ async def test_typing_after_add_this_row_fills_its_first_empty_cell(browser: Bro
         await tab.goto("/ui/tables/plants.csv")
         await press(tab, "Add this row", "Fill in the new row")
         await expect(tab.get_by_label("plant, row 4")).to_be_focused()
+
+
+async def apply_draft(tab: Page) -> None:
+    await tab.get_by_label("Reason").fill("depots")
+    await press(tab, "Apply", "applied")
+
+
+async def test_a_depot_is_added_and_an_area_is_moved_tried_and_undone(browser: Browser, tmp_path: Path) -> None:
+    config = table_depots.CONFIG.replace("[defaults]", 'hide = ["zip"]\n[defaults]')
+    async with (
+        open_page_bus(tmp_path, config, {"lookups/depots.csv": table_depots.DEPOTS}) as bus,
+        open_tab(browser, bus.url) as tab,
+    ):
+        await bus.harness.send("orders", '{"country": "FR", "zip": 69001}')
+        await bus.harness.settled()
+        (missing,) = (await (await bus.client.get("/tables/missing?table=depots.csv", headers=bearer("ada"))).json())[
+            "missing"
+        ]
+        assert missing["cells"] == {"country": "FR", "kg": "(empty)"}
+        await sign_in(tab, f"/ui/messages/{missing['examples'][0]['id']}", "ada")
+        await take_screenshots(tab, "depots-parked")
+        await press(tab, "Correct")
+        await expect(tab.get_by_label("postcode, row 3")).to_have_accessible_description(re.compile("cannot be shown"))
+        await take_screenshots(tab, "depots-new-row")
+        await tab.keyboard.type("69000-69999")
+        await tab.get_by_label("Choose to").focus()
+        await tab.get_by_label("Choose to").select_option("lyon")
+        await keys(tab, "Control+s")
+        await apply_draft(tab)
+        await expect(tab.locator("#notice")).to_contain_text("1 message that lacked a row was released")
+
+        await tab.goto("/ui/tables/depots.csv/edit")
+        for name, value in {"country": "DE", "postcode": "01067", "kg": "31"}.items():
+            await tab.locator("#match").get_by_label(name).fill(value)
+        await expect(tab.locator("#match")).to_contain_text("Row 1 wins: to “leipzig”")
+        await tab.get_by_label("postcode, row 1").fill("04000-09999")
+        await expect(tab.locator("#match")).to_contain_text("Row 2 wins: to “hamburg”")
+        await keys(tab, "Control+ArrowDown")
+        await expect(tab.get_by_label("country, row 2")).to_have_accessible_description(re.compile("row 1 matches"))
+        await expect(tab.locator("#match")).to_contain_text("Row 1 wins: to “hamburg”")
+        await check_accessibility(tab)
+        await take_screenshots(tab, "depots-grid")
+        await keys(tab, "Control+s")
+        await expect(tab.locator("#changes")).to_contain_text("moved")
+        await take_screenshots(tab, "depots-review")
+        await apply_draft(tab)
+        await tab.goto("/ui/tables/depots.csv/history")
+        await tab.get_by_role("button", name="Undo…").first.click()
+        await apply_draft(tab)
+    assert (tmp_path / "lookups/depots.csv").read_text() == table_depots.DEPOTS + "FR,69000-69999,(empty),lyon,\n"

@@ -39,6 +39,8 @@ class Grid {
     this.below = this.isFiltered ? undefined : rows[this.size];
     this.unseen = found.total - this.rows.length;
     this.body.append(...this.rows.map((row) => row.line));
+    const form = document.getElementById("match");
+    this.match = form && new MatchForm(form, this);
     this.listen();
     this.show();
     const wanted = this.rows.find((row) => location.hash === `#row-${row.number}`);
@@ -110,11 +112,24 @@ class Grid {
     const elsewhere = document.getElementById("elsewhere");
     elsewhere.hidden = !unplaced.size;
     fillList(elsewhere.querySelector("ul"), [...unplaced].map(({ number, column, text }) => (number ? `Row ${number}${column && `, ${column}`}: ${text}` : text)));
+    this.showWarningsElsewhere();
     this.showSaving();
     this.showFailure();
+    this.match?.refresh();
+  }
+
+  showWarningsElsewhere() {
+    const shown = new Set(this.rows.map((row) => row.id));
+    const others = this.draft.warnings.filter((warning) => !shown.has(warning.row));
+    const box = document.getElementById("warnings");
+    box.hidden = !others.length;
+    fillList(box.querySelector("ul"), others.map(({ number, text }) => `Row ${number}: ${text}`));
   }
 
   showRow(row, errors) {
+    const warning = this.draft.warnings.find((item) => item.row === row.id);
+    row.line.classList.toggle("unreachable", Boolean(warning));
+    row.line.classList.toggle("winner", Boolean(this.match?.winners.includes(row.id)));
     row.line.firstChild.textContent = row.number?.toLocaleString("en") ?? "new";
     row.fields.forEach((field, at) => {
       const { name } = this.columns[at];
@@ -123,7 +138,7 @@ class Grid {
       field.ariaInvalid = errors.has(name);
       field.title = isChanged && !row.is_new ? `Before: ${row.original[at]}` : "";
       field.closest("td").classList.toggle("changed", row.is_new || isChanged);
-      field.parentElement.lastChild.textContent = errors.get(name) ?? "";
+      field.parentElement.lastChild.textContent = errors.get(name) ?? (warning?.column === name ? warning.text : "");
     });
   }
 

@@ -13,7 +13,7 @@ class Draft {
   }
 
   adopt(found) {
-    Object.assign(this, { stored: found.draft, version: found.table.version, errors: found.errors });
+    Object.assign(this, { stored: found.draft, version: found.table.version, errors: found.errors, warnings: found.warnings });
   }
 
   add(edit) {
@@ -25,9 +25,9 @@ class Draft {
     this.timer = setTimeout(() => this.save(), SAVE_AFTER_MS);
   }
 
-  async request(query, body) {
+  async request(query, body, page = "cells") {
     const options = { method: body ? "POST" : "GET", body, redirect: "manual", cache: "no-store" };
-    const response = await fetch(`${this.address}/cells?${query}`, options).catch(() => null);
+    const response = await fetch(`${this.address}/${page}?${query}`, options).catch(() => null);
     if (!response) throw { status: 503, title: "the bus does not answer" };
     const result = await response.json().catch(() => null);
     if (response.ok && result) return result;
@@ -75,7 +75,7 @@ class Draft {
       if (op === "insert") row.id = edited.inserted.shift();
       row.saved = { ...row.saved, ...cells };
     }
-    Object.assign(this, { stored: edited.draft, errors: edited.errors, sending: 0 });
+    Object.assign(this, { stored: edited.draft, errors: edited.errors, warnings: edited.warnings, sending: 0 });
   }
 
   // Throws with the `fresh` rows when the draft or the table is no longer the one that the grid shows.

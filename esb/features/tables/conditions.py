@@ -1,0 +1,144 @@
+"""The condition columns of routing and decision tables: rows that win or never match, and the cells of a new row."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import tzinfo
+from decimal import Decimal
+from functools import cache, partial
+from itertools import islice
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from esb.admin.request_parsing import BadRequest
+from esb.config.sections.decisions import MAX_COMPARED_ROWS, describe_unreachable
+from esb.config.sections.table_uses import TableUse
+from esb.config.tables.condition_parser import parse_condition, write_condition
+from esb.config.tables.decision import Decision, Rule, normalize
+from esb.config.tables.rule_checks import find_unreachable
+from esb.config.tables.rule_finder import Column, RuleFinder
+from esb.engine.routing.table_rules import find_needed_columns
+from esb.errors import ExpressionError, MessageError
+from esb.features.tables.number_marks import write_number
+from esb.features.tables.responses import CellProblem, MatchingRow
+from esb.features.tables.table import Row, Table, is_blank
+from esb.message.config_format import ConfigFormat
+from esb.message.guesses import without_guesses
+from esb.message.readings import read_day
+
+MAX_NAMED_ROWS: Final = 1000
+UNKNOWN_CELL: Final = "<fill in>"
+"""Stands in a new row for a value that cannot be shown. It is an error, whereas an empty cell would match any value."""
+_PADDED: Final = re.compile(r"\+|-?0\d")
+
+
+def _read_rules(table: Table, use: TableUse, rows: Sequence[Row]) -> Iterator[Rule]:
+    """A draft has no lines, so the numbers stand for them. Leaves out blank rows, and those with a wrong condition."""
+    places = [table.columns_of(use).index(name) for name in use.options["when"]]
+    parse = cache(partial(parse_condition, parse_number=table.parse_number))
+    for number, (_, cells) in enumerate(rows, 1):
+        if not is_blank(cells):
+            with suppress(ValueError):
+                conditions = tuple(parse(cells[at]) for at in places)
+                yield Rule(conditions, {}, line=number, number=number)
+
+
+def _running_decision(table: Table, use: TableUse) -> Decision | None:
+    name = str(use.place[1])
+    if use.kind == "routing":
+        return table.config.routes[name].decision
+    return table.config.decisions[name] if use.kind == "decision" else None
+
+
+def _find_unreachable(table: Table, use: TableUse, rows: Sequence[Row]) -> dict[int, int]:
+    """For the number of each row that never matches, the number of the row that wins."""
+    running = _running_decision(table, use)
+    if running is None or running.match != "first" or len(rows) > MAX_COMPARED_ROWS:
+        return {}
+    rules = list(_read_rules(table, use, rows))
+    return {rule.number: above.number for rule, above in islice(find_unreachable(rules), MAX_NAMED_ROWS)}
+
+
+def warn_of_unreachable(table: Table, rows: Sequence[Row]) -> list[CellProblem]:
+    """The first rows that no use of the table can reach. Blocks."""
+    first, *others = [_find_unreachable(table, use, rows) for use in table.uses]
+    return [
+        {
+            "table": table.name,
+            "row": rows[number - 1][0],
+            "number": number,
+            "column": table.columns[min(table.key)],
+            "text": describe_unreachable(above),
+        }
+        for number, above in first.items()
+        if all(number in other for other in others)
+    ]
+
+
+def find_matching_rows(table: Table, rows: Sequence[Row], typed: Mapping[str, str], zone: tzinfo) -> list[MatchingRow]:
+    """The row that wins for these values, or all that match if the table takes all. Blocks. Raises BadRequest."""
+    running = _running_decision(table, table.use)
+    if running is None:
+        raise BadRequest(f"{table.name} has no conditions")
+    unknown = typed.keys() - running.when.keys()
+    if unknown:
+        raise BadRequest(f"there is no condition {min(unknown)!r:.40}; the conditions are {', '.join(running.when)}")
+    rules = tuple(_read_rules(table, table.use, rows))
+    readable = {rule.number for rule in rules}
+    for number, (_, cells) in enumerate(rows, 1):
+        if number not in readable and not is_blank(cells):
+            raise BadRequest(f"correct the conditions of row {number} first")
+    decision = replace(running, rules=rules)
+    finder = RuleFinder(decision, ConfigFormat(table.config.format), zone)
+    values = [_read_typed(table, running, name, typed.get(name, "").strip()) for name in running.when]
+    if table.kind == "routing" and table.config.routes[running.name].missing is not None:
+        _require_values(decision, values)
+    limit = 1 if running.match == "first" else MAX_NAMED_ROWS
+    try:
+        found = without_guesses(lambda: list(islice(finder.matching_rules(values), limit)))
+    except (MessageError, ExpressionError) as error:
+        raise BadRequest(f"a message with these values would be held: {error}") from None
+    return [_describe_match(table, rule.number, rows[rule.number - 1]) for rule in found]
+
+
+def _require_values(decision: Decision, values: Sequence[Decimal | str]) -> None:
+    for at in find_needed_columns(decision):
+        if values[at] == "":
+            raise BadRequest(f"type a value for {list(decision.when)[at]}; without one, this route may choose no row")
+
+
+def _read_typed(table: Table, decision: Decision, column: str, text: str) -> Decimal | str:
+    """A person types a number as the cells have it. A code such as 01067 stays a text."""
+    is_code = column in decision.text_columns or _PADDED.match(text)
+    number = None if is_code else table.parse_number(text)
+    return text if number is None else number
+
+
+def _describe_match(table: Table, number: int, row: Row) -> MatchingRow:
+    id, cells = row
+    results = {table.columns[at]: cell for at, cell in enumerate(cells) if cell.strip() and at not in table.key}
+    return {"id": id, "number": number, "results": results}
+
+
+def _as_compared(table: Table, column: str, value: Any, zone: tzinfo) -> Any:
+    """The day of a timestamp, or the number of a text with a decimal mark, if the column compares them so."""
+    decision = _running_decision(table, table.use)
+    if decision is None or column not in decision.when.keys() - decision.text_columns:
+        return value
+    if ConfigFormat(table.config.format).applies("decision tables"):
+        with suppress(ExpressionError):
+            if hasattr(value, "mark") or read_day(value) is not None:
+                at = list(decision.when).index(column)
+                return Column([rule.conditions[at] for rule in decision.rules], zone).read(value, "")[1]
+    return value
+
+
+def write_cell(table: Table, column: str, value: Any, zone: tzinfo) -> str:
+    """The condition that this value meets, and no other. Blocks."""
+    listed = normalize(without_guesses(_as_compared, table, column, value, zone))
+    if isinstance(listed, str):
+        return write_condition(str(listed), table.parse_number)
+    return write_number(table, Decimal(str(listed)))

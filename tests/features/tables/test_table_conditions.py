@@ -1,0 +1,118 @@
+"""Editors change a routing table with condition columns."""
+
+import json
+
+import pytest
+from support.table_bus import open_table_bus
+from support.table_depots import CONFIG, DEPOTS
+
+pytestmark = pytest.mark.slow
+TABLE = "depots.csv"
+HEAVY = {"country": "DE", "postcode": "01067", "kg": "31"}
+
+
+def open_depots(folder, text=CONFIG, rows=DEPOTS):
+    return open_table_bus(folder, text, {f"lookups/{TABLE}": rows.encode()})
+
+
+async def edit(tables, *edits):
+    return await tables.post("/edit", table=TABLE, edits=edits)
+
+
+async def winners(tables, values, **more):
+    return [row["number"] for row in (await tables.post("/match", table=TABLE, values=values, **more))["rows"]]
+
+
+def sent(tables, target):
+    return sorted(json.loads(body)["no"] for body in tables.harness.targets[target].bodies)
+
+
+async def test_a_moved_row_is_reviewed_keeps_its_count_and_is_undone(tmp_path):
+    async with open_depots(tmp_path) as tables:
+        await tables.order(1, country="DE", zip="01067", kg=31)
+        moved = await edit(tables, {"op": "move", "row": 1})
+        (warning,) = moved["warnings"]
+        assert (warning["row"], warning["number"]) == (1, 2)
+        assert await winners(tables, HEAVY | {"kg": "30"}) == [2]
+        assert await winners(tables, HEAVY | {"kg": "30"}, draft=moved["draft"]["id"]) == [1]
+        review = await tables.get("/review", draft=moved["draft"]["id"])
+        assert [item["kind"] for item in review["changes"]] == ["moved"]
+        assert "hamburg" in review["effects"][0]["text"]
+        assert review["warnings"][0]["text"].startswith(warning["text"])
+        applied = await tables.act("/apply", moved["draft"])
+        assert [row["used"] for row in (await tables.get("/rows", table=TABLE))["rows"]] == [0, 1]
+        await tables.order(2, country="DE", zip="01067", kg=31)
+        undoing = await tables.post("/undo", table=TABLE, change=applied["change"])
+        undone = await tables.act("/apply", undoing["draft"])
+        assert (tmp_path / "lookups" / TABLE).read_text() == DEPOTS
+        preview = await tables.get("/process-again", table=TABLE, change=undone["change"])
+        assert "leipzig" in json.dumps(preview)
+
+
+async def test_cells_are_checked_and_a_wrong_condition_has_no_winner(tmp_path):
+    async with open_depots(tmp_path) as tables:
+        edited = await edit(tables, {"op": "set", "row": 1, "cells": {"kg": "=> 3", "to": "lepzig"}})
+        errors = {item["column"]: item["text"] for item in edited["errors"]}
+        assert "not a condition" in errors["kg"]
+        assert "leipzig" in errors["to"]
+        refusal = await tables.post("/match", status=400, table=TABLE, values=HEAVY, draft=edited["draft"]["id"])
+        assert "row 1" in refusal["title"]
+        await tables.post("/match", status=400, table=TABLE, values={"weight": "1"})
+        await tables.post("/match", status=400, table=TABLE, values=HEAVY | {"kg": "heavy"})
+        await tables.post("/match", "nils", 403, table=TABLE, values=HEAVY)
+        assert await winners(tables, {}) == []
+        workbook = await tables.get("/download", table=TABLE, format="xlsx")
+        uploaded = await tables.post("/edit", table=TABLE, upload=workbook["content"])
+        assert not any(uploaded["draft"]["counts"].values())
+
+
+@pytest.mark.parametrize("mark", [".", ","])
+async def test_an_offered_row_matches_its_message_and_no_other_value(tmp_path, mark):
+    values = ["> 5", "A|B", "*", "! C", "D, E", "10-20", "30..40", "(empty)", "=1", "007", "1,5", 2.125, True, None]
+    text = CONFIG.replace("otherwise", f'decimal = "{mark}"\notherwise')
+    async with open_depots(tmp_path, text) as tables:
+        for number, value in enumerate(values):
+            await tables.order(number, country=value, zip="01067", kg=0.5)
+        missing = (await tables.get("/missing", table=TABLE))["missing"]
+        edited = await edit(tables, *({"op": "put", "cells": row["cells"] | {"to": "lyon"}} for row in missing))
+        assert edited["errors"] == edited["warnings"] == []
+        await tables.act("/apply", edited["draft"])
+        for value in (7, "A", "D", 15, 35):
+            await tables.order(99, country=value, zip="01067", kg=0.5)
+        assert sent(tables, "lyon") == list(range(len(values)))
+
+
+async def test_a_decision_table_shows_its_winner_and_the_rows_that_never_match(tmp_path):
+    async with open_table_bus(tmp_path) as tables:
+        found = await tables.post("/match", table="terms.csv", values={"total": "99.5"})
+        assert found["rows"] == [{"id": 2, "number": 2, "results": {"days": "10"}}]
+        edited = await tables.post("/edit", table="terms.csv", edits=[{"op": "move", "row": 1}])
+        assert [item["number"] for item in edited["warnings"]] == [2]
+        await tables.post("/match", status=400, table="plants.csv", values={})
+
+
+async def test_a_blank_row_of_a_draft_gives_no_row_a_second_number(tmp_path):
+    async with open_depots(tmp_path) as tables:
+        edited = await edit(tables, {"op": "move", "row": 1}, {"op": "insert", "before": 2})
+        (warning,) = (await tables.get("/review", draft=edited["draft"]["id"]))["warnings"]
+        assert warning["number"] == 3
+        assert "row 2 matches" in warning["text"]
+
+
+async def test_an_offered_row_has_the_day_and_the_number_that_the_table_compares(tmp_path):
+    text = CONFIG.replace('{ read = "json" }', '{ read = "csv", delimiter = ";", decimal = "," }')
+    text = text.replace("body.", "body.rows[0].").replace("postcode", "day")
+    async with open_depots(tmp_path, text, "country,day,kg,to\nDE,<= 2027-01-15,> 30,leipzig\n") as tables:
+        await tables.harness.send("orders", "country;zip;kg\nFR;2027-01-16T10:00:00Z;1.250,5\n")
+        await tables.harness.settled()
+        (missing,) = (await tables.get("/missing", table=TABLE))["missing"]
+        await tables.change(TABLE, **missing["cells"], to="lyon")
+        await tables.harness.settled()
+        assert len(tables.harness.targets["lyon"].bodies) == 1
+        assert missing["cells"] == {"country": "FR", "day": "2027-01-16", "kg": "1250.5"}
+
+
+async def test_no_winner_is_named_where_the_route_would_hold_a_message_without_a_value(tmp_path):
+    async with open_depots(tmp_path, CONFIG.replace("[route.orders]", '[route.orders]\nmissing = "park"')) as tables:
+        refusal = await tables.post("/match", status=400, table=TABLE, values=HEAVY | {"kg": ""})
+        assert "type a value for kg" in refusal["title"]
