@@ -39,6 +39,7 @@ _COMPARED: Final = frozenset(
     (
         "do",
         "cases",
+        "decision",
         "to",
         "match",
         "once",

@@ -158,7 +158,7 @@ class _RowCheck:
             yield "drop", "a row either has a target or drops the message; empty one of the two cells"
         elif not names and not row.get("drop"):
             yield ("to", "choose a target") if "to" in row else ("drop", "write why the message is dropped")
-        if "when" in self._use.options and not row.get("name"):
+        if "on" not in self._use.options and not row.get("name"):
             return
         column = "name" if row.get("name") else "key"
         if (first := self._seen.setdefault(row[column], number)) != number:

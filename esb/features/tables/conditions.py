@@ -30,6 +30,7 @@ from esb.message.guesses import without_guesses
 from esb.message.readings import read_day
 
 MAX_NAMED_ROWS: Final = 1000
+MAX_DIGITS: Final = 100
 UNKNOWN_CELL: Final = "<fill in>"
 """Stands in a new row for a value that cannot be shown. It is an error, whereas an empty cell would match any value."""
 _PADDED: Final = re.compile(r"\+|-?0\d")
@@ -141,4 +142,5 @@ def write_cell(table: Table, column: str, value: Any, zone: tzinfo) -> str:
     listed = normalize(without_guesses(_as_compared, table, column, value, zone))
     if isinstance(listed, str):
         return write_condition(str(listed), table.parse_number)
-    return write_number(table, Decimal(str(listed)))
+    number = Decimal(str(listed))
+    return write_number(table, number) if abs(number.adjusted()) < MAX_DIGITS else UNKNOWN_CELL

@@ -32,7 +32,7 @@ def changed_cells(columns: Sequence[str], old: Cells, new: Cells) -> dict[str, s
     return {name: was for name, was, now in zip(columns, old, new, strict=True) if was != now}
 
 
-def _find_moved(old: Sequence[Row], new: Sequence[Row]) -> set[int]:
+def find_moved(old: Sequence[Row], new: Sequence[Row]) -> set[int]:
     """The ids of the fewest rows whose moves explain the new order: those outside a longest increasing sequence."""
     places = {id: at for at, (id, _) in enumerate(old)}
     ends: list[int] = []
@@ -53,7 +53,7 @@ def compare_rows(table: TableFile, old: Sequence[Row], new: Sequence[Row]) -> li
     def change(number: int, id: int, cells: Cells) -> RowChange:
         return {"kind": "added", "row": id, "number": number, "key": table.label(cells), "cells": cells, "before": {}}
 
-    left, moved = dict(old), _find_moved(old, new)
+    left, moved = dict(old), find_moved(old, new)
     changes: list[RowChange] = []
     for number, (id, cells) in enumerate(new, 1):
         if is_blank(cells):
@@ -83,7 +83,7 @@ def merge_rows(
     theirs = dict(align_rows(table, [*base, *added], other, max([0, *old, *dict(draft)]) + 1))
     merged: list[Cells] = []
     clashes: list[Clash] = []
-    for id in _merge_order(mine, theirs, _find_moved(base, draft)):
+    for id in merge_order(mine, theirs, find_moved(base, draft)):
         was, own, their = old.get(id), mine.get(id), theirs.get(id)
         if own == their or was in (own, their):
             cells = their if own == was else own
@@ -102,7 +102,7 @@ def merge_rows(
     return merged, clashes
 
 
-def _merge_order(mine: Mapping[int, Cells], theirs: Mapping[int, Cells], moved: set[int]) -> Iterator[int]:
+def merge_order(mine: Mapping[int, Cells], theirs: Mapping[int, Cells], moved: set[int]) -> Iterator[int]:
     """The other side's order. A row that the draft has added or moved follows the same row as in the draft."""
     following, anchor = defaultdict[int, list[int]](list), 0
     for id in mine:

@@ -25,12 +25,12 @@ from esb.features.tables.cell_checks import check_cells
 from esb.features.tables.changes import TableConflict
 from esb.features.tables.conditions import warn_of_unreachable
 from esb.features.tables.conflicts import read_version
-from esb.features.tables.differences import align_rows, compare_rows, count_changes, merge_rows
+from esb.features.tables.differences import align_rows, compare_rows, count_changes, find_moved, merge_order, merge_rows
 from esb.features.tables.draft import Draft, DraftRows, draft_json, open_draft, read_drafts, read_rows, save_draft
 from esb.features.tables.number_marks import with_marks_of_table
 from esb.features.tables.open_edits import read_disk
 from esb.features.tables.requests import EditRequest, MergeRequest, UndoRequest
-from esb.features.tables.responses import Edited
+from esb.features.tables.responses import Edited, RowChange
 from esb.features.tables.rights import open_table, require_editor
 from esb.features.tables.table import Cells, Row, Table
 from esb.features.tables.uploads import MAX_ROWS, open_upload, rows_of_upload, version_of_upload
@@ -287,6 +287,9 @@ async def undo_change(control: ControlBus, request: UndoRequest) -> Edited:
         content = await asyncio.to_thread(
             lambda: based_on(table, read_version(table, after), read_version(table, before))
         )
+        if table.has_conditions:
+            recorded = await _read_recorded(control, table, request["change"])
+            content = await asyncio.to_thread(_pair_changed, content, recorded)
         if request.get("key") or request.get("column"):
             content = await asyncio.to_thread(_only_part, table, content, request.get("key"), request.get("column"))
         try:
@@ -296,6 +299,26 @@ async def undo_change(control: ControlBus, request: UndoRequest) -> Edited:
         return await save_rows(control, request, table, draft, content)
 
 
+async def _read_recorded(control: ControlBus, table: Table, change: str) -> list[RowChange]:
+    past = await control.query(history.read_changes, table.name, history.MAX_CONTENTS)
+    summaries = [msgspec.json.decode(item.summary) for item in past if item.id == change]
+    return [row for _, columns, rows in summaries if columns == table.columns for row in rows]
+
+
+def _pair_changed(content: DraftRows, recorded: Sequence[RowChange]) -> DraftRows:
+    """Gives a row whose condition was changed one id on both sides. By their keys they would be two rows."""
+    present = dict(content.rows)
+    removed = {tuple(cells): id for id, cells in content.base if id not in present}
+    ids = {}
+    for item in recorded:
+        cells = tuple(item["cells"])
+        if item["kind"] == "changed" and cells in removed:
+            former = tuple(map(item["before"].get, content.columns, cells))
+            ids[former] = removed.pop(cells)
+    rows = [(ids.pop(tuple(cells), id) if id > len(content.base) else id, cells) for id, cells in content.rows]
+    return replace(content, rows=rows)
+
+
 def _only_part(table: Table, content: DraftRows, key: str | None, column: str | None) -> DraftRows:
     """Keeps the changes of the row with this key and of this column; each may be left open. Raises BadRequest."""
     base = dict(content.base)
@@ -303,17 +326,16 @@ def _only_part(table: Table, content: DraftRows, key: str | None, column: str | 
     for id, cells in content.base:
         labels.setdefault(id, set()).add(table.label(cells))
     chosen = {id for id, names in labels.items() if not key or key in names}
+    former = dict(content.rows)
+    moved = set() if column else chosen & find_moved(content.base, content.rows)
     rows: list[Row] = []
-    for id, cells in content.rows:
-        if id in base:
-            pairs = zip(table.columns, cells, base[id], strict=True)
+    for id in merge_order(former, base, moved):
+        if id in base and id in former:
+            pairs = zip(table.columns, former[id], base[id], strict=True)
             rows.append((id, [old if id in chosen and column in (None, "", name) else now for name, old, now in pairs]))
-        elif id in chosen and not column:
-            rows.append((id, cells))
-    present = dict(content.rows)
-    for at, row in enumerate(content.base):
-        if row[0] not in present and (column or row[0] not in chosen):
-            rows.insert(at, row)
+        else:
+            side = former if id in chosen and not column else base
+            rows += [(id, side[id])] if id in side else []
     if all(item["kind"] == "moved" for item in compare_rows(table, content.base, rows)):
         raise BadRequest("that change has no such row or cell")
     return replace(content, rows=rows)

@@ -63,15 +63,13 @@ def print_tables(response: TableList) -> None:
             print_line(f"! {item['file']} lacks applied changes: esb tables export", err=True)
 
 
-def _format_row(number: int, id: int) -> int | str:
+def _format_row(number: int, id: int) -> str:
     """`--row` takes the id, which a row keeps when a draft moves it."""
-    return number if number == id else f"{number} (--row {id})"
+    return str(number) if number == id else f"{number} (--row {id})"
 
 
 def print_rows(response: Rows) -> None:
-    rows = [
-        [_format_row(row["number"], row["id"]), *row["cells"], row["used"], row["last"]] for row in response["rows"]
-    ]
+    rows = [[row["id"], *row["cells"], row["used"], row["last"]] for row in response["rows"]]
     print_table(rows, ["row", *(column["name"] for column in response["columns"]), "used", "last"])
     if (end := response["offset"] + len(rows)) < response["found"]:
         print_line(f"and {counted(response['found'] - end, 'more row', 'more rows')}: --offset {end}", err=True)

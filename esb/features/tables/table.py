@@ -41,7 +41,7 @@ def key_columns(use: TableUse) -> list[str]:
         case "holidays":
             return ["days"]
         case "routing":
-            return list(use.options.get("when", ["key" if use.file else "name"]))
+            return list(use.options.get("when") or ["key" if use.file else "name"])
 
 
 def named_columns(use: TableUse) -> list[str]:
@@ -59,7 +59,7 @@ class TableFile:
         self.content = content
         self.name = use.name
         self.kind = use.kind
-        self.has_conditions = "when" in use.options
+        self.has_conditions = bool(use.options.get("when"))
         self.version = version_of(content)
         self.file = self.read(content)
         self.columns = list(self.file.columns)
@@ -155,7 +155,7 @@ class Table(TableFile):
 
     def use_key(self, use: TableUse, id: int, cells: Cells) -> str:
         """The key under which the uses of a row are counted."""
-        if use.kind == "routing" and "when" in use.options:
+        if use.kind == "routing" and use.options.get("when"):
             is_running = id <= len(self.rows) and self.key_of(self.rows[id - 1][1]) == self.key_of(cells)
             return self.config.routes[str(use.place[1])].cases[id - 1].name if is_running else ""
         row = {name: cell.strip() for name, cell in zip(self.columns_of(use), cells, strict=True)}

@@ -5,6 +5,7 @@ import json
 import pytest
 from support.table_bus import open_table_bus
 from support.table_depots import CONFIG, DEPOTS
+from support.waiting import until
 
 pytestmark = pytest.mark.slow
 TABLE = "depots.csv"
@@ -39,14 +40,19 @@ async def test_a_moved_row_is_reviewed_keeps_its_count_and_is_undone(tmp_path):
         assert [item["kind"] for item in review["changes"]] == ["moved"]
         assert "hamburg" in review["effects"][0]["text"]
         assert review["warnings"][0]["text"].startswith(warning["text"])
+        assert "(decision)" not in str(review["summary"])
         applied = await tables.act("/apply", moved["draft"])
         assert [row["used"] for row in (await tables.get("/rows", table=TABLE))["rows"]] == [0, 1]
         await tables.order(2, country="DE", zip="01067", kg=31)
+        await tables.harness.advance(60)
         undoing = await tables.post("/undo", table=TABLE, change=applied["change"])
         undone = await tables.act("/apply", undoing["draft"])
         assert (tmp_path / "lookups" / TABLE).read_text() == DEPOTS
         preview = await tables.get("/process-again", table=TABLE, change=undone["change"])
-        assert "leipzig" in json.dumps(preview)
+        assert preview["ready"] == 1
+        basis = {name: preview[name] for name in ("last", "configuration")}
+        await tables.post("/process-again", table=TABLE, change=undone["change"], name="again", **basis)
+        await until(lambda: sent(tables, "leipzig") == [1, 2])
 
 
 async def test_cells_are_checked_and_a_wrong_condition_has_no_winner(tmp_path):
@@ -116,3 +122,17 @@ async def test_no_winner_is_named_where_the_route_would_hold_a_message_without_a
     async with open_depots(tmp_path, CONFIG.replace("[route.orders]", '[route.orders]\nmissing = "park"')) as tables:
         refusal = await tables.post("/match", status=400, table=TABLE, values=HEAVY | {"kg": ""})
         assert "type a value for kg" in refusal["title"]
+
+
+async def test_one_changed_condition_is_undone_alone_and_clashes_with_a_later_change(tmp_path):
+    async with open_depots(tmp_path) as tables:
+        cells = {"postcode": "04000-09999", "to": "lyon"}
+        edited = await edit(tables, {"op": "set", "row": 1, "cells": cells}, {"op": "move", "row": 1})
+        change = (await tables.act("/apply", edited["draft"]))["change"]
+        part = await tables.post("/undo", table=TABLE, change=change, key="DE, 04000-09999, > 30", column="postcode")
+        rows = (await tables.get("/rows", table=TABLE, draft=part["draft"]["id"]))["rows"]
+        assert [row["cells"][1::2] for row in rows] == [["", "hamburg"], ["01000-09999", "lyon"]]
+        later = await edit(tables, {"op": "set", "row": 2, "cells": {"postcode": "05000-09999"}})
+        await tables.act("/apply", later["draft"])
+        whole = await tables.post("/undo", table=TABLE, change=change)
+        assert not (await tables.get("/review", draft=whole["draft"]["id"]))["can_apply"]
