@@ -29,6 +29,13 @@ class CellForm(NamedTuple):
     def describe(self) -> str:
         return f'{self.option} = "{self.setting}"'
 
+    def describe_call(self) -> str:
+        """The expression that gives this value."""
+        if self.option == "decimal":
+            return f'decimal(x, "{self.setting}")'
+        function = "date" if ":" in self.setting else "plainDate"
+        return f'{function}(x, "{self.setting}")'
+
 
 def find_cell_form(text: str, kind: str) -> CellForm | None:
     """The only reading of a string as an `int`, a `decimal` or a `date`, with its `value`, `option` and `setting`.
@@ -44,6 +51,14 @@ def find_cell_form(text: str, kind: str) -> CellForm | None:
         return form
     whole = int(form.value)
     return form._replace(value=whole) if whole == form.value else None
+
+
+def advise_conversion(value: Any) -> str:
+    """The cure for a number or a date that a schema refuses in this spelling; else ""."""
+    if not isinstance(value, str) or cell_number(value) is not None:
+        return ""
+    form = find_cell_form(value, "decimal") or find_cell_form(value, "date")
+    return "" if form is None else f"; its form needs {form.describe_call()} before the check"
 
 
 def _find_number(text: str) -> CellForm | None:

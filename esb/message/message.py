@@ -270,6 +270,8 @@ class Message(Struct, frozen=True, kw_only=True):
             raise MessageError(text, code="M280", place=fields[0][0].text)
         for path, value in fields:
             body = TREE_RULES[self.format].with_value(body, path, partial(_constant, value))
+        if body is self.raw and self.origin is not None and self.origin.refusal is not None:
+            raise self.origin.refusal
         media_type = self.codec.media_type if self.codec is not None else self.media_type
         plain = self.plain and (plain or all(levels_of(value) for _, value in fields))
         return replace(self, body=body, changed=True, head=0, joining="", media_type=media_type, plain=plain)

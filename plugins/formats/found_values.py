@@ -5,25 +5,37 @@ Each cell is read by itself, so a stored row has the same values as in its file.
 
 from __future__ import annotations
 
-from typing import Any
+import re
+from array import array
+from collections import defaultdict
+from typing import Any, Final
 
-from esb import DecodeError, FieldType, find_cell_form, note_guess
+from esb import DecodeError, FieldType, GuessedRows, find_cell_form, note_guess
+
+_MONTH_FIRST: Final = re.compile(r"\s*(0?[1-9]|1[0-2])\.(1[3-9]|2\d|3[01])\.\d{4}")
+_EITHER_FIRST: Final = re.compile(r"\s*0?([1-9]|1[0-2])\.(?!0?\1\.)(0?[1-9]|1[0-2])\.\d{4}")
+"""A date with points that is another day if its month comes first."""
 
 
 class FoundValues:
     """Reads the cells of one file that the usual form refuses. `refusal` is the `Decoded.refusal` of the cells since
-    it was reset."""
+    it was reset. The reader sets `row` to the number of its current row."""
 
     def __init__(self, *, has_decimal: bool, has_dates: bool) -> None:
         self._is_declared = {"decimal": has_decimal, "dates": has_dates}
         self._noted: set[tuple[str, str]] = set()
+        self._orders: dict[str, DayOrder] = defaultdict(DayOrder)
+        self.row = 0
         self.refusal: DecodeError | None = None
 
     def read(self, cell: Any, kind: FieldType, column: str, line: int, problem: str) -> Any:
         """The only reading of a cell. Raises DecodeError with the `problem` that the usual form has with it."""
         form = find_cell_form(cell, kind) if isinstance(cell, str) else None
+        lacks_format = kind == "date" and isinstance(cell, str) and not self._is_declared["dates"]
+        if lacks_format:
+            self._orders[column].add(column, cell, self.row)
         if form is None:
-            if kind == "date" and isinstance(cell, str) and not self._is_declared["dates"]:
+            if lacks_format:
                 problem += f"; name its format, such as {_suggest_dates(cell)}"
             raise type_error(column, line, problem)
         option = form.describe()
@@ -39,7 +51,28 @@ class FoundValues:
         return form.value
 
 
+class DayOrder:
+    """Doubts the rows with `01.02.2027` in a column that also has `01.15.2027`."""
+
+    def __init__(self) -> None:
+        self._has_month_first = False
+        self._rows = array("I")
+
+    def add(self, column: str, cell: str, row: int) -> None:
+        if _EITHER_FIRST.match(cell):
+            self._rows.append(row)
+        elif _MONTH_FIRST.match(cell):
+            self._has_month_first = True
+        if self._has_month_first and self._rows:
+            rows = GuessedRows(tuple(self._rows), cure=("dates", "%m.%d.%Y"), is_misread=True, is_always_problem=True)
+            meaning = f"{column} has a date that begins with its month, but others are read with the day first"
+            note_guess(meaning, 'write dates = "%m.%d.%Y" in the read', is_notice=True, rows=rows)
+            del self._rows[:]
+
+
 def _suggest_dates(cell: str) -> str:
+    if _MONTH_FIRST.match(cell):
+        return 'dates = "%m.%d.%Y"'
     return 'dates = "%d/%m/%Y" or "%m/%d/%Y"' if "/" in cell else 'dates = "%d.%m.%Y"'
 
 

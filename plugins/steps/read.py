@@ -131,10 +131,7 @@ def _typed_value(mark_of_codec: str, value: Any, kind: FieldType, dates: Sequenc
 
 def _advise_function(text: str, kind: FieldType) -> str:
     form = find_cell_form(text, kind)
-    if form is None:
-        return ""
-    function = "decimal" if kind != "date" else "date" if ":" in text else "plainDate"
-    return f'; remove its type, and convert it with {function}(x, "{form.setting}")'
+    return "" if form is None else f"; remove its type, and convert it with {form.describe_call()}"
 
 
 def _path_in_tree(path: str, rules: TreeRules, key: str = "types") -> str:

@@ -45,7 +45,8 @@ CAUSES = {
     "a delivery is sent after": ["its sender's expiration"],
     "a replay, or": ["its sender's expiration"],
     "a column with `decimal": ["the wrong decimal mark"],
-    "a typed column": ["a point before three digits"],
+    "a typed column": ["a date that begins with its month"],
+    "the typed columns": ["a point before three digits"],
     "a typed cell": ["its only reading"],
     "a file overwrites": ["the values of a newer file"],
     "CSV without `formula`": ["run as a formula"],
@@ -101,6 +102,7 @@ CAUSES = {
         "a row that is too long",
         "the wrong decimal mark",
         "a point before three digits",
+        "a date that begins with its month",
     ],
 }
 """The beginning of each row of the page, with words from the meanings of its notices."""

@@ -100,7 +100,7 @@ def _advise_form(value: Any, kind: str) -> str:
         return ""
     if kind == "date":
         return f'; its form needs format = "{form.setting}" in the contract'
-    return f'; its form needs {form.describe()} in the read of a table, or decimal(x, "{form.setting}")'
+    return f"; its form needs {form.describe()} in the read of a table, or {form.describe_call()}"
 
 
 def _is_allowed(value: Any, allowed: frozenset[Any]) -> bool:

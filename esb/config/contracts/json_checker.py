@@ -20,6 +20,7 @@ from esb.config.contracts.proto import ProtoSchema
 from esb.config.contracts.schema_files import BASE_URI, SchemaFolder, read_json
 from esb.config.contracts.sensitive_fields import sensitive_properties
 from esb.errors import MessageError, OptionError, Problem
+from esb.expressions.cell_forms import advise_conversion
 from esb.expressions.file_numbers import Mark, cell_number
 from esb.message.message import Message
 from esb.message.shapes.json_shapes import FOLDER_URI, json_shape
@@ -171,4 +172,6 @@ def _problem(error: Any, hidden_fields: frozenset[str]) -> Problem:
     message = one_line(error.message.replace(f"{_MASKED_VALUE} ", "", 1), 200)
     if isinstance(error.instance, (dict, list)) or not hidden_fields.isdisjoint(map(str, path)):
         return Problem("M231", message, place=place)
+    if kind in ("type", "format"):
+        message += advise_conversion(error.instance)
     return Problem("M231", f"{message}; it is {shown(error.instance, place)}", place=place)

@@ -16,6 +16,7 @@ from esb.config.contracts.contract import Contract, field_path
 from esb.config.contracts.other_versions import features_of_xsd_1_1
 from esb.config.contracts.xsd_files import WsdlFiles, XsdFiles
 from esb.errors import DecodeError, MessageError, OptionError, Problem
+from esb.expressions.cell_forms import advise_conversion
 from esb.message.message import Message
 from esb.message.shapes.shape import Shape
 from esb.message.tree_rules import TREE_RULES
@@ -175,6 +176,8 @@ def _xsd_problem(entry: Any, root: etree._Element, prefixes: dict[str, str], sha
     message = (_wrong_namespace(node, path, shape) if is_content else "") or str(entry.message)
     if text and (len(text) > 40 or is_hidden_name(str(path[-1]))):
         message = message.replace(text, "***" if is_hidden_name(str(path[-1])) else one_line(text))
+    if entry.type_name == "SCHEMAV_CVC_DATATYPE_VALID_1_2_1" and (advice := advise_conversion(text)):
+        message = message.removesuffix(".") + advice
     return Problem("M232", one_line(message, 240), place=field_path(path), line=entry.line or None)
 
 

@@ -11,7 +11,7 @@ from esb_plugins.formats.csv.read_options import ReadOptions
 from esb_plugins.formats.csv.unclear_points import UnclearPoints
 from esb_plugins.formats.found_values import FoundValues, type_error
 
-from esb import DecodeError, cell_number, note_other_mark, with_decimal_mark
+from esb import DecodeError, cell_number, find_cell_form, note_other_mark, with_decimal_mark
 
 
 class CellValues:
@@ -21,7 +21,8 @@ class CellValues:
         self._options = options
         numbers = [name for name, kind in options.types.items() if kind in ("decimal", "int")]
         self._other_marks = {name: (set[bool](), list[int]()) for name in numbers if options.decimal}
-        self._points = {name: UnclearPoints(name, options, is_split=is_split) for name in numbers if not options.mark}
+        self._unmarked = [] if options.mark else numbers
+        self._points = UnclearPoints(options, is_split=is_split)
         self._found = FoundValues(has_decimal=bool(options.decimal), has_dates=bool(options.dates))
         self.sums = dict.fromkeys(options.sums, Decimal(0))
 
@@ -40,7 +41,7 @@ class CellValues:
             converted = list(map(self._convert_column, names, columns.values()))
         except ValueError:
             return None
-        if not all(points.add_block(columns[name], first_row) for name, points in self._points.items()):
+        if not all(self._points.add_block(columns[name], first_row) for name in self._unmarked):
             return None
         return zip(*converted, strict=True)
 
@@ -61,9 +62,10 @@ class CellValues:
     def convert_row(self, values: dict[str, Any], line: int, number: int) -> DecodeError | None:
         """Adds a row to the sums, and replaces its texts by the declared types. Returns its `Part.refusal`. Raises
         DecodeError."""
-        for column, points in self._points.items():
-            points.add(values[column] or "", number, line)
+        for column in self._unmarked:
+            self._points.add(column, values[column] or "", number, line)
         self._found.refusal = None
+        self._found.row = number
         self._add_to_sums(values, line)
         self._convert_types(values, line, number)
         return self._found.refusal
@@ -76,7 +78,9 @@ class CellValues:
             except ValueError as error:
                 raise type_error(column, line, str(error)) from None
             if number is None:
-                raise type_error(column, line, f"is no number to add up: {repr(text)[:MAX_SHOWN_CHARS]}")
+                form = find_cell_form(text or "", "decimal")
+                hint = "" if form is None else f"; write {form.describe()}"
+                raise type_error(column, line, f"is no number to add up: {repr(text)[:MAX_SHOWN_CHARS]}{hint}")
             self.sums[column] += number
 
     def _convert_types(self, values: dict[str, Any], line: int, number: int) -> None:

@@ -1,4 +1,4 @@
-"""Doubts `1.250` in a column that also has a decimal comma, in a file with commas and without the option `decimal`.
+"""Doubts `1.250` beside a number with a decimal comma, in a file with commas and without the option `decimal`.
 
 Only such a file reads it as 1.25. Any other delimiter, and a workbook, refuse it in each column.
 """
@@ -23,10 +23,10 @@ _SIGN_OF_COMMA: Final = rb',\d++[^\w,.\r\n"]*+"|\.\d{3}\.\d'
 
 
 class UnclearPoints:
-    """Watches one column of a file. A file that `is_split` gets a doubt for each such row; any other is refused."""
+    """Watches the number columns of a file. If it `is_split`, each such row gets a doubt; else it is refused."""
 
-    def __init__(self, column: str, options: ReadOptions, *, is_split: bool) -> None:
-        self._column = column
+    def __init__(self, options: ReadOptions, *, is_split: bool) -> None:
+        self._column = ""
         self._options = options
         self._is_split = is_split
         self._has_comma = False
@@ -42,9 +42,10 @@ class UnclearPoints:
         self._rows.extend(rows)
         return True
 
-    def add(self, cell: str, row: int, line: int) -> None:
+    def add(self, column: str, cell: str, row: int, line: int) -> None:
         """Takes any cell. Raises DecodeError."""
         if _UNCLEAR.fullmatch(cell):
+            self._column = self._column or column
             self._rows.append(row)
             if len(self._rows) == 1 and self._is_split and not self._has_comma:
                 self._note(GuessedRows((row,), sign=self._sign()))
@@ -54,9 +55,10 @@ class UnclearPoints:
         if not (self._has_comma and self._rows):
             return
         if not self._is_split:
-            problem = 'has both a decimal comma and a number such as 1.250; write decimal = "," or "."'
+            problem = 'has a number such as 1.250 in a file with a decimal comma; write decimal = "," or "."'
             raise type_error(self._column, line, problem)
-        self._note(GuessedRows(tuple(self._rows), cure=("decimal", ","), is_misread=True, is_always_problem=True))
+        rows = tuple(sorted(set(self._rows)))
+        self._note(GuessedRows(rows, cure=("decimal", ","), is_misread=True, is_always_problem=True))
         del self._rows[:]
 
     def _sign(self) -> bytes:
@@ -65,5 +67,5 @@ class UnclearPoints:
         return _SIGN_OF_COMMA if is_like_ascii and dialect.quote == '"' and not dialect.escape else b""
 
     def _note(self, rows: GuessedRows) -> None:
-        meaning = f"{self._column} has a decimal comma, but a point before three digits is read as a fraction"
+        meaning = f"a file has a decimal comma, but a point before three digits in {self._column} is read as a fraction"
         note_guess(meaning, 'write decimal = "," in the read', is_notice=self._has_comma, rows=rows)

@@ -309,6 +309,7 @@ class Table:
             if outside and not is_unused:
                 fault = f"has a value in column {cell_name(outside[0])}, which has no name"
                 values[UNNAMED] = Fault(" ".join(cell_text(cells[at]) for at in outside), fault)
+        self.found.row += 1
         return check_row(line, values, self._options, self.found)
 
 

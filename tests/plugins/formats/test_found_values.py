@@ -18,6 +18,7 @@ from esb.testing.harness import open_harness
 
 READ = '{ read = "csv", types = { x = "decimal" } }'
 ASK = '{ enrich = "route:ask", with = "x", into = "local.x" }'
+RAW = '{ set = { body = "raw" } }'
 ROUTES = '[route.ask]\nfrom = { route = true }\ndo = [{ reply = "yes" }]\n'
 HELD = "SELECT reason FROM message WHERE state = 'quarantined'"
 FORMS = [",", ";", "xlsx"]
@@ -67,6 +68,7 @@ def test_a_cell_with_one_reading_has_it_in_its_file_and_as_a_stored_row(form, ki
         ("decimal", ["2,5"], {"decimal": "."}, 'decimal = ","'),
         ("date", ["03/04/2027"], {}, "%m/%d/%Y"),
         ("date", ["15.01.27"], {}, "dates ="),
+        ("date", ["01.15.2027"], {}, "%m.%d.%Y"),
         ("date", ["03/04/05"], {}, "dates ="),
         ("date", ["03/04/2027", "15.01.2027"], {"dates": "%d/%m/%Y"}, 'line 3.*dates = "%d.%m.%Y"'),
     ],
@@ -123,7 +125,9 @@ async def test_a_written_value_gives_only_information(steps):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("form", "steps"), [(",", []), (",", [SPLIT]), (";", [SPLIT, ASK]), ("xlsx", [])])
+@pytest.mark.parametrize(
+    ("form", "steps"), [(",", []), (",", [SPLIT]), (",", [RAW]), (";", [SPLIT, ASK]), ("xlsx", [])]
+)
 async def test_a_file_that_is_passed_on_unchanged_is_refused(form, steps):
     read = READ.replace("csv", "xlsx") if form == "xlsx" else READ
     result = await run([read, *steps], table(["2,50"], form))
@@ -173,3 +177,50 @@ async def test_the_outcome_of_the_read_applies_to_a_file_that_is_passed_on():
 async def test_json_refuses_such_a_value_and_names_the_function():
     result = await run([READ.replace("csv", "json"), WRITE], b'{"x": "2,50"}')
     assert "decimal(x, " in result.held[0]
+
+
+@pytest.mark.slow
+async def test_a_decimal_comma_counts_for_the_other_number_columns():
+    read = READ.replace("x =", 'n = "int", x =')
+    body = b'n,x\n1.000,"2,50"\n'
+    assert (await run([read, SPLIT, WRITE], body)).problems
+    assert not (await run([read, WRITE], body)).sent
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("form", [",", "xlsx"])
+@pytest.mark.parametrize(
+    ("cells", "sent", "problems"),
+    [
+        (["01.02.2027", "02.02.2027", "03.03.2027", "01.15.2027"], 3, 1),
+        (["01.15.2027", "01.02.2027"], 0, 1),
+        (["01.02.2027", "15.01.2027", "31.02.2027"], 2, 0),
+    ],
+)
+async def test_a_date_that_begins_with_its_month_puts_its_column_in_doubt(form, cells, sent, problems):
+    read = READ.replace("decimal", "date").replace("csv", "xlsx" if form == "xlsx" else "csv")
+    result = await run([read, SPLIT, WRITE], table(cells, form), strict=True)
+    assert (len(result.sent), len(result.problems)) == (sent, problems)
+
+
+XSD = '<schema xmlns="http://www.w3.org/2001/XMLSchema"><element name="x" type="{}"/></schema>'
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("suffix", "contract", "value", "cure"),
+    [
+        ("toml", '[field]\nx = { type = "decimal" }', "2,50", 'decimal(x, ",")'),
+        ("toml", '[field]\nx = { type = "date" }', "15.01.2027", 'format = "%d.%m.%Y"'),
+        ("json", '{"properties": {"x": {"type": "number"}}}', "2,50", 'decimal(x, ",")'),
+        ("json", '{"properties": {"x": {"format": "date"}}}', "15.01.2027", 'plainDate(x, "%d.%m.%Y")'),
+        ("xsd", XSD.format("decimal"), "2,50", 'decimal(x, ",")'),
+        ("xsd", XSD.format("date"), "15.01.2027", 'plainDate(x, "%d.%m.%Y")'),
+    ],
+)
+async def test_a_contract_refuses_such_a_value_and_names_the_cure(suffix, contract, value, cure):
+    check = '{ check = "c@1", formats = true }' if suffix == "json" else '{ check = "c@1" }'
+    config = configure(['{ read = "xml" }', check])
+    async with open_harness(config, files={f"contracts/c@1.{suffix}": contract}) as harness:
+        await harness.send("r", f"<x>{value}</x>".encode())
+        assert cure in (await read_result(harness)).held[0]
