@@ -16,7 +16,9 @@ class SetName(str):
 
 
 class UsedColumns(frozenset[str]):
-    """The named columns of rows whose other columns are certainly neither read nor passed on."""
+    """The named columns of rows whose other columns are certainly neither read nor passed on.
+
+    It is also empty for a file of which no column is read, and which goes on as it came."""
 
     __slots__ = ()
 

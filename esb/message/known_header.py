@@ -9,17 +9,21 @@ from typing import Final
 
 from esb.errors import DecodeError
 from esb.message.column_names import SetName, UsedColumns, spell_columns
-from esb.message.guesses import GuessedRows, note_guess
+from esb.message.guesses import WORK, GuessedRows, note_guess
 
 _SEARCHED_NAMES: Final = 8
 """The longest names of a header. A block of rows without two of them is not examined."""
 
 
 class KnownHeader:
-    """The `names` in the header of CSV or of a sheet. A column is unclear if it has no name, or shares its name."""
+    """The `names` in the header of CSV or of a sheet. A column is unclear if it has no name, or shares its name.
 
-    def __init__(self, names: Sequence[str]) -> None:
+    `named` are the `Context.named_columns`. A second header does no harm to a route that uses no column."""
+
+    def __init__(self, names: Sequence[str], named: Collection[str] = ()) -> None:
         self._names = names
+        self._is_unused = isinstance(named, UsedColumns) and not named
+        self._is_below_numbers = False
         self._folded = list(map(_fold, names))
         self._known = set(self._folded) - {""}
         self._has_numbers = min(self._known, default="")[:1] <= "9"  # a name may begin with a digit
@@ -81,26 +85,51 @@ class KnownHeader:
         """Raises DecodeError for a header in another order. With the `number` of its row, one in another spelling is
         noted."""
         cell = cells[self._number_at] if 0 < len(cells) == len(self._names) else ""
-        if (cell[:1].isdigit() and not self._has_numbers) or not self._names_in(cells):
+        if cell[:1].isdigit() and not self._has_numbers:
+            self._is_below_numbers = True
             return
-        if self.is_reordered_in(cells):
+        if self._is_unused or not self._names_in(cells):
+            return
+        has_moved_names = self._has_moved_names(cells)
+        if has_moved_names and (WORK.get().is_strict or not self._may_be_row(cells)):
             message = f"line {line} is a second header, with the columns in other places"
             raise DecodeError(f"{message}; put it and its rows into a file of their own", code="M218", line=line)
-        if number and list(map(_fold, cells)) == self._folded and list(cells) != list(self._names):
+        if has_moved_names:
+            meaning = "a line has names of the header in other places, and is read as a row"
+            remedy = "if it is a second header, the values below it are swapped; strict = true refuses such a file"
+            note_guess(meaning, remedy, is_information=True)
+        elif number and list(map(_fold, cells)) == self._folded and list(cells) != list(self._names):
             meaning = "a line repeats the header in another spelling, and is read as a row"
             rows = GuessedRows((number,))
             note_guess(meaning, "leave the line out by a keep", is_information="unless strict", rows=rows)
 
     def note_skipped(self, cells: Sequence[str]) -> None:
-        """Notes a skipped header that contradicts the declared names. They may be meant to correct it."""
+        """Notes a skipped header that contradicts the declared names. They may be meant to correct it, so only
+        `strict` raises DecodeError."""
         distinct = KnownHeader([cell.strip() for cell in cells]).distinct_names()
-        if self.is_reordered_in(cells) or self.is_reordered_in(distinct):
+        if self._has_moved_names(cells) or self._has_moved_names(distinct):
             meaning = "a skipped header has the declared names in another order, and they are read by position"
             remedy = "read that line with header = true, or use names in columns that it does not have"
-            note_guess(meaning, remedy, is_notice=True)
+            if WORK.get().is_strict:  # a doubt would hold only the first row of a split
+                raise DecodeError(f"{meaning}; {remedy}", code="M218")
+            note_guess(meaning, remedy, is_information=True)
 
     def is_reordered_in(self, cells: Sequence[str]) -> bool:
         """Whether a line is a header that has some of these names in other places."""
+        return self._has_moved_names(cells) and not self._may_be_row(cells)
+
+    def _may_be_row(self, cells: Sequence[str]) -> bool:
+        """Whether the names in a line may be values of a table of texts, such as grades or a list of fields."""
+        if self._is_below_numbers or len(cells) != len(self._names):
+            return False
+        names = [cell for cell in cells if _fold(cell) in self._known]
+        if all(len(_fold(name)) == 1 for name in names):
+            return True
+        lacks_name = set(map(_fold, names)) != self._known
+        has_mixed_case = len(set(map(str.islower, names))) > 1
+        return lacks_name and (has_mixed_case or not all(cells))
+
+    def _has_moved_names(self, cells: Sequence[str]) -> bool:
         found = self._names_in(cells)
         moved = [name for at, name in enumerate(found) if name in self._known and name not in self._folded[at : at + 1]]
         if not moved:
@@ -119,7 +148,8 @@ class KnownHeader:
         if len(cells) > len(self._names) > 1:
             cells = self._without_last_row(cells)
         for at, cell in enumerate(cells):
-            if cell[:1].isdigit() and _fold(cell) not in self._known:
+            if cell.lstrip("-")[:1].isdigit() and _fold(cell) not in self._known:
+                self._is_below_numbers = True
                 self._number_at = at if at < len(self._names) else 0
                 return []
         found = list(map(_fold, cells))

@@ -39,6 +39,9 @@ def with_named_columns(config: Config, folder: Path) -> Config:
         flow.columns.in_raw.clear()
         flow.enter_route(name, NO_ROW)
     named = flow.columns.named
+    for place in flow.sent_unchanged:
+        if named.setdefault(place, set()):
+            flow.columns.whole.add(place)
     return replace(
         config,
         named_columns={
@@ -80,6 +83,8 @@ class _Flow:
 
     def __init__(self, config: Config, folder: Path) -> None:
         self.columns = ColumnCollector()
+        self.sent_unchanged: set[Place] = set()  # the reads whose file a target gets as it came
+        self._files: list[Origin] = []  # the body behind each read
         self._config = config
         self._folder = folder
         self._shape = cache(ContractFolder(folder / "contracts", compiled=config.compiled_schemas).shape)
@@ -135,9 +140,12 @@ class _Flow:
         scope = self._follow(target.do, scope, f"target.{name}")
         self.columns.add_template(target.order_by, scope)
         self.columns.add_whole(*self._add_options([target.options, target.ask_first], scope).values())
-        self._add_body_fields(target, request or scope.fields["body"])
+        body = request or scope.fields["body"]
+        self._add_body_fields(target, body)
         takes_by_name = target.component.takes_fields is not None
-        if not (takes_by_name and self._body_fields(target, request or scope.fields["body"])):
+        if request is None and target.component.body_fields is None and any(body is file for file in self._files):
+            self.sent_unchanged |= body.tables
+        elif not (takes_by_name and self._body_fields(target, body)):
             self.columns.add_whole(request or scope)
         for other in target.linked_targets:
             self._deliver(other, scope, request)
@@ -159,6 +167,7 @@ class _Flow:
             self.columns.in_raw.add(step.place_in(owner))
             row = row_of(step.place_in(owner))
             scope = scope.with_field(_BODY, row.with_field(["rows"], row))
+            self._files.append(scope.fields["body"])
         values = self._add_step(step, scope)
         if step.inner:
             return any_of(*(self._follow(inner, scope, owner) for inner in step.inner))

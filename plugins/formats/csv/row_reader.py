@@ -344,7 +344,7 @@ class RowReader:
             record = self._with_empty_end(record, len(record.cells), lacking)
             self._reader.width = len(self.columns)
         self._unnamed_count = len(record.cells) - len(self.columns)
-        self._known = None if self._is_part else KnownHeader(names)
+        self._known = None if self._is_part else KnownHeader(names, options.of_route)
         if self._known and self._unnamed_count and first:
             # Among shorter rows, a value in a nameless last column is a sign of shifted cells.
             are_full = all(row.fault or not len(names) <= len(row.cells) < len(record.cells) for row in first)

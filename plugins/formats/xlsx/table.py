@@ -246,7 +246,7 @@ class Table:
         else:
             self.names = dict(enumerate(self._options.columns, parse_range(self._options.range).first_column))
             self._header = self.names
-        known = KnownHeader(list(self._header.values()))
+        known = KnownHeader(list(self._header.values()), self._named)
         if self._above and not self._options.header:
             known.note_skipped(self._texts_of(self._above[1]))
         numbers = count(1) if self._options.header else repeat(0)

@@ -14,7 +14,7 @@ from esb import BadPart, DecodeError
 from esb.admin.held.row_editing import find_bad_row
 from esb.config.sections.csv_file import CsvFile, FileForm
 from esb.message.column_names import UsedColumns
-from esb.message.guesses import noting_guesses
+from esb.message.guesses import WORK, Work, call_with, ignore_guess, noting_guesses
 from esb.testing.harness import open_harness
 
 CODECS = {"csv": csv_codec, "xlsx": xlsx_codec}
@@ -105,7 +105,13 @@ def test_columns_by_position_note_a_skipped_header_in_another_order(form, skip, 
     guesses = []
     with noting_guesses(guesses.append):
         codec.decode(file_of(f"{header}\n1,2,3,4\n", form))
-    assert bool(guesses) == is_noted
+    assert [guess.is_information for guess in guesses] == [True] * is_noted
+
+
+def test_strict_takes_no_row_below_a_skipped_header_in_another_order():
+    parts = csv_codec(header=False, columns=["id", "qty"], skip_first=1).parts([b"qty,id\n1,2\n3,4\n"], "rows")
+    with pytest.raises(DecodeError, match="a skipped header"):
+        call_with(WORK, Work(ignore_guess, is_strict=True), next, parts)
 
 
 @pytest.mark.parametrize(("form", "count"), [("csv", 1), ("csv", 700), ("xlsx", 31)])
@@ -128,6 +134,37 @@ def test_no_row_below_a_second_header_in_another_order_becomes_a_part(form, coun
 )
 def test_a_row_may_have_names_of_columns_as_values(form, text):
     assert len(CODECS[form]().decode(file_of(text, form)).tree["rows"]) == 1
+
+
+@in_both_formats
+@pytest.mark.parametrize(
+    "text", ["A,B,C\nB,A,C", "who,early,late\n,late,early", "field,type,label,note\ntype,string,Note,Label"]
+)
+def test_a_line_that_may_be_a_row_is_refused_only_with_strict(form, text):
+    decode, guesses = CODECS[form]().decode, []
+    assert len(call_with(WORK, Work(guesses.append), decode, file_of(text, form)).tree["rows"]) == 1
+    assert [guess.is_information for guess in guesses] == [True]
+    with pytest.raises(DecodeError, match="second header"):
+        call_with(WORK, Work(ignore_guess, is_strict=True), decode, file_of(text, form))
+
+
+@in_both_formats
+@pytest.mark.parametrize("text", ["x,y\n1,2\ny,x", "x,y\n-1,-2\ny,x", "who,city,land\nJo,Ulm,DE\ncity,who,mail"])
+def test_a_second_header_is_known_by_its_words_or_by_numbers_above_it(form, text):
+    with pytest.raises(DecodeError, match="second header"):
+        CODECS[form]().decode(file_of(text, form))
+
+
+@pytest.mark.slow
+@in_both_formats
+@pytest.mark.parametrize("steps", ["", '{ write = "json" }', """{ keep = 'body.rows[2].id != ""', reason = "no" }"""])
+async def test_a_joined_file_goes_on_unchanged_if_no_column_is_used(form, steps):
+    config = CONFIG.replace("FORM", form).replace('STEPS, { write = "json" }', steps).replace("VALUE", "1")
+    joined = file_of("id,qty\nA,1\nqty,id\n2,B\n", form)
+    async with open_harness(config) as harness:
+        await harness.send("stock", joined)
+        await harness.settled()
+        assert harness.targets["out"].bodies == ([] if steps else [joined])
 
 
 @pytest.mark.parametrize("line", [2, 3, 4])
