@@ -116,7 +116,11 @@ class TreeTypes:
         return reading.place(shape, tuple(types.items()), arrays=Arrays.of(() if arrays == "shape" else arrays))
 
     def give(self, read: _Read) -> _Read:
-        """A `Decoded` or a `Part` with the types. Raises DecodeError."""
+        """A `Decoded` or a `Part` with the types. Raises DecodeError, also for a value in a form that the codec has
+        found, because a shape declares the forms itself."""
+        refusal = read.refusal  # type: ignore[attr-defined]  # as for `tree`
+        if refusal is not None and self._shape.known:
+            raise refusal
         tree = read.tree  # type: ignore[attr-defined]  # the module of these classes imports this one
         return replace(read, tree=self.apply(tree), untyped=tree if self.reading.keeps_spelling else None)
 

@@ -47,7 +47,8 @@ class FoundValues:
             self._noted.add((column, option))
             meaning = f"{column} has no declared form, and is read by its only reading"
             note_guess(meaning, f"write {option} in the read to accept only this form", is_information=True)
-        self.refusal = self.refusal or type_error(column, line, f"{problem}, or add a write step to convert it")
+        problem += "; esb finds the form only for a route with a write step and no shape"
+        self.refusal = self.refusal or type_error(column, line, problem)
         return form.value
 
 

@@ -132,7 +132,7 @@ async def test_a_file_that_is_passed_on_unchanged_is_refused(form, steps):
     read = READ.replace("csv", "xlsx") if form == "xlsx" else READ
     result = await run([read, *steps], table(["2,50"], form))
     assert not result.sent
-    assert "add a write step" in result.held[0]
+    assert "with a write step" in result.held[0]
 
 
 @pytest.mark.slow
@@ -224,3 +224,13 @@ async def test_a_contract_refuses_such_a_value_and_names_the_cure(suffix, contra
     async with open_harness(config, files={f"contracts/c@1.{suffix}": contract}) as harness:
         await harness.send("r", f"<x>{value}</x>".encode())
         assert cure in (await read_result(harness)).held[0]
+
+
+@pytest.mark.parametrize("steps", [[WRITE], [SPLIT, WRITE]], ids=["whole", "split"])
+async def test_a_read_with_a_shape_finds_no_other_form(steps):
+    config = configure(['{ read = "csv", types = { x = "date" }, shape = "c@1" }', *steps])
+    contract = '[field]\nx = { type = "date", format = "%m.%d.%Y" }\n'
+    async with open_harness(config, files={"contracts/c@1.toml": contract}) as harness:
+        await harness.send("r", table(["01.02.2027"]))
+        (reason,) = (await read_result(harness)).held
+        assert "dates =" in reason
