@@ -9,10 +9,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from copy import copy
 from datetime import tzinfo
-from decimal import Decimal
 from typing import Any, Final, Literal
 from zoneinfo import ZoneInfo
 
+from esb_plugins.formats.control_totals import check_total, message_for_totals
 from esb_plugins.formats.csv.file_form import describe_form, find_form, find_part_form
 from esb_plugins.formats.csv.read_options import ReadOptions
 from esb_plugins.formats.csv.returned_rows import find_returned_form
@@ -32,9 +32,7 @@ from esb import (
     Encoding,
     Expression,
     FieldType,
-    Headers,
     Mark,
-    Message,
     OptionError,
     Part,
     Program,
@@ -252,16 +250,14 @@ class CsvCodec:
         """Raises DecodeError when a control total differs from the rows."""
         if not self._has_totals or reader.lacks_totals:
             return
-        message = Message(
-            uid="", route="", accepted_at=0.0, body={}, raw=b"", headers=Headers(), source=about, codec=self
-        )
+        message = message_for_totals(about, self)
         if self._count_total is not None:
-            _check_total("rows", self._count_total.evaluate(message), reader.row_count, "count")
+            check_total("rows", self._count_total.evaluate(message), reader.row_count, "count")
         fault = reader.first_fault
         hint = "" if fault is None else f"; line {fault.line} is not in it: {fault}"
         for column, program in self._sum_totals.items():
             expected = program.evaluate(message)
-            _check_total(f'the sum of "{column}"', expected, reader.sums[column], f"sum.{column}", hint)
+            check_total(f'the sum of "{column}"', expected, reader.sums[column], f"sum.{column}", hint)
 
 
 def _read_options(options: Options, dialect: CsvDialect, mark: str) -> ReadOptions:
@@ -293,12 +289,6 @@ def _read_options(options: Options, dialect: CsvDialect, mark: str) -> ReadOptio
         spaces_as_header=options.spaces == "header",
         text_formulas=options.formula != "keep",
     ).with_names([*options.columns, *options.types, *options.sum, options.row_names])
-
-
-def _check_total(name: str, expected: Any, actual: int | Decimal, place: str, hint: str = "") -> None:
-    if isinstance(expected, bool) or expected != actual:
-        message = f"control total: {name}: expected {expected}, found {actual}{hint}"
-        raise DecodeError(message, code="M291", place=place)
 
 
 def _checked(row: Row | BadRow) -> Row:

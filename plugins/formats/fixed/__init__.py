@@ -1,19 +1,23 @@
 """The codec `fixed`: lines of fixed width, described by a layout file.
 
 Values are texts and exact numbers. A value that does not fit is refused, not cut off. `layout` reads the layout file,
-`records` divides a file, `lines` reads and writes one line. Begin with `FixedCodec` here.
+`records` divides a file, `lines` reads and writes one line, `foot` has the trailer. Begin with `FixedCodec` here.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
+from itertools import chain, islice
 from typing import Any, Literal
 
+from esb_plugins.formats.control_totals import message_for_totals
+from esb_plugins.formats.fixed.foot import Foot
 from esb_plugins.formats.fixed.layout import Record, read_layout
 from esb_plugins.formats.fixed.lines import read_line, write_line
 from esb_plugins.formats.fixed.records import RawRecord, TextForm, read_records
 from esb_plugins.formats.limits import check_size
+from esb_plugins.formats.scalars import spell_scalar
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -26,9 +30,11 @@ from esb import (
     DecodeError,
     EncodeError,
     Encoding,
+    Expression,
     LineEncoding,
     OptionError,
     Part,
+    Program,
     Reach,
     Sample,
     Size,
@@ -50,19 +56,27 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """With false, records follow each other without a line end."""
     short: Literal["error", "pad"] = "error"
     """The handling of a line that lacks its trailing blanks."""
+    foot: int = 0
+    """Reading: the number of last records that go to `source.foot`."""
+    row_count: Expression | None = None
+    """Reading: the expected number of rows, as CEL over `source`."""
+    counted: list[str] = []
+    """Reading: the kinds of records that `row_count` counts; by default all."""
     newline: Literal["\r\n", "\n"] = "\n"
     """The line end for writing."""
     max_size: Size = Size(64_000_000)
 
 
 class FixedCodec:
-    """Reads and writes lines of fixed width."""
+    """Reads and writes lines of fixed width. `whole`: the foot is read and checked before the first part is used."""
 
     wants_types = True
     media_type = "text/plain"
 
-    def __init__(self, options: Options, records: Mapping[str, Record]) -> None:
+    def __init__(self, options: Options, records: Mapping[str, Record], row_count: Program | None = None) -> None:
         self._options = options
+        self._row_count = row_count
+        self.whole = bool(options.foot) or row_count is not None
         self._form = TextForm(options.encoding, options.count == "bytes")
         self._records = {
             name: replace(record, begins=self._form.to_units(record.begins)) for name, record in records.items()
@@ -71,11 +85,12 @@ class FixedCodec:
         self.encoding: str = options.encoding
 
     def decode(self, body: bytes, /) -> Decoded:
-        """Returns `{"rows": [...]}`. Each row is an object with the names of the layout."""
+        """Returns `{"rows": [...]}`. Each row is an object with the names of the layout. `about` has `foot`."""
         check_size(body, self._options.max_size, line=1)
         letters = LineEncoding(self.encoding)
-        lines = self._read_records(letters.watch([body]))
-        return Decoded({"rows": [self._read_row(raw, line, letters, has_end) for line, raw, has_end in lines]})
+        about: dict[str, Any] = {}
+        lines = self._records_of_rows([body], letters, about)
+        return Decoded({"rows": [self._read_row(raw, line, letters, has_end) for line, raw, has_end in lines]}, about)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The row of one line."""
@@ -107,21 +122,53 @@ class FixedCodec:
         return any(CsvDialect.without_reason(line) != line for line in head.decode("latin-1").splitlines()[:1])
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
-        """Yields each row. A line that does not match the layout is a BadPart."""
+        """Yields each row. A line that does not match the layout is a BadPart. A wrong foot raises DecodeError."""
         if path not in ("rows", ""):
             raise DecodeError(f'there are only "rows" to split, not "{path}"', code="M219", place=f"body.{path}")
         outer: dict[str, Any] = {"rows": []}
         letters = LineEncoding(self.encoding)
-        for line, raw, has_end in self._read_records(letters.watch(chunks)):
+        about: dict[str, Any] = {}
+        for line, raw, has_end in self._records_of_rows(chunks, letters, about):
             try:
-                yield Part(tree=self._read_row(raw, line, letters, has_end), raw=raw, line=line, outer=outer)
+                tree = self._read_row(raw, line, letters, has_end)
+                yield Part(tree=tree, raw=raw, line=line, outer=outer, about=about)
             except DecodeError as error:
                 yield BadPart(raw, error, line)
 
-    def _read_records(self, chunks: Iterable[bytes]) -> Iterator[RawRecord]:
+    def _records_of_rows(
+        self, chunks: Iterable[bytes], letters: LineEncoding, about: dict[str, Any]
+    ) -> Iterator[RawRecord]:
+        """Yields the records before the foot, and then adds the foot to `about`. Returned rows have none."""
+        options = self._options
+        stream = read_records(letters.watch(chunks), self._form, self._width)
+        first = list(islice(stream, 1))
+        records = self._restore_records(chain(first, stream))
+        if not self.whole or any(self.is_returned(raw) for _, raw, _ in first):
+            if options.foot:
+                about["foot"] = []
+            yield from records
+            return
+        foot = Foot(options.foot, self._records, self._form)
+        yield from foot.cut_off(records)
+        if options.foot:
+            about["foot"] = [self._read_foot(record, letters) for record in foot.records]
+        if self._row_count is None:
+            foot.check_is_no_row(pad=options.short == "pad")
+        else:
+            foot.check_count(self._row_count, message_for_totals(about, self), options.counted)
+
+    def _read_foot(self, record: RawRecord, letters: LineEncoding) -> str | dict[str, str]:
+        """The text of a record, or its fields if the layout has kinds. They are strings: `source` keeps no types."""
+        line, raw, has_end = record
+        if "" in self._records:
+            return self._form.from_units(self._form.decode(raw, line, letters)).rstrip("\r\n")
+        fields = self._read_row(raw, line, letters, has_end)
+        return {name: _as_text(value) for name, value in fields.items()}
+
+    def _restore_records(self, records: Iterable[RawRecord]) -> Iterator[RawRecord]:
         """The numbered records. A rejected line that was put back loses the line number and the reason behind it."""
         widths = {record.width for record in self._records.values()}
-        for line, raw, has_end in read_records(chunks, self._form, self._width):
+        for line, raw, has_end in records:
             if len(raw) not in widths and b"line " in raw:
                 yield line, CsvDialect.without_reason(raw.decode("latin-1")).encode("latin-1"), has_end
             elif len(raw) in widths or raw.strip():
@@ -144,13 +191,31 @@ class FixedCodec:
             raise DecodeError(message, code="M387", line=line)
 
 
+def _as_text(value: Any) -> str:
+    if value is None:
+        return ""
+    return value if isinstance(value, str) else spell_scalar(value)
+
+
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[FixedCodec]:
     records = read_layout(context.resource(options.layout))
     if not options.lines and len({record.width for record in records.values()}) > 1:
         raise OptionError("lines", "records of different widths need line ends", code="E385")
     if options.count == "bytes":
         _check_bytes(options, records)
-    return nullcontext(FixedCodec(options, records))
+    _check_foot(options, records)
+    row_count = None if options.row_count is None else context.expression(options.row_count)
+    return nullcontext(FixedCodec(options, records, row_count))
+
+
+def _check_foot(options: Options, records: Mapping[str, Record]) -> None:
+    if options.foot < 0:
+        raise OptionError("foot", "must be 0 or more")
+    if options.counted and options.row_count is None:
+        raise OptionError("counted", "nothing is counted without row_count", "add row_count")
+    for kind in options.counted:
+        if kind not in records:
+            raise OptionError("counted", f"the layout has no [record.{kind}]", "name kinds of the layout")
 
 
 def _check_bytes(options: Options, records: Mapping[str, Record]) -> None:
@@ -171,7 +236,8 @@ def esb_codecs() -> list[Component[Any]]:
             main="format",
             reach=lambda options: Reach(reads=[options.layout]),
             traits=lambda options: ["rows", "own days"],
-            reading=frozenset({"max_size", "short"}),
+            source_fields=lambda options: ["foot"] if options.foot else [],
+            reading=frozenset({"max_size", "short", "foot", "row_count", "counted"}),
             writing=frozenset({"newline"}),
             open=open_codec,
             sample=Sample(

@@ -32,6 +32,8 @@ FILES = {
     "routes.toml": 'esb = 2\n[namespaces]\no = "urn:o"\n[secrets]\nkey = "file:key"\n[auth.login]\nbearer = "secret:key"\n',
     "key": "s3cret",
     "maps/a.toml": 'field = [{ name = "a", width = 2 }]',
+    "maps/kinds.toml": 'record.h = { begins = "H", field = [{ name = "a", width = 1 }] }\n'
+    'record.l = { begins = "L", field = [{ name = "a", width = 1 }] }',
     "maps/text.cpy": "01 R.\n 05 A PIC X(2).\n 05 B REDEFINES A PIC 99.\n",
     "maps/two.cpy": "01 ZONED.\n 05 A PIC S99.\n01 WORD.\n 05 A PIC 9(4) COMP.\n",
     "maps/7.avsc": RECORD % '"bytes"',
@@ -251,6 +253,9 @@ TRIALS: dict[str, list[Trial]] = {
         *both("lines", False, b"1 1 ", [ONE, ONE], **FIXED),
         size_trial(**FIXED),
         read("short", "pad", b"1\n", repr(ONE), **FIXED),
+        read("foot", 1, b"1 \nEND\n", repr(ONE), **FIXED),
+        read("row_count", "2", b"1 \n", "M291", **FIXED),
+        read("counted", ["l"], b"H\nL\n", "M291", layout="maps/kinds.toml", row_count="2"),
         write("newline", "\r\n", ONE, r"\r\n", **FIXED),
     ],
     "copybook": [
