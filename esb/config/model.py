@@ -449,6 +449,7 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
     expires: Duration | None = None
     backlog: TargetBacklog | None = None
     dead_letters: str | None = None  # the route that gets a copy of each
+    copies_original: bool = False  # that copy is the message as it has entered its route
     accepts: str | None = None  # the contract of the sent body: the last step of `do` checks it
     acknowledged_within: Duration | None = None
     ask_first: AskFirst | None = None

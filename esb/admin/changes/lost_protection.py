@@ -115,6 +115,8 @@ class _WayReader:
             ways[name, case] = (
                 found + own + Counter(map(Protection, self._calls_in(target.options, target.request_maps)))
             )
+            if target.dead_letters is not None:
+                ways[f"route:{target.dead_letters}", case] = Counter() if target.copies_original else found + own
 
     def _of_step(self, step: StepSpec) -> list[Protection]:
         effect = step.effect

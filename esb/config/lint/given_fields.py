@@ -162,8 +162,9 @@ class GivenFields:
         config, senders = self._config, self._senders.get(route.name, ())
         names = set[str]().union(*map(fields_of_source, route.sources))
         names.update(_RESPONSE_FIELDS if route.name in self._response_routes else ())
-        if any(target.dead_letters == route.name for target in config.targets.values()):
-            names.update(_DEAD_LETTER_FIELDS)
+        for target in config.targets.values():
+            if target.dead_letters == route.name:
+                names.update(_DEAD_LETTER_FIELDS, ["name"] if target.copies_original else [])
         names.update(_SENT_FIELDS if route.name == config.defaults.digests else ())
         if not (route.sources or senders or names) or route.name in config.stopped_routes:
             names.add(ANY_FIELD)

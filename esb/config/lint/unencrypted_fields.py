@@ -18,7 +18,7 @@ from esb.config.lint.remotes import ContextOf, remotes_of
 from esb.config.model import ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.unavailable import each_of_step, protects_fields
-from esb.config.ways import with_linked_targets
+from esb.config.ways import steps_of, with_linked_targets
 from esb.errors import EsbError, Problem, join_first
 from esb.message.shapes.walks import places_of
 from esb.plugin.option_types import Template
@@ -31,10 +31,11 @@ _PLACEHOLDERS: Final = re.compile(r"(?<=\{).*(?=\})", re.DOTALL)
 
 
 class _Way(Struct, frozen=True):
-    """The route that a message is in, and the routes and targets that it has passed."""
+    """The route that a message is in, the routes and targets that it has passed, and its fields at the entry."""
 
     route: RouteSpec
     through: tuple[str, ...]
+    entered: Classified
 
 
 class UnencryptedFields:
@@ -65,7 +66,7 @@ class UnencryptedFields:
         if (visit := (route.name, frozenset(state.labels.items()))) in self._visited:
             return
         self._visited.add(visit)
-        way = _Way(route, (*through, route.name))
+        way = _Way(route, (*through, route.name), state)
         state = self._after_steps(route.do, state, way)
         for steps, recipients in route.branches:
             after = self._after_steps(steps, state, way)
@@ -95,8 +96,17 @@ class UnencryptedFields:
             if labels and not all(remote.is_encrypted for remote in remotes_of(part, self._context_of)):
                 self._found.setdefault((place, part.name), set()).update(labels)
             if part is target or target.component.shadow_targets is not None:  # a shadow has its own deliveries
-                self._follow_route(self._config.routes.get(part.dead_letters or ""), state, way.through)
+                copied = self._original_of(way) if part.copies_original else state
+                self._follow_route(self._config.routes.get(part.dead_letters or ""), copied, way.through)
         return None
+
+    def _original_of(self, way: _Way) -> Classified:
+        """The message before its steps, which may have the fields of any contract of its route."""
+        state = way.entered
+        for step in steps_of(way.route, self._config.targets):
+            if step.effect.contract is not None:
+                state = state.with_contract(self._fields_of(step.effect.contract, state))
+        return state
 
     def _after_steps(self, steps: Sequence[StepSpec], state: Classified, way: _Way) -> Classified:
         for step in steps:

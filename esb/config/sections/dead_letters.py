@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from msgspec import Struct
+
 from esb.config.model import Place
 from esb.config.sections.parse_context import ParseContext
 from esb.config.toml.diagnostics import Diagnostics
@@ -13,9 +15,20 @@ from esb.plugin.remote_steps import ROUTE_PREFIX, requested_route
 KEY: Final = "dead_letters"
 
 
+class _LongForm(Struct, frozen=True, forbid_unknown_fields=True):
+    to: str = ""
+    original: bool = False
+
+
+def _recipient_of(target: Any) -> Any:
+    """The raw name of the recipient, in the short or the long form."""
+    given = target.get(KEY) if isinstance(target, Mapping) else None
+    return given.get("to") if isinstance(given, Mapping) else given
+
+
 def route_of_dead_letters(name: str, target: Any) -> str | None:
     """The route that gets the dead letters of a target, from its raw values."""
-    given = target.get(KEY) if isinstance(target, Mapping) else None
+    given = _recipient_of(target)
     return (requested_route(given) or f"{name}-dead-letters") if isinstance(given, str) else None
 
 
@@ -28,7 +41,7 @@ def add_dead_letter_routes(merged: Mapping[str, Any], diagnostics: Diagnostics) 
     default_owner = defaults.get("owner") if isinstance(defaults := merged.get("defaults"), Mapping) else None
     for name, target in targets.items():
         route = route_of_dead_letters(name, target)
-        if route is None or requested_route(target[KEY]) is not None:
+        if route is None or requested_route(_recipient_of(target)) is not None:
             continue
         place: Place = ("target", name, KEY)
         if route in routes:
@@ -37,7 +50,7 @@ def add_dead_letter_routes(merged: Mapping[str, Any], diagnostics: Diagnostics) 
             continue
         owner = target.get("owner") or default_owner or f"the owner of target {name}"
         about = f"Copies the dead letters of {name}"
-        added[route] = {"from": {"route": True}, "to": target[KEY], "about": about, "owner": owner}
+        added[route] = {"from": {"route": True}, "to": _recipient_of(target), "about": about, "owner": owner}
         for made in (("route", route), ("route", route, "to")):
             diagnostics.source_map.add(made, *diagnostics.source_map.require_location(place))
     return {**merged, "route": {**routes, **added}} if added else merged
@@ -45,13 +58,23 @@ def add_dead_letter_routes(merged: Mapping[str, Any], diagnostics: Diagnostics) 
 
 def read_dead_letters(context: ParseContext, name: str, value: Mapping[str, Any]) -> str | None:
     """The route that gets the copies. `value` has the keys of the target that the bus reads."""
-    given, place = value.get(KEY), ("target", name, KEY)
-    if given is None:
+    if value.get(KEY) is None:
         return None
+    given = _recipient_of(value)
+    place: Place = ("target", name, KEY)
     if not isinstance(given, str) or given == name:
         hint = f'write {KEY} = "NAME" of another target, or "{ROUTE_PREFIX}NAME"'
         context.diagnostics.add(place, "E501", f'target "{name}": its dead letters cannot go there', hint)
         return None
     if (route := requested_route(given)) is not None:
+        place += ("to",) if isinstance(value[KEY], Mapping) else ()
         context.check_reference(route, context.names.routes, place, "route", "E212", offset=len(ROUTE_PREFIX))
     return route_of_dead_letters(name, value)
+
+
+def read_copies_original(context: ParseContext, name: str, value: Mapping[str, Any]) -> bool:
+    """Whether a copy is the message as it has entered its route."""
+    if not isinstance(value.get(KEY), Mapping):
+        return False
+    form = context.read_struct(value[KEY], _LongForm, ("target", name, KEY), '{ to = "NAME", original = true }')
+    return form is not None and form.original

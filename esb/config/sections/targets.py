@@ -11,7 +11,7 @@ from esb.config.model import AskFirst, Place, RecipientChoice, RecipientSpec, St
 from esb.config.policies.circuit_breaker import OpenAfter
 from esb.config.sections import short_forms as forms
 from esb.config.sections.batches import read_batch
-from esb.config.sections.dead_letters import read_dead_letters, route_of_dead_letters
+from esb.config.sections.dead_letters import read_copies_original, read_dead_letters, route_of_dead_letters
 from esb.config.sections.maps import read_request_map
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.section_reader import SectionReader
@@ -87,6 +87,7 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
         ),
         batch=read_batch(context, value, place),
         dead_letters=read_dead_letters(context, name, found.common_keys),
+        copies_original=read_copies_original(context, name, found.common_keys),
         accepts=section.text("accepts", None),
         acknowledged_within=section.quantity("acknowledged_within", Duration),
         ask_first=_read_question(context, found.common_keys.get("ask_first"), (*place, "ask_first")),

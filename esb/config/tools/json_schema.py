@@ -206,6 +206,8 @@ def _component_definitions(registry: Registry) -> Schema:
     common["target"]["limit"] = {
         "anyOf": [rate, _closed_object({"rate": rate, "burst": {"type": "integer"}}, ["rate"])]
     }
+    copies = _closed_object({"to": _TEXT, "original": {"type": "boolean"}}, ["to"])
+    common["target"] |= _add_descriptions("target", {"dead_letters": {"anyOf": [_TEXT, copies]}})
     common["source"] |= _add_descriptions("source", {"limit": common["target"]["limit"]})
     codecs = [item for item in registry.components.values() if item.kind == "codec"]
     definitions: Schema = {}

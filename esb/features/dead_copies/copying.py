@@ -2,18 +2,30 @@
 
 from __future__ import annotations
 
+import sqlite3
+from typing import Final
+
 from msgspec.structs import replace
 
+from esb.config.model import RouteSpec
+from esb.config.sections.part_keys import steps_before_split
 from esb.engine.running_config import RunningConfig
 from esb.engine.store.outbox.facts import PLAN_AGAIN
+from esb.engine.store.outbox.rows import unpack_texts, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewBody, NewMessage, Settlement, StoredDelivery
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import BodyFiles
+from esb.engine.store.sqlite.selects import Columns
+from esb.engine.store.staged import inherited
 from esb.engine.store.staged.responses import add_successor
 from esb.errors import StoreError, StoreFull
 from esb.message.ids import new_uid
+from esb.message.joined_rows import DeliveryRows, read_part_rows
 from esb.message.message import HOPS_HEADER, PROBE_HEADER, hops_of
+
+_ORIGINAL: Final = Columns(f"m.body, b.media, m.trace, {inherited.HEADERS} AS headers, {inherited.SOURCE} AS source")
+_READ_ORIGINAL: Final = f"SELECT {_ORIGINAL} FROM message m LEFT JOIN body b ON b.id = m.body WHERE m.id = ?"
 
 
 def copy_dead_letter(running: RunningConfig, files: BodyFiles, transaction: Transaction, item: Settlement) -> None:
@@ -33,18 +45,63 @@ def copy_dead_letter(running: RunningConfig, files: BodyFiles, transaction: Tran
         stage=PLAN_AGAIN,
     )
     try:
-        new = replace(new, body=replace(_copy_body(files, transaction, row), media=row.media))
+        if target.copies_original:
+            copies = _copy_original(new, files, transaction.db, row, running.config.routes.get(row.route))
+        else:
+            copies = [_with_sent(new, files, transaction.db, row)]
     except StoreFull:
         raise
     except StoreError as error:
-        new = new.ended("quarantined", f"the dead letter {row.id} cannot be copied: {error}")
-    add_successor(transaction, row, new)
+        copies = [new.ended("quarantined", f"the dead letter {row.id} cannot be copied: {error}")]
+    for copy in copies:
+        add_successor(transaction, row, copy)
 
 
-def _copy_body(files: BodyFiles, transaction: Transaction, row: StoredDelivery) -> NewBody:
-    """The copy has a body of its own, because the dead letter may be deleted first."""
-    found = (row.content, None) if row.content is not None else body_table.locate(transaction.db, row.body_id)
+def _with_sent(new: NewMessage, files: BodyFiles, db: sqlite3.Connection, row: StoredDelivery) -> NewMessage:
+    """The copy with the body that the target has refused."""
+    data, file = (row.content, None) if row.content is not None else _locate(db, row.body_id)
+    return replace(new, body=_copy_body(files, data, file, row.media))
+
+
+def _copy_original(
+    new: NewMessage, files: BodyFiles, db: sqlite3.Connection, row: StoredDelivery, route: RouteSpec | None
+) -> list[NewMessage]:
+    """The copy with the body, the headers and the file name that the message had before its steps.
+
+    A part of many rows gives a copy for each, because their joined bytes need not be a document."""
+    original = _ORIGINAL.read(db.execute(_READ_ORIGINAL, (row.message,)).fetchone())
+    name = unpack_values(original.source).get("name")
+    new = replace(
+        new,
+        headers={**unpack_texts(original.headers), HOPS_HEADER: new.headers[HOPS_HEADER]},
+        source=new.source if name is None else {**new.source, "name": name},
+    )
+    is_json_part = row.made == "part" and _is_stored_as_json(original.trace, route)
+    media = "application/json" if is_json_part else original.media
+    data, file = _locate(db, original.body)
+    joined = read_part_rows(original.trace)
+    sent = DeliveryRows.of(row.values)
+    if joined is None or sent is None:
+        return [replace(new, body=_copy_body(files, data, file, media))]
+    rows = joined.layout.divide(files.read(str(file)) if data is None else data)
+    bodies = [NewBody(data=rows[at], size=len(rows[at]), media=media) for at in sent.sent_positions()]
+    return [replace(new, uid=new_uid(new.accepted_at), body=body) for body in bodies]
+
+
+def _is_stored_as_json(trace: bytes | None, route: RouteSpec | None) -> bool:
+    """A part of a tree or of a workbook has no bytes of its own, but it keeps the media type of its whole."""
+    steps = [] if route is None else steps_before_split(route)
+    return bool(unpack_values(trace).get("raw_json")) or any("packed" in step.codec_traits for step in steps)
+
+
+def _locate(db: sqlite3.Connection, body: int) -> tuple[bytes | None, str | None]:
+    found = body_table.locate(db, body)
     if found is None:
         raise StoreError("its body is deleted")
-    data, file = found
-    return NewBody(data=data, size=len(data)) if data is not None else files.copy(str(file))
+    return found
+
+
+def _copy_body(files: BodyFiles, data: bytes | None, file: str | None, media: str) -> NewBody:
+    """The copy has a body of its own, because the dead letter may be deleted first."""
+    body = NewBody(data=data, size=len(data)) if data is not None else files.copy(str(file))
+    return replace(body, media=media)

@@ -66,6 +66,12 @@ def test_a_removed_step_is_named_and_an_added_or_moved_one_is_not(tmp_path, step
     assert lost(tmp_path, text(), text(step)) == lost(tmp_path, text(step), text(target=step)) == []
 
 
+def test_the_original_of_a_dead_letter_has_no_protection(tmp_path):
+    before = text(TOKENIZE).replace("do = []", 'dead_letters = { to = "copy", original = false }')
+    after = before.replace("false", "true")
+    assert lost(tmp_path, before, after) == ["route:lab-dead-letters: the step tokenize of body.no"]
+
+
 MAP, WITH_IF = '{ map = "line" }, { write = "json" }', TOKENIZE.replace(" }", ', if = "has(body.a)" }')
 BOTH, STEP = '"lab", "copy"', "the step tokenize of body.no"
 

@@ -184,6 +184,14 @@ def test_the_copy_of_a_dead_letter_is_followed(tmp_path: Path) -> None:
     assert warned(tmp_path, target='file = "out"\ndead_letters = "failed"', more=f"[target.failed]\n{PLAIN}") == [BOTH]
 
 
+@pytest.mark.parametrize("original", ["true", "false"])
+def test_the_original_of_a_dead_letter_has_its_removed_fields(tmp_path: Path, original: str) -> None:
+    target = f'file = "out"\ndead_letters = {{ to = "failed", original = {original} }}'
+    steps = CHECKED + ', { remove = ["body.iban"] }'
+    found = warned(tmp_path, steps, target=target, more=f"[target.failed]\n{PLAIN}")
+    assert (found == [BOTH]) == (original == "true")
+
+
 def test_a_variable_keeps_its_class_in_the_route_of_the_response(tmp_path: Path) -> None:
     steps = CHECKED + ', { set = { "local.iban" = "body.iban" } }'
     more = '[target.bank]\nhttp = "POST https://bank.example.org/"\n[route.b]\nfrom = { route = true }\nto = ["erp"]'

@@ -68,7 +68,16 @@ def test_the_check_has_nothing_to_say(config):
 
 @pytest.mark.parametrize(
     ("value", "code"),
-    [('"erp"', "E501"), ("7", "E501"), ('"none"', "E206"), ('"route:none"', "E212"), ('"route:orders"', "E183")],
+    [
+        ('"erp"', "E501"),
+        ("7", "E501"),
+        ("{ original = true }", "E501"),
+        ('{ to = "route:none" }', "E212"),
+        ('{ to = "failed", orignal = true }', "orignal"),
+        ('"none"', "E206"),
+        ('"route:none"', "E212"),
+        ('"route:orders"', "E183"),
+    ],
 )
 def test_a_wrong_recipient_is_refused(value, code):
     config = CONFIG.replace('dead_letters = "failed"', f"dead_letters = {value}")
