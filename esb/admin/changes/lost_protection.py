@@ -47,7 +47,7 @@ def describe_lost_protection(before: tuple[Config, Registry], after: tuple[Confi
     for name, route in after[0].routes.items():
         earlier = routes.get(name) or by_sources.get(_sources_of(route))
         if earlier is not None and any((ways := old.read(earlier)).values()):
-            for recipient, what in _find_lost(ways, new.read(route)):
+            for recipient, what in (*_find_lost(ways, new.read(route)), *_find_bypassed(ways, before[0], after[0])):
                 lost.setdefault((name, what), {})[recipient] = None
     return [
         {"route": name, "text": f"loses a protection on the way to {', '.join(recipients)}: {what}", "is_serious": True}
@@ -68,6 +68,15 @@ def _find_lost(old: Ways, new: Ways) -> Iterator[tuple[str, str]]:
             if item.condition is None or Protection(item.what) not in found:
                 is_limited = any(other.what == item.what and other != item for other in found)
                 yield way[0], f"{item.what} gets another `if`" if is_limited else item.what
+
+
+def _find_bypassed(ways: Ways, before: Config, after: Config) -> Iterator[tuple[str, str]]:
+    """A target that begins to copy the originals of its dead letters bypasses all protection on the way to it."""
+    for (name, _), found in ways.items():
+        old, new = before.targets.get(name), after.targets.get(name)
+        if old is not None and new is not None and new.copies_original and not old.copies_original:
+            for item in found:
+                yield f"route:{new.dead_letters}", item.what
 
 
 class _WayReader:
@@ -115,8 +124,6 @@ class _WayReader:
             ways[name, case] = (
                 found + own + Counter(map(Protection, self._calls_in(target.options, target.request_maps)))
             )
-            if target.dead_letters is not None:
-                ways[f"route:{target.dead_letters}", case] = Counter() if target.copies_original else found + own
 
     def _of_step(self, step: StepSpec) -> list[Protection]:
         effect = step.effect

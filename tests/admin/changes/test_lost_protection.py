@@ -66,10 +66,18 @@ def test_a_removed_step_is_named_and_an_added_or_moved_one_is_not(tmp_path, step
     assert lost(tmp_path, text(), text(step)) == lost(tmp_path, text(step), text(target=step)) == []
 
 
-def test_the_original_of_a_dead_letter_has_no_protection(tmp_path):
-    before = text(TOKENIZE).replace("do = []", 'dead_letters = { to = "copy", original = false }')
-    after = before.replace("false", "true")
+@pytest.mark.parametrize("earlier", ["", 'dead_letters = "copy"'])
+def test_the_original_of_a_dead_letter_has_no_protection(tmp_path, earlier):
+    before = text(TOKENIZE).replace("do = []", earlier)
+    after = text(TOKENIZE).replace("do = []", 'dead_letters = { to = "copy", original = true }')
     assert lost(tmp_path, before, after) == ["route:lab-dead-letters: the step tokenize of body.no"]
+    assert lost(tmp_path, after, after) == []
+
+
+def test_targets_that_share_a_route_for_dead_letters_may_change_places(tmp_path):
+    before = text(target=TOKENIZE, to='"copy", "lab"').replace("\nmemory", '\ndead_letters = "route:failed"\nmemory')
+    before += '[route.failed]\nfrom = { route = true }\nto = ["failed"]\n[target.failed]\nmemory = "failed"'
+    assert lost(tmp_path, before, before.replace('"copy", "lab"', '"lab", "copy"')) == []
 
 
 MAP, WITH_IF = '{ map = "line" }, { write = "json" }', TOKENIZE.replace(" }", ', if = "has(body.a)" }')

@@ -78,6 +78,18 @@ async def test_a_part_without_bytes_of_its_own_is_named_json():
     assert copies == [(b'{"id":"A"}', "application/json")]
 
 
+async def test_a_copy_without_its_original_is_quarantined():
+    async with open_harness(config()) as bus:
+        bus.targets["erp"].answer("down", "422")
+        await bus.send("orders", FILE, about={"name": "a.csv"})
+        await bus.settled()
+        await bus.bus.store.write(lambda transaction: transaction.db.execute("UPDATE message SET body = NULL").rowcount)
+        await bus.advance(60)
+        query = "SELECT state FROM message WHERE route = 'failed'"
+        assert await bus.bus.store.query(lambda db: db.execute(query).fetchall()) == [("quarantined",)]
+        assert not bus.targets["failed"].taken
+
+
 async def test_an_erasure_reaches_the_copy(tmp_path):
     text = config('{ read = "json" }, { remove = ["body.note"] }', route=KEYS)
     async with open_subject_bus(tmp_path, text) as bus:
