@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from itertools import repeat
-from typing import Any
+from typing import Any, Final
 
 from esb.errors import ExpressionError, MissingField
 from esb.expressions.operators import ORDER_FUNCTIONS
 from esb.expressions.syntax_tree import Call, Constant, Name, children
 from esb.expressions.tree_access import KeyAbsent
-from esb.message.guesses import WORK
+from esb.message.guesses import LISTENER, WORK, Guess
 from esb.message.item_scope import body_scope
 from esb.message.missing_names import find_other_case, refuse_other_case
+
+MISSING_REMEDY: Final = (
+    "if the sender has renamed it, correct the name and replay from this message; if it is optional, write"
+)
 
 
 def check_missing(error: ExpressionError, scope: Any, test: Any = None) -> None:
@@ -27,6 +31,14 @@ def note_missing(scope: Any, name: str, compared: str = "") -> None:
     """Tells the watch of the running route. `compared` is the spelling of the field if it is in `<` or `>`."""
     if (watch := WORK.get().watch) is not None:
         watch.note_missing(body_scope(scope), name, compared)
+
+
+def note_compared(field: str) -> None:
+    """Gives the information that `<` or `>` has met a missing field."""
+    meaning = "a missing field makes < and > false"
+    remedy = f'{MISSING_REMEDY} has(x) or default(x, ...); for cases, missing = "quarantine" holds such messages'
+    report = LISTENER.get() or WORK.get().report
+    report(Guess(meaning, remedy, field, is_notice=True, is_information=True, lacks=field))
 
 
 def choose_error(first: Exception | None, error: ExpressionError, scope: Any, test: Any) -> Exception:

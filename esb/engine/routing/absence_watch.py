@@ -9,12 +9,13 @@ from typing import Final
 from esb.config.contracts.contract import field_path
 from esb.config.ways import BY_STEPS
 from esb.engine.routing.compiled_route import CompiledRoute, all_steps
-from esb.engine.routing.gone_names import note_compared, runs_of
+from esb.engine.routing.gone_names import runs_of
 from esb.engine.routing.list_watch import ListWatch
 from esb.engine.routing.purpose import PURPOSE
 from esb.engine.routing.route_reads import CASES, Point, PointKey, RouteReads
 from esb.expressions.absent_fields import Absence, absent_types, is_present
 from esb.expressions.body_reads import Keys
+from esb.expressions.missing_fields import note_compared
 from esb.groups import group_pairs
 from esb.message.guesses import WORK
 from esb.message.item_scope import BodyScope

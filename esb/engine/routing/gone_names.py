@@ -12,7 +12,8 @@ from esb.config.contracts.contract import field_path
 from esb.engine.routing.route_reads import Point
 from esb.expressions.absent_fields import values_at
 from esb.expressions.body_reads import ANY_KEY, Keys
-from esb.message.guesses import LISTENER, WORK, Guess, call_with, report_guess
+from esb.expressions.missing_fields import MISSING_REMEDY
+from esb.message.guesses import WORK, Guess, call_with, report_guess
 from esb.message.tree_rules import TreeRules
 
 LONG_RUN: Final = 20
@@ -22,7 +23,6 @@ SEVERAL: Final = 5
 _SHORT_RUNS_OF_OPTIONAL: Final = 3
 _MAX_IDLE_MESSAGES: Final = 1000
 _MAX_SIBLINGS: Final = 300
-_REMEDY: Final = "if the sender has renamed it, correct the name and replay from this message; if it is optional, write"
 
 
 class NameRun:
@@ -101,7 +101,7 @@ class NameRun:
 
     def _find_evidence(self, tree: Any, rules: TreeRules) -> Guess | None:
         """The notice that the name has gone; None while it may be optional."""
-        remedy = f"{_REMEDY} {'default(x, [])' if self._is_list else 'has(x) or default(x, ...)'}"
+        remedy = f"{MISSING_REMEDY} {'default(x, [])' if self._is_list else 'has(x) or default(x, ...)'}"
         other = self._find_other_list(tree, rules) if self._is_list else ""
         if other:
             meaning = f'a missing list counts as empty, but "{other:.80}" has such items'
@@ -164,11 +164,3 @@ def runs_of(point: Point) -> list[NameRun]:
     return [
         NameRun(point, path, is_list=path in lists) for path in sorted(paths - optional) if path and ANY_KEY not in path
     ]
-
-
-def note_compared(field: str) -> None:
-    """Gives the information that `<` or `>` has met a missing field."""
-    meaning = "a missing field makes < and > false"
-    remedy = f'{_REMEDY} has(x) or default(x, ...); for cases, missing = "quarantine" holds such messages'
-    report = LISTENER.get() or WORK.get().report
-    report(Guess(meaning, remedy, field, is_notice=True, is_information=True, lacks=field))

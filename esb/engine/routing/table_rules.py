@@ -19,9 +19,10 @@ from esb.expressions import Environment, Program
 from esb.expressions.case_list import Choice
 from esb.expressions.evaluation_trace import LeafResult
 from esb.expressions.key_template import value_or_null
-from esb.expressions.missing_fields import check_missing, refuse_misspelt
+from esb.expressions.missing_fields import check_missing, note_compared, refuse_misspelt
 from esb.expressions.tree_access import refuse_repeated
 from esb.message.element_text import operand_text
+from esb.message.guesses import without_guesses
 from esb.message.message import MessageScope
 from esb.message.tree_rules import TreeRules
 from esb.message.typed_values import with_decimal_mark
@@ -112,8 +113,21 @@ class RuleCases:
         if not rows:
             with suppress(MessageError):  # the search only explains the miss
                 return Choice(self._otherwise, self._find_undecided(values, scope, limit))
+        elif not self.is_strict:
+            self._note_passed_ranges(values, scope, limit)
         cases = rows or self._otherwise
         return self._usual[cases[0]] if len(cases) == 1 else Choice(cases)
+
+    def _note_passed_ranges(self, values: Sequence[Any], scope: MessageScope, limit: int | None) -> None:
+        """Gives the information of `<` and `>` if a row with a range is passed over only for lack of a value."""
+        try:
+            undecided = without_guesses(self._find_undecided, values, scope, limit)
+        except MessageError:
+            return
+        for index, _ in undecided:
+            for column, cell in enumerate(self._decision.rules[index].conditions):
+                if (cell.is_range or cell.ranges) and has_no_value(values[column]):
+                    note_compared(str(self.programs[column].text))
 
     def _evaluate(self, program: Program, scope: MessageScope) -> Any:
         """The value of a column. An absent field is null, and its name is checked as in any other case."""

@@ -155,3 +155,11 @@ async def test_a_fault_is_reported_at_its_place(options, rows, problem):
     with pytest.raises(ConfigError, match=problem):
         async with running(options, rows):
             pass
+
+
+async def test_a_range_that_is_passed_for_lack_of_a_value_gives_information():
+    async with running(WHEN, DEPOTS) as bus:
+        for postcode, expected in (("01067", True), ("20095", False)):
+            body = json.dumps({"country": "DE", "zip": postcode}).encode()
+            explained = await explain(running_replanner(bus.bus), example_message("r", body, {}, 0.0))
+            assert any("a missing field makes" in line.text for line in explained.lines) is expected
