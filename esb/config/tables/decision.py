@@ -87,7 +87,7 @@ class Condition(Struct, frozen=True):
         return self.low.padded_to if self.low and self.high and len(str(self.high)) == self.low.padded_to else 0
 
     def listed_ranges_with(self, value: Any) -> list[Condition]:
-        """Those of `ranges` in which a value lies."""
+        """The ranges of this list in which a value lies."""
         number = finite_number(value) if self.ranges else None
         return [] if number is None else [item for item in self.ranges if item.holds(number, "")]
 
