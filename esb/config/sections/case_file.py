@@ -170,6 +170,7 @@ def _read_rule_rows(file: CsvFile, options: CaseFileOptions, route: str, match: 
     rules = read_rules(file, as_decision, results=())
     if file.has_errors():
         return CaseFile([])
+    _warn_about_unused_conditions(file, options)
     columns = [file.columns.index(column) for column in options.when]
     seen = Counter(["otherwise"])
     cases = []
@@ -181,6 +182,16 @@ def _read_rule_rows(file: CsvFile, options: CaseFileOptions, route: str, match: 
             name = f"{name} ({seen[name]})"
         cases.append(_build_case(file, row, name, _describe_rule(rule, options.when.values(), cells)))
     return CaseFile(cases, build_decision(route, file, rules, as_decision))
+
+
+def _warn_about_unused_conditions(file: CsvFile, options: CaseFileOptions) -> None:
+    for index, column in enumerate(file.columns):
+        if column in options.when or column in CASE_COLUMNS:
+            continue
+        row = next((row for row in file.rows if row.cells[index].lstrip().startswith(("<", ">"))), None)
+        if row is not None:
+            message = f"{column}: {row.cells[index].strip()} has no effect, because when does not name this column"
+            file.report_fault(row, index, "W351", message, "add the column to when", severity="warning")
 
 
 def name_conditions(cells: Iterable[str]) -> str:

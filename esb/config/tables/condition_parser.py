@@ -21,7 +21,6 @@ _COMPARISON: Final = re.compile(r"(>=|<=|>|<)\s*([^\s<>=]+)\s*")
 _COMMA_NUMBER: Final = re.compile(r"[\d.,']*,[\d.,']*")
 _DASH_RANGE: Final = re.compile(r"([\d.,']+)\s*[-\u2013\u2014]\s*([\d.,']+)")
 _DOTS_RANGE: Final = re.compile(r"([\d.,'-]*\d)\s*(?:\.\.\.?|\u2026)\s*(-?\d[\d.,'-]*)")
-_AREA: Final = re.compile(r"(\d{3,}0)\s*[-\u2013\u2014]\s*(\d{3,}9)")
 _LOCAL_DATE: Final = re.compile(r"\d{1,2}([./])\d{1,2}\1\d{2,4}")
 _SLASH_LIST: Final = re.compile(r"[^\W\d_]{2,}(\s*/\s*[^\W\d_]{2,})+")
 _SIGNS: Final = str.maketrans({"\u2265": ">=", "\u2264": "<=", "\u2260": "!=", "\u00a0": " ", "\u202f": " "})
@@ -85,11 +84,9 @@ def _values_of(name: str, parse_number: ParseNumber) -> list[Any]:
 
 
 def _listed_ranges(values: frozenset[Any], parse_number: ParseNumber) -> Iterator[Condition]:
-    """The ranges in a list: `1..5`, or a whole area such as `01000-01999`. `4711-5000` can be an article's number."""
+    """The ranges in a list, such as `1..5`. A dash makes none, since `4711-5000` can be an article's number."""
     for name in sorted(value for value in values if type(value) is str):
-        area = _AREA.fullmatch(name)
-        found = area if area and len(area[1]) == len(area[2]) else _DOTS_RANGE.fullmatch(name)
-        low, high = _limits(found, parse_number)
+        low, high = _limits(_DOTS_RANGE.fullmatch(name), parse_number)
         if low is not None:
             yield Condition(frozenset([name]), low=low, high=high)
 

@@ -37,8 +37,7 @@ def find_listed_ranges(rules: Sequence[Rule]) -> Iterator[tuple[Rule, int, str]]
     for rule in rules:
         for column, cell in enumerate(rule.conditions):
             is_list = cell.negated or len(cell.values) > 1
-            texts = cell.values.difference(*(item.values for item in cell.ranges))
-            ranges = list(filter(_is_code_range, texts)) if is_list else []
+            ranges = list(filter(_is_code_range, cell.values)) if is_list else []
             if ranges:
                 yield rule, column, min(ranges)
 

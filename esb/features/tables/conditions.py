@@ -32,7 +32,7 @@ from esb.message.readings import read_day
 MAX_NAMED_ROWS: Final = 1000
 MAX_DIGITS: Final = 100
 UNKNOWN_CELL: Final = "<fill in>"
-"""Stands in a new row for a value that cannot be shown. It is an error, whereas an empty cell would match any value."""
+"""A new row has this for a value that cannot be shown. It is an error, whereas an empty cell would match any value."""
 _PADDED: Final = re.compile(r"\+|-?0\d")
 
 

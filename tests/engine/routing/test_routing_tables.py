@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
+from support.small_configs import registry
 from support.table_bus import open_table_bus
 from support.users import USERS, user_section
 from support.workbooks import workbook
@@ -12,11 +13,12 @@ from support.workbooks import workbook
 from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.past_configs import running_replanner
 from esb.config.hidden_rows import hide_rows
+from esb.config.loader import load_with_problems
 from esb.config.tools.graph import build_graph
 from esb.dry_run.explain import example_message, explain
 from esb.errors import ConfigError
 from esb.testing.config_tests.coverage import Coverage
-from esb.testing.harness import open_harness
+from esb.testing.harness import open_harness, write_config
 
 pytestmark = pytest.mark.slow
 
@@ -75,6 +77,12 @@ async def test_the_conditions_choose_the_row(more, fields, expected):
     async with running(WHEN, DEPOTS, more) as bus:
         state, _ = await send(bus, **fields)
         assert (reached(bus) or state) == expected
+
+
+def test_a_column_of_comparisons_that_when_leaves_out_gets_a_warning(tmp_path):
+    text = configured('when = { country = "body.country" }')
+    _, problems = load_with_problems(write_config(tmp_path, text, {"lookups/t.csv": DEPOTS}), registry())
+    assert "kg: > 30 has no effect, because when does not name this column" in [item.message for item in problems]
 
 
 async def test_a_trace_has_the_number_of_the_row_or_the_value_that_it_lacked():
