@@ -159,6 +159,8 @@ BusOption = Literal[
     "file",
     "timeout",
     "answer_timeout",
+    "after",
+    "exists",
     "until",
 ]
 """An option of a component that the bus reads too, whichever component has it. `BUS_OPTIONS` has the meanings."""
@@ -181,6 +183,8 @@ BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
     "file": "steps: a template that may read any header",
     "timeout": "steps that undo: `esb check` compares it with the wait of `ask_first`",
     "answer_timeout": "sources that poll: a shorter wait is no problem",
+    "after": 'sources: a plan warns when it is no longer `"leave"`',
+    "exists": 'targets: `"wait"` with an ordered `batch` is a warning',
     "until": "steps that gather: `esb check` reads its `count` and `when`",
 }
 

@@ -18,7 +18,7 @@ from esb.admin.changes.approvals import ChangeState, check_approved, set_approva
 from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.kept_access import keep_access
 from esb.admin.changes.lost_protection import describe_lost_protection
-from esb.admin.changes.new_routes import describe_moved_logins
+from esb.admin.changes.new_routes import describe_left_files, describe_moved_logins
 from esb.admin.changes.other_stores import import_history, import_holds
 from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.changes.target_probe import LookupProbe, probe_new_targets
@@ -294,6 +294,7 @@ async def list_rollback_warnings(bus: Bus, config: Config, registry: Registry, k
     shown = sorted(running.field_classes.keys() - config.hidden_fields.keys())
     moved = await describe_moved_logins((running, bus.registry), (config, registry), kept) if kept else []
     lost = await asyncio.to_thread(describe_lost_protection, (running, bus.registry), (config, registry))
+    lost += describe_left_files(running, config)
     of_features = await asyncio.to_thread(lambda: call_hook(esb_plan, before=running, after=config))
     return [
         *(text for texts in of_features for text in texts),

@@ -14,7 +14,7 @@ from msgspec import Struct, to_builtins
 from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.impact_view import ChangeJson, ImpactJson
 from esb.admin.changes.lost_protection import describe_lost_protection
-from esb.admin.changes.new_routes import RouteNote, describe_moved_logins, describe_new_routes
+from esb.admin.changes.new_routes import RouteNote, describe_left_files, describe_moved_logins, describe_new_routes
 from esb.admin.changes.plan_basis import PlanBasis
 from esb.admin.changes.source_moves import describe_source_moves
 from esb.admin.changes.trial_components import require_listed_hosts
@@ -172,7 +172,12 @@ def build_plan(
         "events": [{"subscription": name, "events": number} for name, number in unread.items()],
         "as_planned": others,
         "leftovers": [*describe_leftovers(running.config, config), *describe_home_moves(running.config, config)],
-        "notes": [*notes, *asyncio.run(describe_moved_logins(*sides)), *describe_lost_protection(*sides)],
+        "notes": [
+            *notes,
+            *asyncio.run(describe_moved_logins(*sides)),
+            *describe_lost_protection(*sides),
+            *describe_left_files(running.config, config),
+        ],
         "impact": impact_json(impact),
         "hash": None if is_same else name,
         "next": "esb status" if is_same else _next_command(name, moves, running, config, can_apply=can_apply),

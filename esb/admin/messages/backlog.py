@@ -210,7 +210,10 @@ class Backlog:
         if self._bus is None:
             return ""
         lane = self._bus.outbound.lanes[target]
-        return "the target fails" if lane.flow.failure_summary else lane.outcomes.occupancy.reason_at(self._now)
+        if lane.flow.failure_summary:
+            return "the target fails"
+        wait = lane.outcomes.occupancy.wait_at(self._now)
+        return "" if wait is None else wait.reason
 
     def _next_attempt(self, item: message_queries.TargetFigures, halts: Mapping[str, Halt]) -> str | None:
         """The time of the next delivery; None while the target is halted without an end, or nothing has a due time."""

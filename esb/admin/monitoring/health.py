@@ -11,6 +11,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.client_certificates import certificate_information, certificate_problems
 from esb.admin.monitoring.concurrency_limits import ConcurrencyLimits
 from esb.admin.monitoring.notice_entries import notice_information, notice_problems
+from esb.admin.monitoring.occupied_targets import occupancy_information, occupancy_problems
 from esb.admin.monitoring.source_problems import (
     list_hanging_polls,
     list_source_information,
@@ -92,6 +93,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *await _disk_config_problems(control),
         *await notice_problems(control),
         *_reading_problems(control),
+        *occupancy_problems(control),
         *list_hanging_polls(control),
         *await list_source_problems(control),
         *await certificate_problems(control),
@@ -106,24 +108,9 @@ async def list_information(control: ControlBus) -> list[InformationJson]:
         *await notice_information(control),
         *await list_source_information(control),
         *await certificate_information(control),
-        *_occupied_targets(control),
+        *occupancy_information(control),
         *(() if control.bus is None else control.bus.parts[ConcurrencyLimits].list_information()),
         *[item for part in call_hook(esb_status) for item in await part.information(control)],
-    ]
-
-
-def _occupied_targets(control: ControlBus) -> list[InformationJson]:
-    lanes = {} if control.bus is None else control.bus.outbound.lanes
-    reasons = {name: lane.outcomes.occupancy.reason_at(control.current_time) for name, lane in lanes.items()}
-    return [
-        {
-            "component": f"target.{name}",
-            "title": f"Target {name} waits for its receiver",
-            "reason": reason,
-            "command": f"esb waiting --target {name}",
-        }
-        for name, reason in reasons.items()
-        if reason
     ]
 
 

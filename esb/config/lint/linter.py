@@ -44,6 +44,7 @@ from esb.config.lint.targets import (
     check_send_times,
     check_shared_lines,
     check_target_order,
+    check_waiting_batches,
 )
 from esb.config.lint.time_zones import zone_warnings
 from esb.config.lint.unknown_fields import FieldAccessChecker
@@ -240,6 +241,7 @@ class Linter:
         check_send_times(self._config, self._diagnostics)
         check_shared_lines(self._config, self._diagnostics)
         check_target_order(self._config, self._diagnostics)
+        check_waiting_batches(self._config, self._diagnostics)
         check_sender_properties(self._config, self._diagnostics)
         check_homes(self._config, self._diagnostics)
         check_route_order(self._config, self._diagnostics)

@@ -61,6 +61,16 @@ def _warn(route: RouteSpec, to: RecipientSpec, message: str, diagnostics: Diagno
     )
 
 
+def check_waiting_batches(config: Config, diagnostics: Diagnostics) -> None:
+    """Reports a batch that the default order of a waiting target limits to one message."""
+    for name, target in config.targets.items():
+        has_one_order = target.has_default_order and target.order_by == "all"
+        if target.batch is not None and has_one_order and target.option("exists") == "wait":
+            message = f'target "{name}": its deliveries wait in their order, so each file has one message'
+            hint = 'use a gather step instead of batch, or write order_by = "none"'
+            diagnostics.warn((*target.place, "batch"), "W641", message, hint, key=True)
+
+
 def check_send_times(config: Config, diagnostics: Diagnostics) -> None:
     """Reports delay and expire steps before a split, a gather or a topic, since new messages have their own time, and
     delays before an ordered target."""

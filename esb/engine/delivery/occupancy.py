@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 MIN_WAIT_S: Final = 1.0
 MAX_WAIT_S: Final = 5.0
@@ -11,25 +11,36 @@ SHOWN_FOR_S: Final = 3 * MAX_WAIT_S
 """A delivery that has not come back within this time has ended in another way, or waits for another reason."""
 
 
+class Wait(NamedTuple):
+    """`is_overdue`: the delivery is older than the `max_age` of its retry policy."""
+
+    reason: str
+    seen_at: float
+    is_overdue: bool
+
+
 class Occupancy:
-    """The last time at which the target of a lane raised `Occupied`."""
+    """`waits` has the deliveries for which the target of a lane has raised `Occupied`, by id, the latest last."""
 
     def __init__(self) -> None:
         self.seen_at = 0.0
-        self.delivery_id = ""
-        self._reason = ""
+        self.waits: dict[str, Wait] = {}
 
-    def record(self, delivery_id: str, reason: str, now: float) -> None:
-        self.seen_at = now
-        self.delivery_id = delivery_id
-        self._reason = reason
+    def record(self, delivery_id: str, wait: Wait) -> None:
+        self.seen_at = wait.seen_at
+        self.end(delivery_id)
+        self.waits[delivery_id] = wait
+        first_id = next(iter(self.waits))
+        if wait.seen_at - self.waits[first_id].seen_at >= SHOWN_FOR_S:
+            self.end(first_id)
 
-    def end(self) -> None:
-        self.delivery_id = ""
+    def end(self, delivery_id: str) -> None:
+        self.waits.pop(delivery_id, None)
 
-    def reason_at(self, now: float) -> str:
-        """The reason for which deliveries wait; "" when none does."""
-        return self._reason if self.delivery_id and now - self.seen_at < SHOWN_FOR_S else ""
+    def wait_at(self, now: float) -> Wait | None:
+        """The wait that the status shows: an overdue one if there is any, and the same one each time."""
+        current = (wait for wait in list(self.waits.values()) if now - wait.seen_at < SHOWN_FOR_S)
+        return max(current, key=lambda wait: (wait.is_overdue, wait.reason), default=None)
 
 
 def wait_for_age(age_s: float) -> float:

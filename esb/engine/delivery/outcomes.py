@@ -33,7 +33,7 @@ from esb.engine.delivery.hidden_values import (
     without_origin,
 )
 from esb.engine.delivery.lane_context import DeliveryCounters, DeliveryQueue, LaneContext, LocalOutcomes
-from esb.engine.delivery.occupancy import Occupancy, wait_for_age
+from esb.engine.delivery.occupancy import Occupancy, Wait, wait_for_age
 from esb.engine.delivery.outage import OutageMonitor
 from esb.engine.delivery.sender import Unmounted
 from esb.engine.delivery.sent_record import SentRecorder
@@ -322,8 +322,8 @@ class OutcomeWriter:
             self.failed(row, result, started, REJECTED_APART)
             return
         self._count_response(row, result)
-        if self.occupancy.delivery_id and self.occupancy.delivery_id == row.id:
-            self.occupancy.end()
+        if self.occupancy.waits:
+            self.occupancy.end(row.id)
         self.outage.record_answer(ended, is_retry=row.attempts > 0)
         if STALE_KEY in row.values:
             context.doubts.note_sent(row, started)
@@ -583,7 +583,9 @@ class OutcomeWriter:
         reason = self.mask_for(row).text(recorder.without_secrets(f"{error.code} {error}"))
         self._flow.record_success()
         self.outage.record_answer(now, is_retry=row.attempts > 0)
-        self.occupancy.record(row.id, reason, now)
+        age = self.policy.age(row.since or row.accepted_at, now)
+        is_overdue = age > self._settings.policy_of(row).transient.max_age
+        self.occupancy.record(row.id, Wait(reason, now, is_overdue))
         due = now + wait_for_age(now - row.accepted_at)
         self.settle(Settlement(delivery=row, state="due", due=due, counts=False, reason=reason, cause=error.cause))
 

@@ -20,7 +20,7 @@ from zoneinfo import ZoneInfo
 
 from esb_plugins.adapters.file import claimed_files, durable_files
 from esb_plugins.adapters.file.durable_files import read_state
-from esb_plugins.adapters.file.pending_deletes import PendingDelete, delete_files, pending_name
+from esb_plugins.adapters.file.pending_deletes import PendingDelete, delete_files, is_pending, pending_name
 from esb_plugins.adapters.file.trace_context import read_context
 from esb_plugins.adapters.outcomes import result_or_raise
 from esb_plugins.file_kit import archives
@@ -403,8 +403,8 @@ class Handover:
         if not due:
             return
         grown = dict(await self._context.thread(find_grown, due))
-        if self._done is None:
-            await self._context.thread(delete_files, [file.path for file in due if file not in grown])
+        if complete := [file.path for file in due if is_pending(file.path) and file not in grown]:
+            await self._context.thread(delete_files, complete)
         for file, size in grown.items():
             reason = describe_grown(file, size)
             self._context.logger("file").warning("%s: %s", display_name(file.name), reason)

@@ -54,9 +54,20 @@ class ReadOnlyFolder:
                 self._listed.setdefault(path, entry)
                 if not (entry.is_folder and self._is_own_folder(path)):
                     entries.append(entry)
+        entries += [Entry(name, is_folder=True) for name in self._list_lost(folder)]
         if has_claimed(folder / "work") and not self._has_claiming_sibling(folder):
             entries.append(Entry("", problem='work has unfinished files, which only after = "move" or "delete" reads'))
         return entries
+
+    def _list_lost(self, folder: Path) -> set[str]:
+        """The subfolders that have gone with a share. They stay in the listing, so that their files are remembered."""
+        lost = set()
+        for share in self._context.mounts.list_below(folder):
+            try:
+                self._context.mounts.require(share)
+            except Unavailable:
+                lost.add(folder / share.relative_to(folder).parts[0])
+        return {path.name for path in lost if path not in self._listed and not self._is_own_folder(path)}
 
     def _has_claiming_sibling(self, folder: Path) -> bool:
         claiming = [other for other in self._context.siblings() if other.after != "leave"]

@@ -29,6 +29,10 @@ def pending_name(claimed: Path, size: int) -> str:
     return fit_name(f"{claim_id}-{size}.{Path(name).stem}", Path(name).suffix)
 
 
+def is_pending(path: Path) -> bool:
+    return _PENDING_NAME.fullmatch(path.name) is not None and path.parent.name == "work"
+
+
 def list_pending(folder: Path) -> list[PendingDelete]:
     """The waiting files of a watched folder."""
     matches = {path: _PENDING_NAME.fullmatch(path.name) for path in folder.glob("work/*")}

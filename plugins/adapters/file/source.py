@@ -157,8 +157,7 @@ class FileSource:
             self._next_search = self._context.clock.now() + SEARCH_INTERVAL_S
             folders = [self._folder] if survey is None else survey.folders
             self._unread = await self._context.thread(self._find_unread, folders)
-            if self._options.after == "delete":
-                self._handover.resume_deletes(await self._context.thread(self._for_each, folders, self._list_pending))
+            self._handover.resume_deletes(await self._context.thread(self._for_each, folders, self._list_pending))
 
     def _list_pending(self, folder: Path) -> list[PendingDelete]:
         """The files of this source that wait to be deleted."""

@@ -173,7 +173,8 @@ class RemoteTarget:
 
     async def _require_free(self, session: Session, upload: Upload) -> None:
         """Raises Occupied while the file or its marker exists. An equal file may be that of the message before, so it
-        proves no delivery. But it gets its marker, which a crash may have left out."""
+        proves no delivery. But it gets its marker, which a crash may have left out. Nobody would fetch a half file
+        without a marker, so that one is written again."""
         path = join(upload.folder, upload.name)
         marker = self._paths.marker_file(upload.name)
         size = await session.size(path)
@@ -181,8 +182,13 @@ class RemoteTarget:
             raise name_in_use(marker if size is None else upload.name, "wait")
         if size is None:
             return
-        if marker is not None and upload.delivery.maybe_sent and await self._has_body(session, upload, path, size):
-            await self._write_marker(session, upload)
+        if marker is not None and upload.delivery.maybe_sent:
+            with suppress(Refused):  # many such servers do not allow reading
+                if not self._options.rename and await upload.is_begun_at(session, path, size):
+                    _remember(self._unfinished, upload.name, upload.token)
+                    return
+            if await self._has_body(session, upload, path, size):
+                await self._write_marker(session, upload)
         raise name_in_use(upload.name, "wait")
 
     async def _write_marker(self, session: Session, upload: Upload) -> None:

@@ -213,6 +213,8 @@ def test_a_value_in_a_folder_has_the_guards_of_a_name() -> None:
         ('ftp = "ftps://u@{header.host}/in"\nreceipts = false', "W962"),
         ('file = "{header.kind}-files"', "W963"),
         ('file = "out"\ncompression = "gzip"', "W964"),
+        ('file = "out"\nname = "a"\nexists = "wait"\nbatch = { count = 2, wait = "1s" }', "W641"),
+        ('file = "out"\nname = "a"\nexists = "wait"\nbatch = { count = 2, wait = "1s" }\norder_by = "none"', ""),
         ('file = "drop/{source.folder}"', "W510"),
         ('file = "out"\nappend = true\ntrigger = "NAME.ok"', "needs a complete file"),
         ('file = "out"\nappend = true\nname = "a.gz"\ncompression = "gzip"', "needs a complete file"),
@@ -348,11 +350,13 @@ retry = "short"
         control = create_control_bus(bus.bus)
         for body in bodies:
             await bus.send("files", body)
-        await bus.advance(30)
+        await bus.advance(10)
         (information,) = await list_information(control)
         assert information["reason"].startswith("D476 a still exists")
         assert [item["component"] for item in await list_problems(control)] == ["route.files"]  # paused in a test
         assert control.backlog.measure_pace("out", None)["obstacle"] == information["reason"]
+        await bus.advance(20)
+        assert "D476" in [item.get("code") for item in await list_problems(control)]
         folder.rename(tmp_path / "away")
         folder.touch()
         while not bus.bus.outbound.lanes["out"].outcomes.outage.failed_at:  # one failure, later than `max_age`
@@ -366,6 +370,24 @@ retry = "short"
             (folder / "a").unlink()
             await bus.advance(6)
         assert await list_information(control) == []
+        assert "D476" not in [item.get("code") for item in await list_problems(control)]
+
+
+@pytest.mark.slow
+async def test_a_half_file_without_its_marker_is_completed_after_a_crash(tmp_path: Path) -> None:
+    async with (
+        place_of("sftp", tmp_path) as place,
+        place.open(exists="wait", trigger="NAME.ok", rename=False) as target,
+    ):
+        await target.deliver(delivery_of("a", b"1", "first"))
+        with pytest.raises(Occupied):
+            await target.deliver(delivery_of("a", b"12", maybe_sent=True))
+        place.fetch("a.ok")
+        for other in (delivery_of("a", b"12"), delivery_of("a", b"22", maybe_sent=True)):
+            with pytest.raises(Occupied):
+                await target.deliver(other)
+        await target.deliver(delivery_of("a", b"12", maybe_sent=True))
+        assert place.files() == {"a": b"12", "a.ok": b""}
 
 
 @pytest.mark.slow

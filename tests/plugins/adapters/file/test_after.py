@@ -7,13 +7,18 @@ from pathlib import Path
 
 import pytest
 from esb_plugins.adapters.file.left_files import ReadOnlyFolder
+from esb_plugins.adapters.file.source import SOURCE
 from esb_plugins.adapters.remote_files.session import InUse
 from esb_plugins.adapters.remote_files.source import RemoteSource
 from support.file_bus import file_bus
-from support.plugin_context import FakeServices, make_context
+from support.plugin_context import FakeAccept, FakeServices, make_context, options_of
 from support.remote_folders import tree
-from support.small_configs import HEAD
+from support.small_configs import HEAD, loaded
 from support.waiting import until, until_called
+
+from esb import Unavailable
+from esb.admin.changes import new_routes
+from esb.plugin.mounts import Mounts
 
 
 def config_with(options: str) -> str:
@@ -75,3 +80,42 @@ async def test_a_stored_file_is_deleted_also_after_a_restart_unless_it_has_grown
         await until(lambda: delivered(tmp_path) and not any(tmp_path.glob("drop/work/*")))
     assert delivered(tmp_path) == [b"[1]"]
     assert set(tree(tmp_path / "drop")) == {"bad/broken", "bad/broken.reason.txt", "bad/grown", "bad/grown.reason.txt"}
+
+
+async def test_files_that_wait_to_be_deleted_are_finished_after_a_change_to_move(tmp_path: Path) -> None:
+    drop(tmp_path, {"a": b"[1]", f"work/{'0' * 32}-3.whole": b"[2]", f"work/{'1' * 32}-1.grown": b"[3]"})
+    async with file_bus(tmp_path, config_with('settled = "0s"')):
+        await until(lambda: delivered(tmp_path) and not any(tmp_path.glob("drop/work/*")))
+    assert set(tree(tmp_path / "drop")) == {"done/a", "bad/grown", "bad/grown.reason.txt"}
+
+
+async def test_left_files_are_remembered_while_their_subfolder_has_gone_with_its_share(tmp_path: Path) -> None:
+    share = tmp_path / "drop/DE"
+
+    class OneShare(Mounts):
+        def list_below(self, folder: Path) -> list[Path]:
+            return [share] if folder in share.parents else []
+
+        def require(self, folder: Path) -> None:
+            if folder == share and not share.exists():
+                raise Unavailable("the share is not mounted")
+
+    drop(tmp_path, {"a": b"1\n", "DE/b": b"2\n"})
+    options = options_of(SOURCE, folder=str(share.parent), after="leave", settled="0s", recursive=True)
+    accept = FakeAccept()
+    async with SOURCE.open(options, make_context(FakeServices(), mounts=OneShare())) as source:
+        await source._poll_and_report(accept)
+        for lost in (share.parent, share):
+            away = lost.rename(tmp_path / "away")
+            await source._poll_and_report(accept)
+            away.rename(lost)
+            await source._poll_and_report(accept)
+    assert [item.body for item in accept.taken] == [b"1\n", b"2\n"]
+
+
+def test_a_plan_warns_that_left_files_are_read_again() -> None:
+    leaves, moves = (loaded(config_with(f'after = "{after}"')) for after in ("leave", "move"))
+    (note,) = new_routes.describe_left_files(leaves, moves)
+    assert note["is_serious"]
+    for before, after in ((leaves, leaves), (moves, leaves), (moves, moves)):
+        assert new_routes.describe_left_files(before, after) == []
