@@ -72,7 +72,7 @@ def warn_of_unreachable(table: Table, rows: Sequence[Row]) -> list[CellProblem]:
             "row": rows[number - 1][0],
             "number": number,
             "column": table.columns[min(table.key)],
-            "text": describe_unreachable(above),
+            "text": f"{describe_unreachable(above)}; move it above row {above}, or remove it",
         }
         for number, above in first.items()
         if all(number in other for other in others)

@@ -37,7 +37,8 @@ class _Line(NamedTuple):
 
 def rewrite_table(own: CsvFile, rows: Sequence[Sequence[str]]) -> bytes:
     """The file with these rows, without blank ones. Raises DecodeError when it would be read as other rows."""
-    filled = [list(row) for row in rows if "".join(row).strip()]
+    numbered = {number: list(row) for number, row in enumerate(rows, 1) if "".join(row).strip()}
+    filled = list(numbered.values())
     old = [record.cells for record in own.rows]
     if filled == old:
         return own.data
@@ -48,13 +49,13 @@ def rewrite_table(own: CsvFile, rows: Sequence[Sequence[str]]) -> bytes:
                 own.data, own.form.sheet, own.form.range, old=old, new=filled, mark=own.decimal_mark, named=own.columns
             )
     else:
-        data = _rewrite_text(own, filled)
+        data = _rewrite_text(own, numbered)
     written = read_table(own.name, data, own.form, own.decimal_mark, own.columns)
-    for number, (row, record) in enumerate(zip_longest(filled, written.rows), 1):
+    for number, row, record in zip_longest(numbered, filled, written.rows):
         if record is None or row != record.cells:
             cause = "the file cannot hold it as it is; does it have merged cells?"
             cause = "it repeats the names of the columns; remove it" if row == list(own.columns) else cause
-            raise DecodeError(f"row {number}: {cause}", code="M210")
+            raise DecodeError(f"row {number or len(rows) + 1}: {cause}", code="M210")
     return data
 
 
@@ -71,7 +72,7 @@ def encoding_of(own: CsvFile) -> tuple[bytes, str]:
     return mark, _MARKS.get(mark) or str(own.form.encoding or "utf-8").removesuffix("-sig")
 
 
-def _rewrite_text(own: CsvFile, rows: list[list[str]]) -> bytes:
+def _rewrite_text(own: CsvFile, numbered: dict[int, list[str]]) -> bytes:
     mark, encoding = encoding_of(own)
     text = own.data[len(mark) :].decode(encoding)
     newline = _line_end(_split_lines(text)[0]) or "\n"
@@ -80,12 +81,12 @@ def _rewrite_text(own: CsvFile, rows: list[list[str]]) -> bytes:
     added = "" if text.endswith(("\r", "\n")) else newline
     head, lines, tail = _split_file(text + added, own)
     header = _Line(own.columns, _split_lines(head.rstrip(f"\r\n {own.delimiter}"))[-1])
-    body = _merge_lines(lines, rows, header, CsvDialect(own.delimiter, skip_spaces=True), newline)
+    body = _merge_lines(lines, list(numbered.values()), header, CsvDialect(own.delimiter, skip_spaces=True), newline)
     try:
         return mark + (f"{head}{body}{tail}".removesuffix(added) + last_mark).encode(encoding)
     except UnicodeEncodeError as error:
         letter = error.object[error.start]
-        number, at = next((n, at) for n, row in enumerate(rows, 1) for at, cell in enumerate(row) if letter in cell)
+        number, at = next((n, at) for n, row in numbered.items() for at, cell in enumerate(row) if letter in cell)
         message = f"row {number}, {own.columns[at]}: the file is saved as {encoding}, which has no letter {letter!r}"
         raise DecodeError(message, code="M213") from None
 

@@ -113,6 +113,7 @@ def _print_changes(columns: Sequence[str], changes: Sequence[RowChange], total: 
 def print_edited(response: Edited | Review) -> None:
     print_line(_format_draft(response["draft"]))
     _print_problems("error", response["errors"])
+    _print_problems("warning", response.get("warnings", ()))
 
 
 def print_review(review: Review) -> None:
@@ -122,7 +123,6 @@ def print_review(review: Review) -> None:
         if draft[label]:
             print_line(f"{label}: {draft[label]}")
     _print_changes(review["columns"], review["changes"], _count_changes(draft["counts"]))
-    _print_problems("warning", review["warnings"])
     for conflict in review["conflicts"]:
         print_line(f"! {conflict['text']}")
         _print_changes(review["columns"], conflict["changes"])

@@ -113,7 +113,7 @@ def _at_cells(table: Table, rows: Sequence[Row], data: bytes, problems: Sequence
         if is_own and problem.line in by_line:
             record, id, number = by_line[problem.line]
             if problem.code == "W350" and id in unreachable:  # the file lacks the blank rows that the grid numbers
-                found["text"] = f"{unreachable[id]}; {problem.hint}"
+                found["text"] = unreachable[id]
             columns = {file.position_of(record, at)[1]: name for at, name in enumerate(table.columns)}
             yield {**found, "row": id, "number": number, "column": columns.get(problem.column or 0, table.columns[0])}
         elif is_own or problem.severity == "error":

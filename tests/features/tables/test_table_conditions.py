@@ -7,6 +7,8 @@ from support.table_bus import open_table_bus
 from support.table_depots import CONFIG, DEPOTS
 from support.waiting import until
 
+from esb.features.tables.output import print_edited
+
 pytestmark = pytest.mark.slow
 TABLE = "depots.csv"
 HEAVY = {"country": "DE", "postcode": "01067", "kg": "31"}
@@ -136,3 +138,18 @@ async def test_one_changed_condition_is_undone_alone_and_clashes_with_a_later_ch
         await tables.act("/apply", later["draft"])
         whole = await tables.post("/undo", table=TABLE, change=change)
         assert not (await tables.get("/review", draft=whole["draft"]["id"]))["can_apply"]
+
+
+async def test_an_edit_prints_the_row_that_never_matches_with_its_cure(tmp_path, capsys):
+    async with open_depots(tmp_path) as tables:
+        print_edited(await edit(tables, {"op": "move", "row": 1}))
+    assert "row 1 matches the same messages first; move it above row 1" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("hidden", "for_viewer"), [("iban", 200), ("zip", 403), ("note", 403)])
+async def test_only_those_who_may_read_the_rows_can_try_values(tmp_path, hidden, for_viewer):
+    async with open_depots(tmp_path, CONFIG.replace("[defaults]", f'hide = ["{hidden}"]\n[defaults]')) as tables:
+        draft = (await edit(tables, {"op": "move", "row": 1}))["draft"]["id"]
+        for user, status in (("edda", 200), ("nils", 403), ("vera", for_viewer), ("otto", for_viewer)):
+            await tables.post("/match", user, status, table=TABLE, values=HEAVY)
+            await tables.post("/match", user, status, table=TABLE, values=HEAVY, draft=draft)

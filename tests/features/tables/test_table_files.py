@@ -98,6 +98,8 @@ def test_rows_that_the_file_cannot_hold_are_refused_with_the_cause():
     for own, rows, cause in [
         (table(encoding="windows-1252"), [["1", "Łódź"]], "row 1, city: .* has no letter 'Ł'"),
         (table(), [["code", "city"]], "row 1: it repeats"),
+        (table(encoding="windows-1252"), [["", ""], ["1", "Łódź"]], "row 2, city"),
+        (table(), [["", ""], ["code", "city"]], "row 2: it repeats"),
         (table(workbook('="Bonn"'), sheet="Plants", range="B3:C"), [["1", "x"]], "a formula in C4"),
         (table(workbook(), sheet="Plants", range="B3:C5"), [["1", "x"]] * 3, "no room for 3 rows"),
     ]:
