@@ -37,6 +37,7 @@ FILES = {
     "contracts/order@1.json": '{"type": "object", "required": ["missing"]}',
     "maps/a.cpy": "       01 A.\n          05 NO PIC X(11).\n          05 B PIC X.\n          05 C REDEFINES B PIC 9.\n",
     "maps/a.xsl": '<stylesheet version="1.0" xmlns="http://www.w3.org/1999/XSL/Transform"><param name="a"/></stylesheet>',
+    "maps/a.toml": 'field = [{ name = "a", width = 1 }]',
     "lookups/cases.csv": "key,to\n1,erp\n",
 }
 READ, HTTP = '{ read = "json" }', 'http = "POST URL/answer"'
@@ -106,6 +107,10 @@ USES = {
     "step.split.carry": steps(f'{{ split = "body.all", carry = {{ a = "{BODY}" }} }}'),
     "step.write_key.value": steps(f'{{ write_key = "json", value = "{BODY}" }}'),
     "step.xslt.params": steps('{ xslt = "maps/a.xsl", params = { a = "int(header.no)" } }', "<a/>"),
+    "codec.fixed.row_count": steps(
+        '{ read = "fixed", layout = "maps/a.toml", foot = 1, row_count = "int(source.foot[0])" }', f"1\n{VALUE}\n"
+    ),
+    "cases.when": {"route": f'cases = {{ table = "cases.csv", when = {{ key = "{BODY}" }} }}'},
     "cases.on": {"route": f'cases = {{ table = "cases.csv", on = "{BODY}" }}'},
 }
 """How a configuration uses each key of the type Expression, so that it fails on the hidden value."""

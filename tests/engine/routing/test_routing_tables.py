@@ -81,7 +81,7 @@ async def test_the_conditions_choose_the_row(more, fields, expected):
 
 def test_a_column_of_comparisons_that_when_leaves_out_gets_a_warning(tmp_path):
     text = configured('when = { country = "body.country" }')
-    _, problems = load_with_problems(write_config(tmp_path, text, {"lookups/t.csv": DEPOTS}), registry())
+    _, problems = load_with_problems(write_config(tmp_path, text, {"lookups/t.csv": DEPOTS}), registry(), {})
     assert "kg: > 30 has no effect, because when does not name this column" in [item.message for item in problems]
 
 
