@@ -115,6 +115,6 @@ def retrying(db: sqlite3.Connection) -> dict[str, tuple[int, AttemptRow | None]]
 
 
 def _last_failure(db: sqlite3.Connection, row: int) -> AttemptRow | None:
-    if select_value(db, "SELECT cause FROM delivery WHERE id = ?", (row,)) == "occupied":
+    if select_value(db, "SELECT cause FROM delivery_facts WHERE id = ?", (row,)) == "occupied":
         return None
     return next(reversed(read_attempts(db, row)), None)
