@@ -38,6 +38,8 @@ class Example(Struct, frozen=True):
     good: int = 0
     before: str = ""
     is_parked: bool = False
+    is_always_problem: bool = False
+    """A row that comes back alone would not show the doubt, so holding it is not enough."""
 
     def config(self, *, strict: bool = True) -> str:
         return f"""esb = 2
@@ -111,6 +113,18 @@ EXAMPLES = {
         ['{ read = "csv", delimiter = ";", decimal = ",", types = { b = "decimal" } }', SPLIT, WRITE],
         "a;b\nw;1.125\nx;2\ny;5\nz;9.99\n",
         good=2,
+    ),
+    "a typed column": Example(
+        ['{ read = "csv", types = { b = "date" } }', SPLIT, WRITE],
+        "a,b\nx,01.15.2027\ny,01.02.2027\nz,2027-01-03\n",
+        good=1,
+        is_always_problem=True,
+    ),
+    "the typed columns": Example(
+        ['{ read = "csv", types = { b = "decimal" } }', SPLIT, WRITE],
+        'a,b\nx,1.250\ny,"2,50"\n',
+        good=1,
+        is_always_problem=True,
     ),
     "a file overwrites": Example(
         ['{ read = "csv" }', SPLIT, WRITE],

@@ -67,7 +67,8 @@ class Site:
         if self.example.is_parked:
             return await self.release()
         traces = await self.select("SELECT trace FROM message WHERE state = 'quarantined' ORDER BY id")
-        rule = unpack_values(traces[0])["errors"][0]["place"]
+        errors = [unpack_values(trace)["errors"][0] for trace in traces]
+        rule = next(error["place"] for error in errors if error["code"] == "W481")
         assert f"--rule {rule}" in (await self.held())[0]
         return await waive_rule(self.control, {"all": True, "rule": rule, "reason": "test"})
 
@@ -112,7 +113,7 @@ async def test_each_problem_holds_each_message_until_an_operator_insists_or_it_i
             assert len(await site.held()) == 2
         await site.insist()
         assert await site.held() == []
-        assert site.problems() == []
+        assert len(site.problems()) == example.is_always_problem
         await site.harness.apply_config(example.config() + WAIVERS)
         await site.send()
         assert await site.held() == []
