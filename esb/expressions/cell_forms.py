@@ -53,11 +53,11 @@ def find_cell_form(text: str, kind: str) -> CellForm | None:
     return form._replace(value=whole) if whole == form.value else None
 
 
-def advise_conversion(value: Any) -> str:
-    """The cure for a number or a date that a schema refuses in this spelling; else ""."""
+def advise_conversion(value: Any, kind: str) -> str:
+    """The cure for a `decimal` or a `date` that a schema refuses in this spelling; else ""."""
     if not isinstance(value, str) or cell_number(value) is not None:
         return ""
-    form = find_cell_form(value, "decimal") or find_cell_form(value, "date")
+    form = find_cell_form(value, kind)
     return "" if form is None else f"; its form needs {form.describe_call()} before the check"
 
 

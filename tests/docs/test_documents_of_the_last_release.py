@@ -26,6 +26,8 @@ pytestmark = pytest.mark.slow
 SAMPLE_SHARE = 0.05
 LOST_NAMESPACE = re.compile(r"(to keep the namespace of @)(?:xml:|xsi:)?([^\s,]+).*? \(information: \w+")
 """Intended changes: without `strict`, each loss of copied XML is information, and its advice is complete."""
+NAMED_CURE = re.compile(r'; write \w+ = "[^"]+" if all files have this form')
+"""Intended too: a declared form names the option for a value that it refuses."""
 PUBLIC = [pytest.mark.corpus, pytest.mark.skipif(not SCHEMAS.is_dir(), reason=f"needs {trials.MAPPING}")]
 GENERATORS = [
     trials.from_xml,
@@ -87,7 +89,7 @@ def assert_same_results(releases: Sequence[Release], generate: Generator, draw: 
         old_results += before.values()
         bodies = {f"{name}-{at}": body for name, sent in project.bodies.items() for at, body in enumerate(sent)}
         for label, was in before.items():
-            now = after.get(label, "")
+            now = NAMED_CURE.sub("", after.get(label, ""))
             if LOST_NAMESPACE.sub(r"\1\2", now) != LOST_NAMESPACE.sub(r"\1\2", was):
                 (folder / label).write_bytes(bodies.get(label, b""))
                 differences.append(describe_difference(str(folder / label), was, now))

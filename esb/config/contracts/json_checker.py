@@ -173,5 +173,5 @@ def _problem(error: Any, hidden_fields: frozenset[str]) -> Problem:
     if isinstance(error.instance, (dict, list)) or not hidden_fields.isdisjoint(map(str, path)):
         return Problem("M231", message, place=place)
     if kind in ("type", "format"):
-        message += advise_conversion(error.instance)
+        message += advise_conversion(error.instance, "date" if kind == "format" else "decimal")
     return Problem("M231", f"{message}; it is {shown(error.instance, place)}", place=place)

@@ -176,8 +176,11 @@ def _xsd_problem(entry: Any, root: etree._Element, prefixes: dict[str, str], sha
     message = (_wrong_namespace(node, path, shape) if is_content else "") or str(entry.message)
     if text and (len(text) > 40 or is_hidden_name(str(path[-1]))):
         message = message.replace(text, "***" if is_hidden_name(str(path[-1])) else one_line(text))
-    if entry.type_name == "SCHEMAV_CVC_DATATYPE_VALID_1_2_1" and (advice := advise_conversion(text)):
-        message = message.removesuffix(".") + advice
+    if entry.type_name == "SCHEMAV_CVC_DATATYPE_VALID_1_2_1":
+        wanted_type = message.split()[-1]
+        advice = advise_conversion(text, "date" if "date" in wanted_type.lower() else "decimal")
+        if advice:
+            message = message.removesuffix(".") + advice
     return Problem("M232", one_line(message, 240), place=field_path(path), line=entry.line or None)
 
 
