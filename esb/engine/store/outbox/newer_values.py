@@ -409,9 +409,10 @@ def _sum_up(name: str, verdicts: Sequence[Verdict], *, is_held: bool) -> Outdate
     replaced = [verdict for verdict in verdicts if verdict.kind == "outdated"]
     certain = [verdict for verdict in replaced if not verdict.is_equal]
     if certain:
-        is_needless = is_held and len(replaced) == len(verdicts)
+        are_all_replaced = len(replaced) == len(verdicts)
+        is_needless = is_held and are_all_replaced
         has_arrived = all(verdict.has_arrived for verdict in replaced)
-        count = len(verdicts) if all(verdict.kind == "outdated" for verdict in verdicts) else 0
+        count = len(verdicts) if are_all_replaced else 0
         return Outdated(name, newer=certain[0].newer, is_needless=is_needless, has_arrived=has_arrived, replaced=count)
     doubts = [verdict for verdict in verdicts if verdict.kind == "unknown" and not verdict.is_equal]
     if not doubts:
