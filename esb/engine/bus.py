@@ -42,6 +42,7 @@ from esb.engine.mounts.guard import BusMounts
 from esb.engine.notices import Notices
 from esb.engine.outbound import Outbound
 from esb.engine.pauses import Pauses
+from esb.engine.planner_pool.processes import ProcessPool
 from esb.engine.pool_sizes import apply_pool_sizes
 from esb.engine.process_memory import release_free_memory
 from esb.engine.routing.component_services import BusServices
@@ -437,14 +438,16 @@ async def open_bus(
                 config, registry, clock, checkpoint=store.sources.checkpoint, message_status=store.sources.sender_status
             )
         )
-        planners = PlanRegistry(config, registry, store, clock)
+        running = RunningConfig(config, registry, services)
+        processes = ProcessPool(lambda: 0 if is_test or workers else None)
+        stack.push_async_callback(processes.close)
+        planners = PlanRegistry(config, registry, store, clock, processes)
         slot_blocks = await stack.enter_async_context(AsyncExitStack())  # they end after the tasks that use them
         tasks = await stack.enter_async_context(watched_tasks())
         services.checkpoint_writer, services.position_reader = store.sources.save_checkpoint, store.sources.positions
         services.open_auths()
         if problems := find_unlisted_hosts(config, registry, services.context):
             raise ConfigError(problems)
-        running = RunningConfig(config, registry, services)
         slots = Slots(
             planner_choice=PlannerChoice(running, planners),
             counters=counters or NullCounters(),

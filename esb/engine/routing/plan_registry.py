@@ -20,6 +20,7 @@ from esb.config.locations import encode_config, lacks_included_companions, resto
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import has_order
+from esb.engine.planner_pool.processes import ProcessPool
 from esb.engine.routing.compiled_route import CompiledRoute, all_steps
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.doubts import DoubtWarnings
@@ -144,7 +145,8 @@ def _has_blocking_step(route: CompiledRoute) -> bool:
 class PlanRegistry:
     """The planners of the running configuration, and of older ones whose messages are not fully planned."""
 
-    def __init__(self, config: Config, registry: Registry, store: Store, clock: Clock) -> None:
+    def __init__(self, config: Config, registry: Registry, store: Store, clock: Clock, processes: ProcessPool) -> None:
+        self.processes = processes
         self._config = config
         self._registry = registry
         self._store = store
