@@ -303,9 +303,11 @@ class ElementStream:
                 self._fields[key] = (child.text or "")[:1] if is_text else [{}]
 
     def _free_read_elements(self) -> None:
-        """Removes all elements from the tree that are read. Only open elements remain."""
+        """Removes all elements from the tree that are read. Only open elements and the last part remain."""
         element, is_on_path, level = self._root, True, 1
         while element is not None and len(element):
+            if is_on_path and level == len(self._keys):
+                return
             is_owner = element is self._owner
             if is_owner:
                 self._keep_fields(element[:-1])
@@ -317,5 +319,3 @@ class ElementStream:
             is_on_path = (
                 is_on_path and self._is_on_path([element, *element.iterancestors()]) and level <= len(self._keys)
             )
-            if is_on_path and level == len(self._keys):
-                return
