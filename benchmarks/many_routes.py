@@ -20,6 +20,7 @@ import asyncpg
 HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE / "peers"), str(HERE.parent / "tests")]
 
+from process_usage import cpu_seconds, peak_memory  # noqa: E402
 from queues import Queues, connected  # noqa: E402
 from support.bus_process import BusProcess, Peer  # noqa: E402
 from support.fault_proxy import Proxy  # noqa: E402
@@ -29,7 +30,6 @@ from support.servers.databases import PASSWORD, postgresql_server  # noqa: E402
 from support.servers.rabbit import Rabbit, rabbit  # noqa: E402
 from support.servers.sshd import Sshd, running_sshd  # noqa: E402
 from support.waiting import until  # noqa: E402
-from trial import cpu_seconds, peak_memory  # noqa: E402
 
 BASELINE = "643adb00"
 ROUTES = {"file": 90, "sql": 60, "amqp": 60, "http": 60, "sftp": 30}

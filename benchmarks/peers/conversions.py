@@ -25,18 +25,28 @@ class Conversion:
     write_output: Callable[[int], bytes]
 
     def given(self, number: int) -> bytes:
-        return self.write_input(number % SEEDS).replace(BLANK_ID, b"MSG%08d" % number)
+        return with_id(self.write_input(number % SEEDS), number)
 
     def made(self, number: int) -> object:
         return read_content(self.write_output(number % SEEDS))
 
 
-def read_document(body: bytes) -> tuple[int, object]:
-    """The number of a message, and its content without that number."""
+def with_id(body: bytes, number: int) -> bytes:
+    return body.replace(BLANK_ID, b"MSG%08d" % number)
+
+
+def split_id(body: bytes) -> tuple[int, bytes]:
+    """The number of a message, and its bytes without that number."""
     found = re.search(rb"MSG(\d{8})", body)
     if found is None:
         raise ValueError("the message has no id")
-    return int(found[1]), read_content(body.replace(found[0], BLANK_ID))
+    return int(found[1]), body.replace(found[0], BLANK_ID)
+
+
+def read_document(body: bytes) -> tuple[int, object]:
+    """The number of a message, and its content without that number."""
+    number, rest = split_id(body)
+    return number, read_content(rest)
 
 
 @lru_cache(maxsize=4 * SEEDS)

@@ -24,6 +24,8 @@ RETRY_DELAY_S = 0.1
 FIRST_SPARE_NUMBER = 10_000_000
 
 Request = tuple[int, bytes]
+Arrival = tuple[bytes, bytes, bytes]
+"""The path, the id and the body of a message."""
 
 
 class _End(asyncio.Protocol):
@@ -34,7 +36,7 @@ class _End(asyncio.Protocol):
 
 
 class _MllpReceiver(_End):
-    def __init__(self, came: list[tuple[bytes, bytes]]) -> None:
+    def __init__(self, came: list[Arrival]) -> None:
         self._came = came
         self._rest = b""
 
@@ -42,18 +44,21 @@ class _MllpReceiver(_End):
         *frames, self._rest = (self._rest + data).split(END)
         for frame in frames:
             control_id = b"".join(frame.split(b"|", 10)[9:10])
-            self._came.append((control_id, frame[len(START) :]))
+            self._came.append((b"", control_id, frame[len(START) :]))
             self.transport.write(ACK % (control_id, control_id))
 
 
 class _HttpReceiver(_End):
-    def __init__(self, came: list[tuple[bytes, bytes]]) -> None:
+    def __init__(self, came: list[Arrival]) -> None:
         self._came = came
         self._parser = httptools.HttpRequestParser(self)
-        self._id = self._body = b""
+        self._path = self._id = self._body = b""
 
     def data_received(self, data: bytes) -> None:
         self._parser.feed_data(data)
+
+    def on_url(self, url: bytes) -> None:
+        self._path += url
 
     def on_header(self, name: bytes, value: bytes) -> None:
         if name.lower() == b"idempotency-key":
@@ -63,8 +68,8 @@ class _HttpReceiver(_End):
         self._body += body
 
     def on_message_complete(self) -> None:
-        self._came.append((self._id, self._body))
-        self._id = self._body = b""
+        self._came.append((self._path, self._id, self._body))
+        self._path = self._id = self._body = b""
         self.transport.write(TAKEN)
 
 
@@ -74,7 +79,7 @@ class Receiver:
     def __init__(self, job: Job) -> None:
         self.address = ""
         self._is_mllp = job.source == "mllp"
-        self._came: list[tuple[bytes, bytes]] = []
+        self._came: list[Arrival] = []
 
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[Receiver]:
@@ -88,7 +93,12 @@ class Receiver:
         return len(self._came)
 
     def take(self) -> list[Came]:
-        return [Came("sink", name.decode(), body) for name, body in self._came]
+        return [Came(_place_of(path), name.decode(), body) for path, name, body in self._came]
+
+
+def _place_of(path: bytes) -> str:
+    """A job with several targets has a path for each below the receiver's address."""
+    return path.decode().partition("/orders/")[2] or "sink"
 
 
 class _Sender(_End):

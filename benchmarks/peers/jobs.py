@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
-from conversions import CSV_TO_JSON, JSON_TO_XML, XML_TO_JSON, Conversion, read_document
+from conversions import CSV_TO_JSON, JSON_TO_XML, XML_TO_JSON, Conversion, read_document, split_id
+from despatch_advices import advice, advice_without_id, target_of_advice
 from load import ORDER
 
 COUNTRIES = ("DE", "AT", "CH", "FR", "IT")
@@ -65,6 +66,8 @@ class Job:
     key: Callable[[int], int] | None = None
     count: int = field(kw_only=True)
     warm: int = field(kw_only=True)
+    warm_s: float = field(default=0.0, kw_only=True)
+    """The warm-up is repeated until it has lasted so long, because esb starts its planners only under lasting load."""
     senders: int = 0
     media_type: str = "application/json"
     """Of the requests over HTTP."""
@@ -166,16 +169,27 @@ def over_http(name: str, about: str, conversion: Conversion, media_type: str) ->
         read=read_document,
         count=1000,
         warm=200,
+        warm_s=5.0,
         senders=64,
         media_type=media_type,
     )
 
 
 ORDER_TO_JSON = over_http("order_to_json", "an order of 50 lines from XML to JSON", XML_TO_JSON, "application/xml")
+TABLE_ROUTING = replace(
+    ORDER_TO_JSON,
+    name="table_routing",
+    about="HTTP to HTTP: a despatch advice goes on unchanged to one of three targets, by a table of 2,000 rows",
+    given=advice,
+    place=target_of_advice,
+    made=advice_without_id,
+    read=split_id,
+)
 DOCUMENT_JOBS = (
     ORDER_TO_JSON,
     over_http("order_to_xml", "that order from JSON to XML", JSON_TO_XML, "application/json"),
     over_http("wide_csv", "100 rows of 30 columns from CSV to JSON", CSV_TO_JSON, "text/csv"),
+    TABLE_ROUTING,
     replace(
         ORDER_TO_JSON,
         name="order_from_queue",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
@@ -11,8 +12,9 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from despatch_advices import TARGET_BY_KEY
 from full_store import copy_full_store
-from jobs import DOCUMENT_JOBS, FILE_TO_SQL, FULL_STORE, JOBS
+from jobs import DOCUMENT_JOBS, FILE_TO_SQL, FULL_STORE, JOBS, TABLE_ROUTING
 from support.servers.databases import PASSWORD
 
 HERE = Path(__file__).resolve().parent
@@ -82,6 +84,8 @@ class Product:
     table_elements: Sequence[str] = ()
     is_refused: Callable[[int], bool] = lambda number: False
     replaces: bool = False
+    optional_jobs: Sequence[str] = ()
+    """Further jobs, which it does only if `--product` names it."""
 
 
 def esb(python: str = sys.executable) -> Product:
@@ -92,9 +96,17 @@ def esb(python: str = sys.executable) -> Product:
         (place.folder / "routes.toml").write_text(with_addresses(text, place))
         if "include = " in text:
             shutil.copytree(HERE / "routes" / "documents", place.folder, dirs_exist_ok=True)
+        if job == TABLE_ROUTING.name:
+            write_targets_for_esb(place.folder)
         return [str(Path(python).parent / "esb"), "run"]
 
     return Product("esb", "its outbox", "", command, is_ours=True, table_elements=[ID_COLUMN])
+
+
+def write_targets_for_esb(folder: Path) -> None:
+    rows = "".join(f"{key},{target}\n" for key, target in TARGET_BY_KEY.items())
+    (folder / "lookups").mkdir()
+    (folder / "lookups" / "targets.csv").write_text(f"key,to\n{rows}")
 
 
 def esb_counting(python: str = sys.executable) -> Product:
@@ -115,8 +127,14 @@ def esb_with_workers(python: str = sys.executable) -> Product:
     def command(job: str, place: Place) -> list[str]:
         return [*esb(python).command(job, place), "--workers", "2"]
 
-    jobs = ["from_kafka", *(job.name for job in DOCUMENT_JOBS)]
-    return Product("esb with 2 workers", "its outbox", "", command, jobs, is_ours=True, consumers=2)
+    return replace(
+        esb(python),
+        name="esb with 2 workers",
+        command=command,
+        jobs=["from_kafka"],
+        optional_jobs=[job.name for job in DOCUMENT_JOBS],
+        consumers=2,
+    )
 
 
 def esb_with_store(kept: int, cache: Path) -> Product:
@@ -235,6 +253,8 @@ def bento(program: str = "", which: Callable[[str], str | None] = shutil.which) 
     found = which(program or "bento")
 
     def command(job: str, place: Place) -> list[str]:
+        if job == TABLE_ROUTING.name:
+            write_targets_for_bento(place.folder)
         return [str(found), "-c", str(HERE / "bento" / f"{job}.yaml")]
 
     missing = "" if found else program or "bento"
@@ -242,6 +262,10 @@ def bento(program: str = "", which: Callable[[str], str | None] = shutil.which) 
     jobs = jobs_with_files(HERE / "bento")
     environment = {**NO_CLOUD, "MAPPINGS": str(HERE / "bento" / "mappings")}
     return Product("Bento", keeps, missing, command, jobs, slow_jobs=["from_http"], environment=environment)
+
+
+def write_targets_for_bento(folder: Path) -> None:
+    (folder / "targets.blobl").write_text(f"map target {{\n  root = {json.dumps(TARGET_BY_KEY)}.get(this)\n}}\n")
 
 
 def with_map(product: Product) -> Product:

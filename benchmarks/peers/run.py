@@ -13,6 +13,7 @@ import os
 import sys
 import tempfile
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import uvloop
@@ -37,8 +38,18 @@ def counts(job: Job, product: Product, given: argparse.Namespace) -> tuple[int, 
     return given.count or count, given.warm or min(warm, given.count or warm)
 
 
+def takes_part(job: Job, product: Product, given: argparse.Namespace) -> bool:
+    if given.no_slow and job.name in product.slow_jobs:
+        return False
+    if job.name in product.optional_jobs:
+        return product.name in given.product
+    return job.name in product.jobs
+
+
 async def compare(job: Job, products: Sequence[Product], node: Broker, given: argparse.Namespace) -> list[Result]:
     """Each product in turn, so many times; and then each is killed."""
+    if given.warm and job.warm_s:
+        job = replace(job, warm_s=0.0)
     figures: dict[str, list[Figures]] = {product.name: [] for product in products}
     verdicts: dict[str, Verdict] = {}
     for _ in range(given.runs):
@@ -79,8 +90,7 @@ async def main(given: argparse.Namespace, stores: Path) -> None:
         if chosen := [job for job in jobs if job.server == server]:
             with tempfile.TemporaryDirectory() as name, start(Path(name)) as node:
                 for job in chosen:
-                    able = [product for product in there if job.name in product.jobs]
-                    able = [product for product in able if not (given.no_slow and job.name in product.slow_jobs)]
+                    able = [product for product in there if takes_part(job, product, given)]
                     results += await compare(job, able, node, given)
     print(python_build(), table(results), ratios(results), sep="\n\n")
 
@@ -88,7 +98,7 @@ async def main(given: argparse.Namespace, stores: Path) -> None:
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--count", type=int, help="messages that are measured; by default each job has its number")
-    parser.add_argument("--warm", type=int, help="messages that go before them")
+    parser.add_argument("--warm", type=int, help="messages that go before them, however short a time they take")
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument(
         "--kills", type=int, choices=range(100), metavar="KILLS", default=0, help="adds a pass with so many SIGKILLs"

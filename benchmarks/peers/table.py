@@ -8,6 +8,7 @@ import statistics
 import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from itertools import zip_longest
 from typing import Protocol
 
 HEAD = (
@@ -89,7 +90,7 @@ def _row(result: Result) -> tuple[str, ...]:
     def median(name: str) -> float:
         return float(statistics.median(getattr(figures, name) for figures in result.figures))
 
-    peaks = zip(*(figures.memory for figures in result.figures), strict=False)
+    peaks = zip_longest(*(figures.memory for figures in result.figures), fillvalue=0.0)
     return (
         result.job, result.product, result.keeps, *_after_kills(result.killed),
         f"{median('rate'):,.0f}", f"{median('cpu'):,.0f} us", f"{median('broker_cpu'):,.0f} us",

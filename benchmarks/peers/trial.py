@@ -7,6 +7,7 @@ import os
 import secrets
 import signal
 import sqlite3
+import sys
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, contextmanager, nullcontext, suppress
@@ -16,6 +17,7 @@ from pathlib import Path
 from ends import Receiver, Request, Senders
 from jobs import FILE_TO_SQL, Job, files
 from judge import Verdict, judge
+from process_usage import cpu_seconds, family, peak_memory
 from products import Place, Product
 from queues import Queues, connected
 from sql_tables import Postgres, SqlTables, open_tables
@@ -33,7 +35,6 @@ PATIENCE = 120.0
 """Seconds without progress after which a run fails."""
 QUIET = 8.0
 """Seconds without anything new from a product that is at work again, after which what is missing is lost."""
-TICKS = os.sysconf("SC_CLK_TCK")
 
 
 @dataclass(frozen=True)
@@ -55,29 +56,7 @@ class Mark:
     cpu: float
     broker_cpu: float
     count: int
-
-
-def processes(leader: int) -> Iterator[tuple[Path, list[str]]]:
-    """A process with its children and its group, each with the fields of its `stat` behind the name."""
-    for folder in Path("/proc").iterdir():
-        if not folder.name.isdecimal():
-            continue
-        try:
-            fields = (folder / "stat").read_text().rpartition(")")[2].split()
-        except OSError:  # it has ended
-            continue
-        if str(leader) in (folder.name, fields[1], fields[2]):
-            yield folder, fields
-
-
-def cpu_seconds(leader: int) -> float:
-    return sum(int(fields[11]) + int(fields[12]) for _, fields in processes(leader)) / TICKS
-
-
-def peak_memory(leader: int) -> list[float]:
-    """In MB, for each process, the largest first."""
-    lines = (line for folder, _ in processes(leader) for line in (folder / "status").read_text().splitlines())
-    return sorted((int(line.split()[1]) / 1024 for line in lines if line.startswith("VmHWM")), reverse=True)
+    pids: Sequence[int]
 
 
 def store_bytes(folder: Path) -> int:
@@ -107,12 +86,64 @@ class Trial:
         self.owed: set[int] = set()
         self.refused: set[int] = set()
         self._replaced: set[int] = set()
+        self._next_number = 1
         self._product = product
         self._place = place
         self.queues = queues
         self._sink = sink
         self._node = node
         self.senders = Senders(job, place.port, self.owed)
+
+    def new_numbers(self, count: int) -> range:
+        numbers = range(self._next_number, self._next_number + count)
+        self._next_number = numbers.stop
+        return numbers
+
+    async def start(self, warm: int) -> float:
+        """Starts the product, and warms it up with so many messages at a time. Returns the seconds to its first one."""
+        if self.job.senders:
+            began = time.perf_counter()
+            self.running_bus.start()
+            first = await self.feed(1)
+            warmed = await self.feed(warm - 1)
+        else:
+            began = await self._start_with_backlog(warm)
+            first = await self.reached(1)
+            warmed = await self.reached(len(self.owed))
+        while warmed.at < first.at + self.job.warm_s:
+            warmed = await self.feed(warm)
+        return first.at - began
+
+    async def _start_with_backlog(self, count: int) -> float:
+        """Returns the time of the start."""
+        if isinstance(self.queues, Topics):
+            began = time.perf_counter()
+            self.running_bus.start()
+            await self.queues.joined(self._product.consumers)  # a rebalance may repeat records
+            await self.offer(self.new_numbers(count))
+        else:
+            await self.offer(self.new_numbers(count))
+            began = time.perf_counter()
+            self.running_bus.start()
+        return began
+
+    async def feed(self, count: int) -> Mark:
+        """Gives the running product so many messages, and returns when they have come out."""
+        if self.job.senders:
+            return await self.send(self.senders.prepare(self.new_numbers(count)))
+        await self.offer(self.new_numbers(count))
+        return await self.reached(len(self.owed))
+
+    async def time_messages(self, count: int) -> tuple[Mark, Mark]:
+        """The marks before and after so many messages, which are made before the first mark."""
+        came = await self.count()
+        if self.job.senders:
+            requests = self.senders.prepare(self.new_numbers(count))
+            begins = self.mark(came)
+            return begins, await self.send(requests)
+        await self.offer(self.new_numbers(count), stands_still=True)
+        begins = self.mark(came)
+        return begins, await self.reached(len(self.owed))
 
     async def offer(self, numbers: Sequence[int], *, stands_still: bool = False) -> None:
         """Lays them down where the product takes them: in the queue, in the folder."""
@@ -156,9 +187,9 @@ class Trial:
     def _signal(self, number: int) -> None:
         """A worker of esb has a process group of its own."""
         assert self.running_bus.process is not None
-        for folder, _ in list(processes(self.running_bus.process.pid)):
+        for process in family(self.running_bus.process.pid):
             with suppress(ProcessLookupError):
-                os.kill(int(folder.name), number)
+                os.kill(process.pid, number)
 
     async def count(self) -> int:
         """Messages that have come out."""
@@ -181,7 +212,14 @@ class Trial:
 
     def mark(self, count: int) -> Mark:
         assert self.running_bus.process is not None
-        return Mark(time.perf_counter(), cpu_seconds(self.running_bus.process.pid), cpu_seconds(self._node.pid), count)
+        leader = self.running_bus.process.pid
+        return Mark(
+            at=time.perf_counter(),
+            cpu=cpu_seconds(leader),
+            broker_cpu=cpu_seconds(self._node.pid),
+            count=count,
+            pids=[process.pid for process in family(leader)],
+        )
 
     async def quiet(self) -> None:
         """Until nothing new comes out any more."""
@@ -236,31 +274,13 @@ async def trial(job: Job, product: Product, folder: Path, node: Broker) -> Async
 async def measure(
     job: Job, product: Product, folder: Path, node: Broker, count: int, warm: int
 ) -> tuple[Figures, Verdict]:
-    """The figures of the last `count` messages, after `warm` others."""
+    """The figures of the last `count` messages, after at least `warm` others."""
     async with trial(job, product, folder, node) as run:
-        began, stored_before = time.perf_counter(), 0
-        if job.senders:
-            requests = run.senders.prepare(range(1, warm + count + 1))
-            began = time.perf_counter()
-            run.running_bus.start()
-            first = (await run.send(requests[:1])).at
-            begins = await run.send(requests[1:warm])
-            ends = await run.send(requests[warm:])
-        else:
-            if isinstance(run.queues, Topics):
-                run.running_bus.start()
-                await run.queues.joined(product.consumers)  # a rebalance may repeat records
-                await run.offer(range(1, warm + 1))
-            else:
-                await run.offer(range(1, warm + 1))
-                began = time.perf_counter()
-                run.running_bus.start()
-            first = (await run.reached(1)).at
-            warmed = await run.reached(len(run.owed))
-            stored_before = await run.stored()
-            await run.offer(range(warm + 1, warm + count + 1), stands_still=True)
-            begins = run.mark(warmed.count)
-            ends = await run.reached(len(run.owed))
+        first_s = await run.start(warm)
+        stored_before = await run.stored()
+        begins, ends = await run.time_messages(count)
+        if begins.pids != ends.pids:
+            print(f"{job.name} {product.name}: a process started or ended while the clock ran", file=sys.stderr)
         assert run.running_bus.process is not None
         memory = peak_memory(run.running_bus.process.pid)
         made = ends.count - begins.count
@@ -269,7 +289,7 @@ async def measure(
             cpu=(ends.cpu - begins.cpu) / made * 1e6,
             broker_cpu=(ends.broker_cpu - begins.broker_cpu) / made * 1e6,
             memory=memory,
-            first=first - began,
+            first=first_s,
             stored=(await run.stored() - stored_before) / count,
         )
         await run.reached(len(run.owed))

@@ -26,6 +26,7 @@ sys.path[:0] = [str(path) for path in (HERE.parent, HERE.parents[1] / "tests")]
 
 from callers import response_times  # noqa: E402
 from lookup import ROWS, TABLE  # noqa: E402
+from process_usage import cpu_seconds, peak_memory  # noqa: E402
 from products import NO_CLOUD, Place, Product, esb, esb_counting  # noqa: E402
 from sink import free_port, nginx  # noqa: E402
 from support.servers.databases import postgresql_server  # noqa: E402
@@ -42,13 +43,6 @@ def list_products(job: str, bento: str) -> list[Product]:
     return [plain, esb_counting(), *([direct] if job == "lookup" else []), esb(), *([peer] if bento else [])]
 
 
-def read_usage(pid: int) -> tuple[float, float]:
-    """The seconds of processor time of a process, and its peak memory in MB."""
-    ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-    peak = Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]
-    return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK"), int(peak) / 1000
-
-
 async def measure(job: str, port: int, pid: int, seconds: float) -> tuple[float, float, float]:
     """Responses a second, microseconds of processor time for each, and MB."""
     skus = itertools.cycle(f"A-{number}" for number in range(ROWS))
@@ -63,10 +57,11 @@ async def measure(job: str, port: int, pid: int, seconds: float) -> tuple[float,
     await asyncio.sleep(0.2)
     async with Client() as client:
         await response_times(call, WARM_UP_S)
-        before, started = read_usage(pid)[0], time.perf_counter()
+        before = cpu_seconds(pid)
+        started = time.perf_counter()
         count = len(await response_times(call, seconds))
-        used, memory = read_usage(pid)
-        return count / (time.perf_counter() - started), (used - before) / count * 1e6, memory
+        rate = count / (time.perf_counter() - started)
+        return rate, (cpu_seconds(pid) - before) / count * 1e6, sum(peak_memory(pid))
 
 
 def run_once(job: str, product: Product, database: str, sink: str, seconds: float) -> tuple[float, float, float]:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import json
 import sqlite3
+import subprocess
 import sys
+from argparse import Namespace
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass
@@ -88,6 +90,15 @@ def test_one_wrong_value_makes_a_document_wrong(name: str, conversion: str, righ
     assert judge(JOBS[name], [0], [Came("sink", "a", body.replace(right, wrong, 1))]).wrong == 1
 
 
+def test_a_routed_document_must_reach_the_target_of_its_row_unchanged() -> None:
+    from jobs import TABLE_ROUTING
+    from judge import Came, judge
+
+    body = TABLE_ROUTING.given(1)
+    [right] = [target for target in "abc" if judge(TABLE_ROUTING, [1], [Came(target, "id", body)]).equal]
+    assert judge(TABLE_ROUTING, [1], [Came(right, "id", body.replace(b"\n", b"", 1))]).wrong == 1
+
+
 def hl7_verdict(*bodies: bytes) -> tuple[int, int, int, int, bool]:
     from jobs import JOBS
     from judge import Came, judge
@@ -135,6 +146,48 @@ def test_a_product_does_the_jobs_that_it_has_a_file_for() -> None:
     assert product.jobs == ["from_queue", "from_kafka", "from_http"]
 
 
+@pytest.mark.slow
+def test_documents_compare_the_default_bus_with_bento_unless_workers_are_asked_for(tmp_path: Path) -> None:
+    from jobs import DOCUMENT_JOBS
+    from products import esb_with_workers, found
+    from run import takes_part
+
+    products = found(0, tmp_path, {})
+    defaults = Namespace(product=[], no_slow=False)
+    for job in DOCUMENT_JOBS:
+        assert [product.name for product in products if takes_part(job, product, defaults)] == ["esb", "Bento"]
+        assert takes_part(job, esb_with_workers(), Namespace(product=["esb with 2 workers"], no_slow=False))
+
+
+THREE_GENERATIONS = """
+import os, sys, time
+for _ in range(2):
+    if os.fork():
+        os.wait()
+        sys.exit()
+    os.setsid()
+if not os.fork():
+    while time.process_time() < 0.2:
+        pass
+    sys.exit()
+os.wait()
+print("the fourth process has used its time and ended", flush=True)
+sys.stdin.read()
+"""
+
+
+@pytest.mark.slow
+def test_the_usage_of_a_product_includes_descendants_in_other_groups_and_the_time_of_ended_ones() -> None:
+    from process_usage import cpu_seconds, peak_memory
+
+    command = [sys.executable, "-S", "-c", THREE_GENERATIONS]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as product:
+        assert product.stdout is not None
+        product.stdout.readline()
+        assert len(peak_memory(product.pid)) == 3
+        assert cpu_seconds(product.pid) > 0.15
+
+
 @dataclass
 class Measured:
     rate: float
@@ -163,6 +216,13 @@ def test_the_table_has_the_losses_beside_the_rate_and_the_ratio_within_each_run(
     assert lines[3].startswith("| from_queue | Other | hope | 3 | 5 (2 under new ids) | 500 |")
     elsewhere = Result("from_file", "Other", "hope", own, None)
     assert ratios([ours, other, elsewhere]).splitlines()[2:] == ["| from_queue | esb | 1.50 of Other | 0.50 to 2.00 |"]
+
+
+def test_the_table_has_the_memory_of_processes_that_only_some_runs_started() -> None:
+    from table import Result, table
+
+    runs = [Measured(100, memory=(120,)), Measured(200, memory=(110, 70, 60))]
+    assert "| 120 + 70 + 60 MB |" in table([Result("wide_csv", "esb", "its outbox", runs, None)])
 
 
 def test_a_run_without_kills_claims_no_figure_for_losses() -> None:
@@ -221,22 +281,28 @@ def test_a_full_store_has_its_messages_delivered_and_kept(tmp_path: Path) -> Non
 
 
 @pytest.mark.slow
-async def test_the_bare_loop_makes_what_the_job_expects(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("name", "product", "places"), [("from_mllp", "bare_loop", {"sink"}), ("table_routing", "esb", {"a", "b", "c"})]
+)
+async def test_a_product_makes_what_the_job_expects(name: str, product: str, places: set[str], tmp_path: Path) -> None:
+    import products
     from ends import Receiver, Senders
-    from jobs import FROM_MLLP
+    from jobs import JOBS
     from judge import judge
-    from products import Place, bare_loop
 
+    job = JOBS[name]
     owed: set[int] = set()
-    async with Receiver(FROM_MLLP).serving() as sink:
-        place = Place(tmp_path, "", free_port(), sink.address)
-        loop = BusProcess(tmp_path, bare_loop().command("from_mllp", place), place.environment, fork=False)
-        senders = Senders(FROM_MLLP, place.port, owed)
-        loop.start()
+    async with Receiver(job).serving() as sink:
+        place = products.Place(tmp_path, "", free_port(), sink.address)
+        command = getattr(products, product)().command(name, place)
+        process = BusProcess(tmp_path, command, place.environment, fork=False)
+        senders = Senders(job, place.port, owed)
+        process.start()
         try:
             await asyncio.wait_for(senders.send(senders.prepare(range(1, 101))), 60)
             await until(lambda: sink.count() == 100)
         finally:
-            loop.kill()
+            process.kill()
     assert len(owed) == 100
-    assert judge(FROM_MLLP, owed, sink.take()).equal
+    assert judge(job, owed, sink.take()).equal
+    assert {came.place for came in sink.take()} == places
