@@ -647,6 +647,7 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     drafts_allow: tuple[str, ...] = ()
     egress: tuple[str, ...] | None = None
     step_timeout: Duration = Duration(2)
+    planners: int | None = None
     budget: int = 1_000_000
     clock_jump: Literal["hold", "accept"] = "hold"
     hide: tuple[str, ...] = ()

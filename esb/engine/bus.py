@@ -439,7 +439,7 @@ async def open_bus(
             )
         )
         running = RunningConfig(config, registry, services)
-        processes = ProcessPool(lambda: 0 if is_test or workers else None)
+        processes = ProcessPool(lambda: 0 if is_test or workers else running.config.bus.planners)
         stack.push_async_callback(processes.close)
         planners = PlanRegistry(config, registry, store, clock, processes)
         slot_blocks = await stack.enter_async_context(AsyncExitStack())  # they end after the tasks that use them

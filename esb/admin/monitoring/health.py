@@ -12,6 +12,7 @@ from esb.admin.monitoring.client_certificates import certificate_information, ce
 from esb.admin.monitoring.concurrency_limits import ConcurrencyLimits
 from esb.admin.monitoring.notice_entries import notice_information, notice_problems
 from esb.admin.monitoring.occupied_targets import occupancy_information, occupancy_problems
+from esb.admin.monitoring.planner_information import list_planner_information
 from esb.admin.monitoring.source_problems import (
     list_hanging_polls,
     list_source_information,
@@ -109,6 +110,7 @@ async def list_information(control: ControlBus) -> list[InformationJson]:
         *await list_source_information(control),
         *await certificate_information(control),
         *occupancy_information(control),
+        *(() if control.bus is None else list_planner_information(control.bus.planners.processes)),
         *(() if control.bus is None else control.bus.parts[ConcurrencyLimits].list_information()),
         *[item for part in call_hook(esb_status) for item in await part.information(control)],
     ]

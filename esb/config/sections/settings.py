@@ -134,6 +134,8 @@ class SettingsChecker:
             message = f'no time zone "{bus.time_zone}"'
             self._diagnostics.add(("bus", "time_zone"), "E173", message, 'write a name such as "Europe/Berlin"')
         self._check_minimum(bus, ("budget",), 1, ("bus",))
+        if bus.planners is not None:
+            self._check_minimum(bus, ("planners",), 0, ("bus",))
         self._check_minimum(bus.outbox, ("rows", "size"), 1, ("bus", "outbox"))
         self._check_admin(bus.admin, bus.admin_key)
         for key in ("encrypt", "audit_key", "admin_key"):

@@ -10,7 +10,7 @@ from msgspec.structs import fields, replace
 from esb.config.model import ComponentSpec, Config, SourceSpec, TargetSpec
 from esb.errors import Problem
 
-NO_RESTART: Final = ("start", "canary", "page_url", "drafts_allow", "typed_times", "homes")
+NO_RESTART: Final = ("start", "canary", "page_url", "drafts_allow", "typed_times", "homes", "planners")
 """Keys of `[bus]` that can change without a restart: the next start, canary trial, draft or command uses them."""
 
 

@@ -7,10 +7,8 @@ runs a stylesheet.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import resource
-import sys
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -40,13 +38,6 @@ def nothing_opens() -> Iterator[None]:
         yield
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
-
-
-def end_with_the_bus(lifeline: int) -> None:
-    """Lets SIGIO end this process when the bus's end of a pipe is closed. A stylesheet in a loop never returns to
-    Python, and would outlive a bus that is killed."""
-    fcntl.fcntl(lifeline, fcntl.F_SETOWN, os.getpid())
-    fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
 
 
 def catalog_of(files: Mapping[str, str]) -> bytes:
@@ -111,7 +102,6 @@ def answer(request: dict[str, Any], compiled: dict[str, Compiled]) -> dict[str, 
 
 
 def main() -> None:
-    end_with_the_bus(int(sys.argv[1]))
     requests, replies = Connection(os.dup(0), writable=False), Connection(os.dup(1), readable=False)
     report = memory_file()  # only what Saxon prints has the line of a dynamic error
     os.dup2(report.fileno(), 1)

@@ -9,8 +9,6 @@ from __future__ import annotations
 import atexit
 import hashlib
 import os
-import subprocess
-import sys
 import threading
 from collections.abc import Mapping
 from contextlib import ExitStack
@@ -23,6 +21,7 @@ from weakref import WeakSet
 import msgspec
 
 from esb.errors import NotReady, StepTimeout, describe
+from esb.plugin.child_process import ChildProcess
 from esb.plugin.process_clock import ProcessClock
 from esb.plugin.watchdog import allow_waiting
 
@@ -60,7 +59,7 @@ class SaxonProcess:
     def __init__(self, time_zone: str) -> None:
         self._time_zone = time_zone
         self._lock = threading.Lock()
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: ChildProcess | None = None
         self._programs: WeakSet[Program] = WeakSet()
         self._compiled: set[str] = set()
 
@@ -87,7 +86,7 @@ class SaxonProcess:
         if process is not None:
             process.kill()
             process.wait()
-            for pipe in (self._requests, self._replies, self._lifeline):
+            for pipe in (self._requests, self._replies):
                 pipe.close()
 
     def _require(self, program: Program) -> None:
@@ -113,18 +112,15 @@ class SaxonProcess:
 
     def _start(self) -> None:
         environment = {name: os.environ[name] for name in ("LD_LIBRARY_PATH", "PYTHONHOME") if name in os.environ}
-        environment |= {"PYTHONPATH": os.pathsep.join(filter(None, sys.path)), "TZ": self._time_zone}
-        (reads, self._requests), (self._replies, writes) = Pipe(duplex=False), Pipe(duplex=False)
-        lifeline, self._lifeline = Pipe(duplex=False)
-        with reads, writes, lifeline:
-            self._process = subprocess.Popen(
-                [sys.executable, "-P", "-X", "utf8", str(_MAIN), str(lifeline.fileno())],
-                pass_fds=[lifeline.fileno()],
-                stdin=reads.fileno(),
-                stdout=writes.fileno(),
-                env=environment,
-                cwd="/",  # Saxon ends when its working folder is deleted
-                start_new_session=True,  # Ctrl-C is for the bus, which then finishes its messages
+        environment["TZ"] = self._time_zone
+        reads, self._requests = Pipe(duplex=False)
+        self._replies, writes = Pipe(duplex=False)
+        with reads, writes:
+            self._process = ChildProcess(
+                ["-X", "utf8", str(_MAIN)],
+                streams=(reads.fileno(), writes.fileno(), None),
+                environment=environment,
+                folder="/",  # Saxon ends when its working folder is deleted
             )
 
     def _ask(self, request: dict[str, Any], limit_s: float) -> Reply:

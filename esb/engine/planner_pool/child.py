@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import os
 import pickle
 import pkgutil
+import resource
+import signal
 import socket
+import sys
 from collections.abc import Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
+from pathlib import Path
 from typing import Any
 
+from esb.engine.planner_pool.code_version import EXIT_OTHER_CODE, CodeCheck
 from esb.engine.process_memory import release_large_blocks_at_once, tune_gc
 from esb.plugin.child_process import LENGTH_BYTES, frame
 
@@ -47,14 +53,34 @@ async def _respond(setups: Setups, request: bytes) -> bytes:
         return pickle.dumps((f"a process failed with {type(error).__name__}", None))
 
 
-async def _serve(line: socket.socket) -> None:
+async def _serve(line: socket.socket, code: CodeCheck) -> None:
     setups = Setups()
     with line.makefile("rb") as requests:
         while length := requests.read(LENGTH_BYTES):
             response = await _respond(setups, requests.read(int.from_bytes(length)))
+            if code.has_other_code():
+                os._exit(EXIT_OTHER_CODE)
             line.sendall(frame(response))
 
 
-if __name__ == "__main__":
+def _forbid_core_dumps() -> None:
+    """A dump would put bodies and secrets on the disk. A program that collects dumps may ignore the limit."""
+    with suppress(OSError, ValueError):
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    with suppress(OSError):
+        Path("/proc/self/coredump_filter").write_bytes(b"0")
+
+
+def main() -> None:
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, signal.SIG_IGN)  # the bus ends this process when it has finished its messages
+    with suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_bytes(b"1000")  # without memory, the kernel ends this process first
+    _forbid_core_dumps()
     release_large_blocks_at_once()
-    asyncio.run(_serve(socket.socket(fileno=0)))
+    code = CodeCheck(*map(int, sys.argv[1:]))
+    asyncio.run(_serve(socket.socket(fileno=os.dup(0)), code))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,103 +1,257 @@
-"""The processes of a bus's pool. They know nothing of plans: they load setups, and answer questions about them."""
+"""The processes of a bus's pool. They know nothing of plans: they load setups, and answer questions about them.
+
+They have no state that matters, so the pool ends them at any moment: when they are idle or hang, and when the bus needs
+their memory. Their open questions then raise `NoAnswer`.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
+import time
 from collections.abc import Callable
 from contextvars import Context
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
+from esb.engine.planner_pool.limits import Limits, Room
 from esb.engine.planner_pool.process import NoAnswer, Process, open_process
+from esb.errors import describe
+
+log = logging.getLogger("esb.routing")
 
 FORCE_VARIABLE: Final = "_ESB_FORCE_PLANNERS"
 """For esb's own tests: a number of processes that get all plans which they can make, however cheap."""
+MAX_DEFAULT_SIZE: Final = 4
+"""One store cannot keep more processes busy."""
+IDLE_S = 60.0
+CHECK_S = 0.25
+FIRST_PAUSE_S = 1.0
+MAX_PAUSE_S: Final = 300.0
+
+
+class _Setup(NamedTuple):
+    program: str
+    make_argument: Callable[[], object]
+
+
+class Backoff:
+    """The pause before the next start. It doubles while failures follow each other."""
+
+    def __init__(self) -> None:
+        self.until = 0.0
+        self._pause_s = 0.0
+
+    def add_failure(self, now: float) -> None:
+        if now < self.until:
+            return  # processes often fail together
+        if now > self.until + MAX_PAUSE_S:
+            self._pause_s = 0.0
+        self._pause_s = min(2 * self._pause_s or FIRST_PAUSE_S, MAX_PAUSE_S)
+        self.until = now + self._pause_s
 
 
 class ProcessPool:
-    """Starts processes on demand. `wanted_size` gives their number, or None for one on each core."""
+    """Starts processes on demand. `wanted_size` gives their number, or None for one on each core.
 
-    def __init__(self, wanted_size: Callable[[], int | None]) -> None:
+    `failure` says why fewer of them run than the load asks for."""
+
+    def __init__(self, wanted_size: Callable[[], int | None], limits: Limits | None = None) -> None:
         self._wanted_size = wanted_size
+        self._limits = limits or Limits()
         self._forced_size = int(os.environ.get(FORCE_VARIABLE) or 0)
         self.is_forced = self._forced_size > 0
         self.answers = 0
         self.failure = ""
-        self._setups: dict[str, tuple[str, Callable[[], object]]] = {}
-        self._needed: set[str] = set()
+        self._cores: int | None = None
+        self._room = Room()
+        self._backoff = Backoff()
+        self._setups: dict[str, _Setup] = {}
+        self._needed_at: dict[str, float] = {}
         self._processes: list[Process] = []
-        self._tasks: list[asyncio.Task[None]] = []
+        self._runners: list[asyncio.Task[None]] = []
+        self._supervisor: asyncio.Task[None] | None = None
         self._changed = asyncio.Event()
 
     @property
     def size(self) -> int:
-        """The number of processes under load."""
+        """The number of processes under load, if they fit."""
         wanted = self._forced_size or self._wanted_size()
-        return min(os.cpu_count() or 0, 4) if wanted is None else wanted
+        if wanted is not None:
+            return wanted
+        if self._cores is None:
+            self._cores = self._limits.count_cores()
+        return min(self._cores, MAX_DEFAULT_SIZE) if self._cores > 1 else 0
+
+    @property
+    def pids(self) -> list[int]:
+        """The processes that have loaded a setup."""
+        return [process.child.pid for process in self._processes if process.keys]
 
     def add_setup(self, key: str, program: str, make_argument: Callable[[], object]) -> None:
-        self._setups[key] = (program, make_argument)
+        """Declares a setup. `program` is `MODULE:FUNCTION`, an async context manager that yields the function which
+        answers. A process enters it with the result of `make_argument`, which the bus calls in a thread."""
+        self._setups[key] = _Setup(program, make_argument)
 
     def drop_setup(self, key: str) -> None:
+        """Frees a setup. Questions that were asked are still answered."""
         self._setups.pop(key, None)
-        self._needed.discard(key)
         self._notify()
 
     def start(self, key: str) -> None:
-        if key in self._needed or key not in self._setups:
+        """Reports a need for a setup. Processes start and load it in the background."""
+        if key not in self._setups or not self.size:
             return
-        self._needed.add(key)
-        self._notify()
-        while len(self._tasks) < self.size:
-            self._tasks.append(asyncio.create_task(self._run(), context=Context()))
+        if key not in self._needed_at:
+            self._notify()
+        self._needed_at[key] = time.monotonic()
+        if self._supervisor is None or self._supervisor.done():
+            self._supervisor = asyncio.create_task(self._supervise(), name="planners", context=Context())
 
     def is_ready(self, key: str) -> bool:
-        return key in self._needed and any(process.serves(key) for process in self._processes)
+        return bool(self._find_ready(key))
 
     async def wait_until_ready(self, key: str) -> None:
+        """Starts a setup, and waits until a process has loaded it or the pool has a failure."""
         self.start(key)
-        while self.size and key in self._needed and not self.failure and not self.is_ready(key):
+        while key in self._find_needed() and not self.failure and not self.is_ready(key):
             await self._changed.wait()
 
     async def ask(self, key: str, question: object) -> Any:
-        ready = [process for process in self._processes if process.serves(key)]
+        """The answer of the process that has the least to do. Raises NoAnswer."""
+        ready = self._find_ready(key)
         if not ready:
             raise NoAnswer("no process is ready")
+        self.start(key)
         answer = await min(ready, key=lambda process: len(process.waiting)).request("ask", key, question)
         self.answers += 1
         return answer
 
+    def make_room(self, needed_bytes: int) -> None:
+        """Ends the processes at once, if the bus is about to need their memory."""
+        if self._runners:
+            self._give_way(Room(spare_bytes=self._room.spare_bytes - needed_bytes))
+
     async def close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        self._setups.clear()
+        self._shrink(0)
+        if self._supervisor is not None:
+            self._supervisor.cancel()
+            await asyncio.wait([self._supervisor, *self._runners])
+
+    def _find_ready(self, key: str) -> list[Process]:
+        return [process for process in self._processes if process.serves(key)] if key in self._setups else []
+
+    def _find_needed(self) -> set[str]:
+        return self._needed_at.keys() & self._setups.keys()
 
     def _notify(self) -> None:
         self._changed.set()
         self._changed.clear()
 
-    async def _run(self) -> None:
+    async def _supervise(self) -> None:
+        """Runs only under load. The need for a dropped setup counts too, so that the processes survive a reload."""
         try:
-            async with open_process(self._notify) as process:
-                self._processes.append(process)
-                while not process.has_ended:
-                    await self._update(process)
-        except (NoAnswer, OSError) as error:
-            self.failure = str(error)
+            while self._needed_at and self.size:
+                await self._adjust()
+                await asyncio.sleep(CHECK_S)
+                self._forget_idle()
+        finally:
+            self._needed_at.clear()
+            self._shrink(0)
+            self._cores = None
+            self.failure = ""
             self._notify()
 
+    def _forget_idle(self) -> None:
+        oldest = time.monotonic() - IDLE_S
+        self._needed_at = {key: moment for key, moment in self._needed_at.items() if moment > oldest}
+        self._notify()
+
+    async def _adjust(self) -> None:
+        try:
+            self._room = await asyncio.to_thread(self._limits.read_room)
+        except RuntimeError:  # no thread can start
+            self._room = Room(spare_tasks=-1)
+        self._give_way(self._room)
+        self._shrink(self.size)
+        if len(self.pids) >= self.size and time.monotonic() >= self._backoff.until:
+            self.failure = ""
+        self._grow()
+
+    def _give_way(self, room: Room) -> None:
+        lack = room.find_lack(0)
+        if lack and self._runners:
+            self._shrink(0)
+            for process in self._processes:
+                process.kill()
+            self._fail(lack)
+
+    def _shrink(self, size: int) -> None:
+        for runner in self._runners[size:]:
+            if not runner.cancelling():
+                runner.cancel()
+
+    def _grow(self) -> None:
+        if time.monotonic() < self._backoff.until or not self._find_needed():
+            return
+        while len(self._runners) < self.size:
+            starting = len(self._runners) - len(self.pids)  # they do not have their memory yet
+            if lack := self._room.find_lack(starting + 1):
+                self._report(lack, logging.INFO)
+                return
+            runner = asyncio.create_task(self._run(), name="planner")
+            runner.add_done_callback(self._runners.remove)
+            self._runners.append(runner)
+
+    def _fail(self, reason: str) -> None:
+        self._backoff.add_failure(time.monotonic())
+        self._report(reason, logging.WARNING)
+
+    def _report(self, reason: str, level: int) -> None:
+        if reason != self.failure:
+            log.log(level, "the bus works with fewer planners: %s", reason)
+            self.failure = reason
+            self._notify()
+
+    async def _run(self) -> None:
+        """Runs one process. No failure of it may end the bus."""
+        try:
+            async with open_process(self._notify) as process:
+                await self._keep_updated(process)
+                await process.wait_for_exit()
+        except NoAnswer as error:
+            self._fail(f"the configuration was not loaded: {error}")
+        except Exception as error:
+            self._fail(f"a process cannot start: {describe(error)}")
+        else:
+            self._fail(process.describe_end())
+
+    async def _keep_updated(self, process: Process) -> None:
+        self._processes.append(process)
+        try:
+            while not process.has_ended:
+                await self._update(process)
+        except NoAnswer:
+            if not process.has_ended:
+                raise
+        finally:
+            self._processes.remove(process)
+
     async def _update(self, process: Process) -> None:
-        if dropped := process.keys - self._needed:
+        """Drops before it loads, so that a reload needs no memory for two configurations."""
+        needed = self._find_needed()
+        process.is_loading = process.keys != needed
+        if dropped := process.keys - needed:
             key = dropped.pop()
             process.keys.remove(key)
             await process.request("drop", key)
-        elif missing := self._needed - process.keys:
+        elif missing := needed - process.keys:
             key = missing.pop()
-            program, make_argument = self._setups[key]
-            process.is_loading = True
-            await process.request("load", key, program, await asyncio.to_thread(make_argument))
-            process.is_loading = False
+            setup = self._setups[key]
+            await process.request("load", key, setup.program, await asyncio.to_thread(setup.make_argument))
             process.keys.add(key)
-            self._notify()
         else:
             await self._changed.wait()
+            return
+        self._notify()

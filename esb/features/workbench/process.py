@@ -9,13 +9,13 @@ from functools import cached_property
 from typing import Final
 
 from esb.errors import EsbError
+from esb.plugin.child_process import LENGTH_BYTES, frame
 from esb.plugin.process_clock import ProcessClock
 
 TIMEOUT_S: Final = 60.0
 _CHECK_S: Final = 1.0
 IDLE_S: Final = 600.0
 """The process ends after this time without a job."""
-LENGTH_BYTES: Final = 4
 
 
 class TrialStopped(EsbError):
@@ -23,11 +23,6 @@ class TrialStopped(EsbError):
 
     code = "C400"
     admin_status = 400
-
-
-def frame(content: bytes) -> bytes:
-    """A job or a result as it goes through the pipe."""
-    return len(content).to_bytes(LENGTH_BYTES) + content
 
 
 class TrialProcess:

@@ -18,7 +18,6 @@ from esb.config.contracts.contract import KEPT_SCHEMAS, KeptSchemas
 from esb.config.file_paths import plugins_folder
 from esb.config.with_plugins import load_config_plugins
 from esb.errors import EsbError
-from esb.features.workbench.process import LENGTH_BYTES, frame
 from esb.features.workbench.trial.job import DataLacking, DocumentCache, Job
 from esb.features.workbench.trial.route_tests import run_route_tests
 from esb.features.workbench.trial.run import try_work
@@ -26,6 +25,7 @@ from esb.features.workbench.trial.sample_tests import make_tests, read_test_samp
 from esb.features.workbench.trial.suggesting import suggest_text
 from esb.features.workbench.trial.variants import vary_samples
 from esb.message.typed_values import plain_tree
+from esb.plugin.child_process import LENGTH_BYTES, frame
 from esb.plugin.registry import Registry, is_unchanged
 
 NICENESS: Final = 5

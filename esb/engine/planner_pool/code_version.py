@@ -1,0 +1,44 @@
+"""Tells whether a process of the pool runs the same code as its bus, which may have started before an upgrade."""
+
+from __future__ import annotations
+
+import sys
+import time
+from pathlib import Path
+from typing import Final
+
+EXIT_OTHER_CODE: Final = 3
+_OWN_FILE: Final = Path(__file__)
+CODE_VERSION: Final = (time.time_ns(), _OWN_FILE.stat().st_ino)
+"""The time of the import, and the identity of a file. That changes when a link leads to another installation."""
+
+
+class CodeCheck:
+    """Compares the modules of this process with the `CODE_VERSION` of the bus."""
+
+    def __init__(self, imported_ns: int, inode: int) -> None:
+        self._imported_ns = imported_ns
+        self._inode = inode
+        self._checked_modules = 0
+
+    def has_other_code(self) -> bool:
+        """Reads the disk only after an import. Installers can keep the modification time of a file, but not `ctime`."""
+        if len(sys.modules) == self._checked_modules:
+            return False
+        self._checked_modules = len(sys.modules)
+        try:
+            changed_ns = max(file.stat().st_ctime_ns for file in _list_installed_files())
+            return changed_ns > self._imported_ns or _OWN_FILE.stat().st_ino != self._inode
+        except OSError:
+            return True
+
+
+def _list_installed_files() -> list[Path]:
+    """The imported files of esb and of libraries. The Python files of a configuration may change with it."""
+    files = []
+    for name, module in sys.modules.copy().items():
+        file = getattr(module, "__file__", None) or ""
+        is_ours = name.startswith(("esb.", "esb_plugins."))
+        if file and (is_ours or "-packages/" in file):
+            files.append(Path(file))
+    return files
