@@ -233,7 +233,7 @@ class Reader:
         for tag, value in items:  # in Python 3.11 a comprehension costs a call
             tree[keys[tag]] = value
         if len(tree) < len(items):
-            tree = dict(zip(attribute_keys(element, keys).values(), element.values(), strict=True))
+            tree = self._read_prefixed_attributes(element)
         if self.prefixes is not None and (name := element.get(TYPE_TAG)) is not None:
             tree[keys[TYPE_TAG]] = self._type_name(element, name, self.prefixes)
         if NIL in tree and _BOOL.get(tree[NIL].strip(WHITESPACE)) is not True:
@@ -244,6 +244,13 @@ class Reader:
                 if below is not None and below.type is not None:
                     tree[key] = self._convert(value, below, element, key)
         return tree
+
+    def _read_prefixed_attributes(self, element: Element) -> dict[str, Any]:
+        """The attributes of an element on which several have the same local name."""
+        keys = attribute_keys(element, self.attributes)
+        if len(keys) < len(element.attrib):  # a parser that is fed in chunks says so only at the end
+            raise self._error(element, "not XML: an attribute comes twice, with two prefixes of one namespace", "M210")
+        return dict(zip(keys.values(), element.values(), strict=True))
 
     def _type_name(self, element: Element, name: str, prefixes: Mapping[str, str]) -> str:
         """An `xsi:type` with the configured prefix, as names have it. The sender's means nothing in a new document."""

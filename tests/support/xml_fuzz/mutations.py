@@ -28,6 +28,7 @@ OTHER_ATTRIBUTES = [
     *(' xmlns:p="urn:x"', ' xmlns:q="urn:p"', ' xmlns:p=""', ' xmlns:xml="urn:x"', ' xmlns:xmlns="urn:x"'),
     *(' xml:lang="de"', ' xml:space="preserve"', ' xml:space="x"', ' xml:id="i"', f' xmlns="{XSI}"'),
     *(' xsi:nil="true"', ' xsi:nil="0"', ' xsi:type="xsd:int"', f' xmlns:n="{XSI}" n:nil="1"'),
+    *(f' xmlns:m="urn:p" xmlns:n="{uri}" m:id="1" n:id="2"' for uri in ("urn:p", "urn:x")),
 ]
 DECLARED = ["1.0", "1.1", "2.0", "no", "utf-8", "UTF8", "UTF-16", "US-ASCII", "latin1", "Shift_JIS", "unknown", ""]
 REPLACEMENTS: list[tuple[str, Sequence[str]]] = [

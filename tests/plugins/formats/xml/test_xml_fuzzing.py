@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 
 import pytest
 from esb_plugins.formats.xml import element_stream, large_document, shape_pattern, simple_reader
 from support.open_codecs import cut, xml_codec
 from support.xml_fuzz.comparison import READERS, find_differences
+
+from esb import DecodeError
 
 SEQUENCES = 30
 FAULTS = {
@@ -42,3 +45,18 @@ def test_a_split_at_the_root_keeps_all_children_of_a_long_document(chunk_bytes: 
     (part,) = xml_codec().parts(cut(body, chunk_bytes), "Order")
     assert part.tree == {"Line": lines}
     assert part.raw == body
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda body: list(xml_codec().parts([body], "a.b")),
+        lambda body: list(xml_codec().outers(lambda: [body], "a.b.c", [(2, "@id")])),
+        lambda body: xml_codec().decode(body + b" " * large_document.LARGE_BYTES),
+    ],
+    ids=["parts", "outer fields", "large document"],
+)
+def test_a_stream_refuses_an_attribute_that_comes_twice_with_two_prefixes(read: Callable[[bytes], object]) -> None:
+    with pytest.raises(DecodeError, match="not XML") as raised:
+        read(b'<a xmlns:p="urn:p" xmlns:q="urn:p"><b p:id="1" q:id="2"><c/></b><b/></a>')
+    assert raised.value.code == "M210"
