@@ -3,14 +3,11 @@ arguments, so that the usual call pays nothing for the conversion."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Mapping
-from decimal import Decimal
 from functools import partial
 from typing import Any, Final, Protocol
 
 from esb.errors import ExpressionError
-from esb.expressions import presence_codegen
+from esb.expressions import inline_code, presence_codegen
 from esb.expressions import repetition_codegen as repeated
 from esb.expressions.collection_functions import index_in, zip_fields, zip_lists
 from esb.expressions.conversions import to_int, to_uint
@@ -27,40 +24,14 @@ from esb.expressions.text_parts import length
 from esb.expressions.time_functions import GETTERS
 from esb.expressions.value_codegen import or_none, rule_of
 from esb.expressions.value_lists import BY_VALUE, choose_function
-from esb.expressions.values import INT_MAX, INT_MIN, Optional
+from esb.expressions.values import Optional
 from esb.message.absent_list import is_list_of
 from esb.message.element_text import is_attribute
 from esb.message.guesses import is_noting_guesses, note_guess, without_guesses
 from esb.message.item_scope import ONE_ITEM, body_scope
 from esb.message.tree_rules import TREE_RULES
-from esb.message.typed_values import NumberText, with_mark_of
+from esb.message.typed_values import with_mark_of
 
-_WHOLE_PART: Final = r"(?:-(?=[0.,]*+[1-9])|)[0-9]{1,40}+"
-"""Without the minus of a zero, which loses its sign."""
-NAMESPACE: Final[Mapping[str, Any]] = {
-    "SMALL_INTS": {str(number): number for number in range(1000)},
-    "SMALL_DECIMALS": {str(number): Decimal(number) for number in range(1000)},
-    # Three decimal places can be thousands.
-    "is_plain_decimal": re.compile(rf"{_WHOLE_PART}(?:\.[0-9][0-9]?+|\.[0-9]{{4,40}}+|)").fullmatch,
-    "is_comma_decimal": re.compile(rf"{_WHOLE_PART},[0-9]{{1,40}}+").fullmatch,
-    "NumberText": NumberText,
-}
-_USUAL_VALUES: Final[Mapping[Any, Mapping[str, str]]] = {
-    to_int: {
-        "type({x}) is str and {x} in SMALL_INTS": "SMALL_INTS[{x}]",
-        "type({x}) is str and {x}.isdecimal() and {x}.isascii() and len({x}) < 19": "int({x})",
-        f"type({{x}}) is int and {INT_MIN} <= {{x}} <= {INT_MAX}": "{x}",
-    },
-    decimal_of_file: {
-        "type({x}) is str and {x} in SMALL_DECIMALS": "SMALL_DECIMALS[{x}]",
-        "type({x}) is str and is_plain_decimal({x})": "Decimal({x})",
-        "type({x}) is Decimal and {x}": "{x}",
-        "isinstance({x}, NumberText) and {x}.mark == ',' and is_comma_decimal({x})": "Decimal({x}.replace(',', '.'))",
-    },
-}
-"""For a conversion: the code of its result, by the condition under which that can neither fail nor guess."""
-_FREE_CHARACTERS: Final = 63
-"""`Meter.charge_size` takes no step for a text up to this length."""
 _CUTTING: Final = frozenset(
     {
         "trim",
@@ -95,7 +66,7 @@ def _compile_conversion(compiler: Compiler, node: Call, function: Function, befo
         return None
     name = compiler.scalar(node.arguments[0])
     result = compiler.new_name()
-    for index, (condition, code) in enumerate(_USUAL_VALUES[call].items()):
+    for index, (condition, code) in enumerate(inline_code.USUAL_VALUES[call].items()):
         keyword = "elif" if index else "if"
         compiler.add_under(f"{keyword} {condition.format(x=name)}:", f"{result} = {code.format(x=name)}")
     general = _call_code(compiler, node, function, before, [name])
@@ -129,6 +100,8 @@ def compile_call(compiler: Compiler, node: Call, function: Function | None) -> s
     arguments = [_argument(compiler, node, function, index) for index in range(len(node.arguments))]
     before += [compiler.meter()] if function.wants_meter else []
     called = _call_code(compiler, node, function, before, arguments)
+    called = inline_code.with_text_method(node, function, arguments, called)
+    called = inline_code.with_literal_codes(node, function, arguments, called)
     return _add_call(compiler, node, function, called, before, arguments)
 
 
@@ -191,7 +164,7 @@ def _add_call(
 
 def _charge_size(compiler: Compiler, node: Call, function: Function, result: str) -> None:
     if function.counts_size:
-        condition = f"if type({result}) is not str or len({result}) > {_FREE_CHARACTERS}:"
+        condition = f"if type({result}) is not str or len({result}) > {inline_code.FREE_CHARACTERS}:"
         compiler.add_under(condition, f"{compiler.meter()}.charge_size({result})", node)
 
 
@@ -291,4 +264,5 @@ def _read_value(compiler: Compiler, node: Call, function: Function, index: int) 
         return repeated.listed(compiler, argument, kind="list")
     if function.wants_scalar(index):
         return compiler.scalar(argument, exact=function.exact_literals)
-    return compiler.atom(argument)
+    codes = inline_code.literal_codes(node, function) if index == 1 else None
+    return compiler.atom(argument) if codes is None else compiler.constant(codes)

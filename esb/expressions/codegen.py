@@ -14,12 +14,11 @@ from decimal import Decimal
 from functools import partial
 from typing import Any, Final
 
-from msgspec import Struct
-
 from esb.errors import BudgetExceeded, ExpressionError, StepTimeout
 from esb.expressions import (
     call_codegen,
     comparison_codegen,
+    inline_code,
     invariants,
     operators,
     path_codegen,
@@ -38,7 +37,7 @@ from esb.expressions.missing_fields import choose_error
 from esb.expressions.no_value import NoValue, has_no_text, none_if_absent
 from esb.expressions.number_texts import compile_as_text
 from esb.expressions.operator_types import is_cel_arithmetic, meaning_of_plus
-from esb.expressions.running_part import RUNNING
+from esb.expressions.running_part import Line
 from esb.expressions.syntax_tree import (
     Call,
     Constant,
@@ -78,7 +77,7 @@ _CALLED_MODULES: Final = (access, operators, repetitions, selectors, invariants)
 _NAMESPACE: Final[Mapping[str, Any]] = {
     "__builtins__": {},
     **{function.__name__: function for module in _CALLED_MODULES for function in module.FUNCTIONS},
-    **call_codegen.NAMESPACE,
+    **inline_code.NAMESPACE,
     **{function.__name__: function for function in _OF_FORMAT_2},
     "Meter": operators.Meter,
     "ExpressionError": ExpressionError,
@@ -90,18 +89,9 @@ _NAMESPACE: Final[Mapping[str, Any]] = {
     "ALWAYS_FILLED": frozenset((int, Decimal, bool)),
     **{kind.__name__: kind for kind in (Exception, type, str, int, list, dict, bool, Decimal, Optional)},
     "NONE": NONE,
-    "running": RUNNING,
     "operand_text": operand_text,
     "NEVER_ABSORBED": NEVER_ABSORBED,
 }
-
-
-class Line(Struct, frozen=True):
-    """A line of Python. `node` is the part that may fail there, `base` the first name in its chain of fields."""
-
-    text: str
-    node: Any = None
-    base: str = ""
 
 
 class ExpressionCompiler:
@@ -126,8 +116,7 @@ class ExpressionCompiler:
         self.compared_sizes: dict[int, int] = {}
         self.scope = "s"
         self.loop_depth = 0
-        self.uses_meter = False
-        self.names_parts = False
+        self._meter_uses = 0
         self.changing: frozenset[str] = frozenset()
         """The variables that differ each time that the lines added from now on are run."""
         self._invariants: dict[int, frozenset[str]] = {}
@@ -148,7 +137,6 @@ class ExpressionCompiler:
         self._begin(tree)
         result = self._record_leaf(tree, self.value(tree))
         self.add_line(f"return {result}" if first_bit is None else f"return {result}, b")
-        self._insert_meter(0)
         if first_bit is not None:
             self._lines.insert(0, Line(" b = 0"))
         return self.module_source()
@@ -164,6 +152,8 @@ class ExpressionCompiler:
 
     def module_source(self) -> str:
         """The source of a module whose `run(s)` has the lines added so far."""
+        if self._meter_uses:
+            self._lines.insert(0, Line(" m = Meter(budget)"))
         self._add_function("def run(s):")
         return "\n".join(line.text for line in self.module_lines)
 
@@ -174,24 +164,17 @@ class ExpressionCompiler:
     def metered_value(self, tree: Any) -> str:
         """Returns a name for the value of one of several expressions in a function. Each has its own step budget."""
         start = len(self._lines)
+        earlier_uses = self._meter_uses
         self._begin(tree)
         name = self.named(tree)
-        self._insert_meter(start)
+        if self._meter_uses > earlier_uses:
+            self._lines.insert(start, Line(f"{' ' * self._indent}m.left = budget"))
         return name
-
-    def _insert_meter(self, start: int) -> None:
-        """Creates a meter before line `start`, when the lines after it need one."""
-        if self.uses_meter:
-            self._lines.insert(start, Line(f"{' ' * self._indent}m = Meter(budget)"))
-            self.uses_meter = False
 
     # -- lines
 
     def add_line(self, text: str, node: Any = None, base: str = "") -> None:
-        """Adds a line. `node` is the part of the expression that may fail or guess there; a line with a node must be a
-        simple statement."""
-        if node is not None and node.rules is not None and "(" in text:  # only a call can guess
-            text, self.names_parts = f"running.part = {self.constant(node)}; {text}; running.part = None", True
+        """Adds a line. `node` is the part of the expression that may fail or guess there."""
         self._lines.append(Line(" " * self._indent + text, node, base))
 
     def new_name(self, letter: str = "t") -> str:
@@ -218,7 +201,7 @@ class ExpressionCompiler:
 
     def meter(self) -> str:
         """Returns the name of the step meter."""
-        self.uses_meter = True
+        self._meter_uses += 1
         return "m"
 
     @contextmanager
@@ -436,7 +419,9 @@ class ExpressionCompiler:
                 left, right = map(partial(compile_as_text, self), node.arguments, (left, right))
         made = value_codegen.compile_calculation(self, node, left, right)
         sized = self.loop_depth and node.name == "+" and node.type in ("dyn", "string", "bytes", "list")
-        return self.assign(f"{self.meter()}.charge_size({made})" if sized else made, node)
+        if sized:
+            made = f"{self.meter()}.charge_size({made})"
+        return self.assign(inline_code.with_joined_texts(node, [left, right], made, is_sized=bool(sized)), node)
 
     # -- conditions
 

@@ -12,13 +12,13 @@ from types import FrameType, TracebackType
 from typing import Any
 
 from esb.errors import ExpressionError, MessageError, MissingField, Problem, counted
-from esb.expressions.codegen import Line
 from esb.expressions.functions import Function
 from esb.expressions.list_advice import ListAdvice
 from esb.expressions.no_value import NoValue
 from esb.expressions.operators import InexactMismatch, TypeMismatch, UnreadableValue
 from esb.expressions.path_codegen import field_chain
 from esb.expressions.repetitions import several_messages
+from esb.expressions.running_part import Line
 from esb.expressions.suggestions import did_you_mean, is_money
 from esb.expressions.syntax_tree import Call, Index, Macro, Name, Select, Selector, children
 from esb.expressions.tree_access import KeyAbsent, NotBool, is_bare_element

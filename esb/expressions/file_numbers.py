@@ -12,7 +12,7 @@ from esb.errors import ExpressionError
 from esb.expressions.cleansing import decimal
 from esb.expressions.conversions import read_decimal, to_double
 from esb.expressions.operators import UnreadableValue
-from esb.expressions.running_part import RUNNING
+from esb.expressions.running_part import running_part
 from esb.message.guesses import WORK, GuessedRows, call_for_sent, note_guess
 from esb.message.item_scope import BodyScope, body_scope
 from esb.message.typed_values import has_doubted_comma
@@ -146,9 +146,9 @@ def _read(scope: BodyScope, text: str, convert: Callable[[str], Any]) -> Any:
         return convert(text)
     if mark == "." and has_doubted_comma(text):
         note_doubted_comma(text)
-    if is_own and mark not in text and mark != "?":
+    if is_own and mark not in text and mark != "?" and ("." in text or "," in text):
         file = (WORK.get().uid or WORK.get().find_uid()).rpartition("-")[0]  # the ids of rows differ only at the end
-        note_other_mark(_seen_by(id(RUNNING.part), file), text, mark)
+        note_other_mark(_seen_by(id(running_part()), file), text, mark)
     try:
         number = cell_number(text.strip(), "" if mark == "?" else mark, ";")
     except ValueError:

@@ -38,7 +38,13 @@ def _require_count(value: Any, function: str) -> int:
 
 def total(scope: Any, meter: Meter, value: Any) -> Any:
     """`list.sum()`: exact. Texts are read as `decimal()` reads them. The sum of an empty list is 0."""
-    items = [operand_text(item) for item in items_of(scope, meter, value, "sum")]
+    items = items_of(scope, meter, value, "sum")
+    if {Decimal}.issuperset(map(type, items)):
+        return reduce(add, map(to_decimal, items), 0)
+    return _total_of_any(scope, list(map(operand_text, items)))
+
+
+def _total_of_any(scope: Any, items: list[Any]) -> Any:
     kinds = set(map(type_name, items))
     if len(kinds) == 1 and kinds <= {"int", "uint", "duration"}:
         return reduce(add, items)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from functools import lru_cache, partial
+from functools import lru_cache
 from types import CodeType
 from typing import Any, Final
 
@@ -19,7 +19,7 @@ from esb.expressions.no_value import is_absent
 from esb.expressions.number_texts import check_digits, is_field
 from esb.expressions.operator_types import variable_type
 from esb.expressions.repetition_codegen import item_origin
-from esb.expressions.running_part import run_with_parts
+from esb.expressions.running_part import PARTS_NAME, LineParts
 from esb.expressions.selectors import MATCHES, all_matches, is_selection
 from esb.expressions.syntax_tree import (
     Finding,
@@ -166,8 +166,8 @@ def build_function(
     errors = ErrorMapper(text, compiler.module_lines, namespace, tree, compiler.functions)
     namespace |= {"budget": budget, "raise_unless_missing": errors.raise_unless_missing, "map_error": errors.map_error}
     namespace["fields_error"] = errors.fields_error
-    run = load_function(source, namespace)
-    return errors, partial(run_with_parts, run) if compiler.names_parts else run
+    namespace[PARTS_NAME] = LineParts(compiler.module_lines)
+    return errors, load_function(source, namespace)
 
 
 class Program:

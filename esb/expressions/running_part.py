@@ -1,26 +1,60 @@
-"""The part of an expression that a thread evaluates, so that a guess can name its operator."""
+"""Finds the part of an expression that a thread evaluates, so that a guess can name its operator.
+
+As for an error, the number of the generated line tells the part. So a value without a guess pays nothing.
+"""
 
 from __future__ import annotations
 
-import threading
-from collections.abc import Callable
+from collections.abc import Sequence
+from inspect import currentframe
+from types import FrameType
 from typing import Any, Final
 
+from msgspec import Struct
 
-class _Running(threading.local):
-    """An expression never awaits, so the thread is enough. A context variable would cost three times as much."""
-
-    part: Any = None
-
-
-RUNNING: Final = _Running()
-"""Generated code sets `part` to the node around each call that can guess. It is None outside of expressions."""
+PARTS_NAME: Final = "parts of the lines"
+"""The key of `LineParts` among the globals of generated code. No variable of a module can have this name."""
 
 
-def run_with_parts(run: Callable[[Any], Any], scope: Any) -> Any:
-    """Calls generated code. A line that fails leaves its part set, and a later guess must not get it."""
-    outer = RUNNING.part
-    try:
-        return run(scope)
-    finally:
-        RUNNING.part = outer
+class Line(Struct, frozen=True):
+    """A line of Python. `node` is the part that may fail there, `base` the first name in its chain of fields."""
+
+    text: str
+    node: Any = None
+    base: str = ""
+
+    @property
+    def can_guess(self) -> bool:
+        """Whether the line calls a function for a part that reads the message."""
+        return self.node is not None and self.node.rules is not None and "(" in self.text
+
+
+class LineParts:
+    """The parts that can guess in the lines of one generated module."""
+
+    __slots__ = ("_by_instruction", "_lines")
+
+    def __init__(self, lines: Sequence[Line]) -> None:
+        self._lines = lines
+        self._by_instruction: dict[tuple[str, int], Any] = {}
+        """Python searches the whole function for a line number, and each row of a file may ask."""
+
+    def find(self, frame: FrameType) -> Any:
+        """The part that a frame of this module evaluates, or None."""
+        instruction = (frame.f_code.co_name, frame.f_lasti)
+        if instruction not in self._by_instruction:
+            line = self._lines[frame.f_lineno - 1]
+            self._by_instruction[instruction] = line.node if line.can_guess else None
+        return self._by_instruction[instruction]
+
+
+def running_part() -> Any:
+    """The node of the innermost running part that can guess. None outside of expressions."""
+    frame = currentframe()
+    while frame is not None:
+        parts = frame.f_globals.get(PARTS_NAME)
+        node = None if parts is None else parts.find(frame)
+        if node is not None:
+            return node
+        frame = frame.f_back
+    return None

@@ -112,11 +112,16 @@ class ComputedChoice(NamedTuple):
 def follow_path(scope: Any, meter: Meter, start: Any, steps: Sequence[Any]) -> list[Any]:
     """The values that the steps lead to. A step is a name, an index or a choice. Items that lack a name are left
     out. Raises KeyAbsent when all lack it, unless it names a list and no similar name is there."""
-    rules, values = TREE_RULES[body_scope(scope).format], [unwrap_optional(start)]
+    if type(start) is list and len(steps) == 1 and steps[0] is EVERY:  # each use of a named value
+        meter.charge(len(start))
+        return start.copy()
+    body = body_scope(scope)
+    rules = TREE_RULES[body.format]
+    values = [unwrap_optional(start)]
     for at, step in enumerate(steps):
         if isinstance(step, PathChoice):
             items = _charged_items(meter, values, numbered=rules.numbered)
-            values = items if step.is_every else _chosen(scope, items, step, numbered=rules.numbered)
+            values = items if step.is_every else step.matching(items, body.zone, numbered=rules.numbered)
         elif isinstance(step, ComputedChoice):
             values = step.chosen(scope, meter, values, numbered=rules.numbered)
         elif isinstance(step, str):
@@ -124,8 +129,7 @@ def follow_path(scope: Any, meter: Meter, start: Any, steps: Sequence[Any]) -> l
             values = _fields(scope, values, step, is_list=is_list)
             meter.charge(len(values))
         else:
-            lists = [value if type(value) is list else [value] for value in values]
-            values = [items[index] for items in lists if 0 <= (index := list_index(step)) < len(items)]
+            values = _items_at(values, step)
     repeats = steps and isinstance(steps[-1], str) and (rules.xml or rules.numbered)
     return _items(values, numbered=False) if repeats else values
 
@@ -147,9 +151,9 @@ def _charged_items(meter: Meter, values: Sequence[Any], *, numbered: bool) -> li
     return items
 
 
-def _chosen(scope: Any, items: Sequence[Any], choice: PathChoice, *, numbered: bool) -> list[Any]:
-    zone = body_scope(scope).zone
-    return [item for item in items if choice.matches_value(item, zone, numbered=numbered)]
+def _items_at(values: Sequence[Any], step: Any) -> list[Any]:
+    lists = [value if type(value) is list else [value] for value in values]
+    return [items[index] for items in lists if 0 <= (index := list_index(step)) < len(items)]
 
 
 def _owners(scope: Any, values: Sequence[Any], name: str) -> Sequence[Any]:
@@ -186,7 +190,9 @@ def only_match(matches: list[Any], place: str) -> Any:
         hint = f"write {place}[0] for the first, or {place}[*] for all"
         message = f"{place} has {len(matches)} matches, where one value is wanted; {hint}"
         raise ExpressionError(message, code="M440", place=place)
-    return require_match(matches)[0]
+    if not matches:
+        raise KeyAbsent({}, "")
+    return matches[0]
 
 
 FUNCTIONS: Final = (follow_path, ComputedChoice, require_match, only_match)

@@ -19,7 +19,7 @@ _TO_UPPER: Final = {letter: letter - 32 for letter in range(ord("a"), ord("z") +
 _QUOTE_ESCAPES: Final = str.maketrans(
     {"\a": r"\a", "\b": r"\b", "\f": r"\f", "\n": r"\n", "\r": r"\r", "\t": r"\t", "\v": r"\v", "\\": r"\\", '"': r"\""}
 )
-_SPACES: Final = "\t\n\v\f\r \x85\xa0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a\u2028\u2029\u202f\u205f\u3000"  # noqa: E501
+SPACES: Final = "\t\n\v\f\r \x85\xa0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a\u2028\u2029\u202f\u205f\u3000"  # noqa: E501
 
 
 def require_int(value: Any, function: str) -> int:
@@ -167,7 +167,7 @@ def upper_ascii(value: Any) -> str:
 def trim(value: Any) -> str:
     """`text.trim()`: without white space (Unicode) at both ends."""
     require_texts("trim", value)
-    return str(value.strip(_SPACES))
+    return str(value.strip(SPACES))
 
 
 def quote(value: Any) -> str:

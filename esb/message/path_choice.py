@@ -88,6 +88,20 @@ class PathChoice(Struct, frozen=True):
         equal = equal_among(values, lambda one: _is_equal(one, wanted) or are_equal(one, wanted, zone))
         return self.negated != bool(list(equal))
 
+    def matching(self, items: Sequence[Any], zone: tzinfo, *, numbered: bool) -> list[Any]:
+        """The items for which `matches_value` holds. Most have a plain text in a field of their own."""
+        is_own_field = len(self.field) == 1 and not numbered
+        matches = []
+        for item in items:
+            found = item.get(self.field[0]) if is_own_field and type(item) is dict else None
+            if type(found) is str and self.value is not None:
+                is_match = self.negated != (found == self.value or are_equal(found, self.value, zone))
+            else:
+                is_match = self.matches_value(item, zone, numbered=numbered)
+            if is_match:
+                matches.append(item)
+        return matches
+
     def matches_key(self, item: Any, decimal_mark: str = "", *, numbered: bool = False) -> bool:
         """Like `matches`, and values with the same key are equal too: 100, "100.0" and " 100". It refuses no value."""
         if self.value is None:

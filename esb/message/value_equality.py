@@ -43,10 +43,10 @@ def are_equal(left: Any, right: Any, zone: tzinfo = UTC) -> bool:
         return False
     if one[0].isalpha() and other[0].isalpha() and one[0] not in "tTfF" and other[0] not in "tTfF":
         return False  # the usual case of two words
-    if _ISO_DAY.fullmatch(one) and _ISO_DAY.fullmatch(other):
-        return False
     are_texts = isinstance(left, str) and isinstance(right, str)
     if are_texts and _CODE.fullmatch(one) and _CODE.fullmatch(other):
+        return False
+    if _ISO_DAY.fullmatch(one) and _ISO_DAY.fullmatch(other):
         return False
     if are_texts and SchemaText in (kinds := (type(left), type(right))) and DeclaredText not in kinds:
         return _are_equal_strings(undeclared(left), undeclared(right), zone)

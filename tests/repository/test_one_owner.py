@@ -71,9 +71,9 @@ def test_only_two_other_files_ask_which_message_came_later() -> None:
     ]
 
 
-def test_only_the_watchdog_searches_the_stack() -> None:
+def test_only_the_watchdog_and_the_place_of_a_guess_search_the_stack() -> None:
     walk = r"\b(?:_getframe|_current_frames|currentframe|f_back|walk_stack|extract_stack|inspect\.stack)\b"
-    assert files_with(walk) == ["esb/plugin/watchdog.py"]
+    assert files_with(walk) == ["esb/expressions/running_part.py", "esb/plugin/watchdog.py"]
 
 
 def test_the_formatter_lays_out_all_but_a_few_tables() -> None:

@@ -114,6 +114,8 @@ class Field(Struct, frozen=True, dict=True):
         """The value of this field with texts in the place of XML elements."""
         if self.maker is None or type(value) is not list:
             return _texts_of(value)
+        if not _have_containers(value):
+            return value
         maker = self.maker()
         for item in value:
             maker.drop_attributes(item, warn=warn)
@@ -225,8 +227,7 @@ class CompiledMap:
         """Whether these results of `apply` may have more of the message than single values."""
         if self._may_hide_copies:
             return True
-        objects = [tree for tree in trees if type(tree) is dict]
-        if _CONTAINERS.isdisjoint(map(type, chain.from_iterable(map(dict.values, objects)))):
+        if not _have_containers(trees):
             return False
         for field in self._fields:
             if field.program is None:
@@ -368,7 +369,7 @@ def _write_items(program: Program, inner: CompiledMap, writer: ExpressionCompile
     with writer.indented("try:", block=True), writer.skipped_if_absent():
         value = writer.metered_value(program.tree)
         writer.add_line(f"{items} = {value} if type({value}) is list else listed(as_list(s, {value}, {use}))")
-    writer.add_under("except NO_LIST:", "running.part = None")
+    writer.add_under("except NO_LIST:", "pass")
     return items
 
 
@@ -416,6 +417,12 @@ def _require_list(elements: Any) -> list[Any]:
     if not isinstance(elements, list):
         raise TypeError("no list")
     return elements
+
+
+def _have_containers(trees: list[Any]) -> bool:
+    """Whether a field of these results of a map is an object or a list."""
+    objects = [tree for tree in trees if type(tree) is dict]
+    return not _CONTAINERS.isdisjoint(map(type, chain.from_iterable(map(dict.values, objects))))
 
 
 def _texts_of(value: Any) -> Any:

@@ -33,7 +33,7 @@ class NamedScope(InnerScope):
     """One named value, and all variables of the outer scope. The value is computed when it is first read, and its error
     is raised wherever it is read. `names` is the path that it comes from."""
 
-    __slots__ = ("_compute", "_failure", "_name", "_outer", "memo", "origins")
+    __slots__ = ("_compute", "_failure", "_name", "_names", "_origins", "_outer", "memo")
 
     def __init__(self, outer: Scope, name: str, compute: Callable[[Scope], Any], names: Names) -> None:
         self._outer = outer
@@ -43,7 +43,15 @@ class NamedScope(InnerScope):
         self._compute = compute
         self._failure: Failure | None = None
         self.memo = memo_of(outer)
-        self.origins: Mapping[str, Names] = {**getattr(outer, "origins", {}), name: full_names(outer, names)}
+        self._names = names
+        self._origins: Mapping[str, Names] | None = None
+
+    @property
+    def origins(self) -> Mapping[str, Names]:
+        """The paths of this and the outer named values. Few items need them."""
+        if self._origins is None:
+            self._origins = {**getattr(self._outer, "origins", {}), self._name: full_names(self._outer, self._names)}
+        return self._origins
 
     def __missing__(self, name: str) -> Any:
         value = self[name] = self._own_value() if name == self._name else self._outer[name]

@@ -16,7 +16,7 @@ from esb.config.sections.option_values import leaves
 from esb.config.sections.waivers import FORMAT_WARNING, GUESS_WARNING
 from esb.config.tools.affected_routes import places_of_route
 from esb.errors import Problem
-from esb.expressions.running_part import RUNNING
+from esb.expressions.running_part import running_part
 from esb.expressions.syntax_tree import Call, Index, Name, Select
 from esb.message.config_format import MAX_NOTES, describe_difference
 from esb.message.guesses import WORK, Guess
@@ -66,7 +66,7 @@ def add_origin(guess: Guess) -> MadeGuess:
     work = WORK.get()
     text = guess.place
     fields = []
-    node = None if text else RUNNING.part
+    node = None if text else running_part()
     if node is not None:
         text = node.rules.text
         fields = [text[side.start : side.end] for side in _fields_of(node)]

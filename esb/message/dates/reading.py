@@ -59,6 +59,7 @@ class DateReader:
         self._is_counted = not self._fields.isdisjoint("jUWGV")
         self._has_half_days = not self._fields.isdisjoint("Ip")
         self._has_zone = not self._fields.isdisjoint("zZ")
+        self._has_iso_fields = self._fields == {"Y", "m", "d"}
         self.has_only_day: Final = not form.has_time and not self._has_zone
 
     def read_day(self, text: str) -> date:
@@ -68,7 +69,12 @@ class DateReader:
     def parse_day(self, text: str) -> date:
         """Like `read_day`, without the cache."""
         found = self._match(text) or self._match_stripped(text)
-        return self._day(found)
+        if not self._has_iso_fields:
+            return self._day(found)
+        try:
+            return date.fromisoformat("-".join(found.group("Y", "m", "d")))
+        except ValueError:  # such as a day of one digit
+            return self._day(found)
 
     def read(self, text: str, zone: tzinfo) -> ReadDate:
         """The time of a text. `zone` gives the meaning of a name such as CET. Raises ValueError."""
