@@ -24,6 +24,9 @@ class StoredTree(XmlDocument, kw_only=True, eq=False):
     def uris(self) -> set[str]:
         return {loss.uri for loss in self.losses if loss.kind == "element namespaces"}
 
+    def can_lose(self, copied: Collection[str]) -> bool:
+        return True
+
     def find_losses(self, result: Markup, copied: Collection[str], inherited: Collection[str]) -> Iterator[Loss]:
         return confirm_losses(self.losses, result, copied, inherited)
 

@@ -10,9 +10,16 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.message.guesses import WORK
-from esb.message.xml_losses import Loss, Markup, find_losses
+from esb.message.xml_losses import (
+    Loss,
+    Markup,
+    find_lost_attribute_namespaces,
+    find_lost_element_namespaces,
+    find_lost_orders,
+)
 
 _ROOT_WITH_NAMESPACE: Final = re.compile(rb'(?:<\?xml [^>]*+>\s*+)?<[\w.-]++ xmlns="[^"]')
+_PREFIXED_ATTRIBUTE: Final = re.compile(rb":([^\s<>=:]++)\s*+=")
 
 
 class XmlDocument(Struct, kw_only=True, eq=False):
@@ -36,6 +43,7 @@ class XmlDocument(Struct, kw_only=True, eq=False):
     _markup: Markup | None = None
     _index: _NameIndex | None = None
     _declarations: int | None = None
+    _prefixed: set[bytes] | None = None
 
     def note(self) -> None:
         """Adds the document to the message that is being planned."""
@@ -65,8 +73,28 @@ class XmlDocument(Struct, kw_only=True, eq=False):
         return self.markup.uris
 
     def find_losses(self, result: Markup, copied: Collection[str], inherited: Collection[str]) -> Iterator[Loss]:
-        """The losses of the names that a `result` has copied from this document."""
-        return find_losses(self.markup, result, copied, inherited)
+        """The losses of the names that a `result` has copied from this document, apart from those in `lossy`."""
+        if "attribute namespaces" not in self.lossy and self._may_have_prefix(copied):
+            yield from find_lost_attribute_namespaces(self.markup, result, copied)
+        if "element namespaces" not in self.lossy:
+            yield from find_lost_element_namespaces(self.markup, result, copied, inherited)
+        if "order" not in self.lossy:
+            yield from find_lost_orders(self.markup, result, copied)
+
+    def can_lose(self, copied: Collection[str]) -> bool:
+        """False if these names certainly lose nothing: they are texts, or attributes without a prefix."""
+        has_elements = not all(name.startswith(("@", "#")) for name in copied)
+        return has_elements or self._may_have_prefix(copied)
+
+    def _may_have_prefix(self, names: Collection[str]) -> bool:
+        """Whether an attribute of these names may have a prefix. A search in the bytes spares the parser."""
+        if self.alike or not all(map(str.isascii, names)):
+            return True
+        if self._prefixed is None:
+            if b"xmlns" not in self.raw or b"<!DOCTYPE" in self.raw:  # such as UTF-16, or declared defaults
+                return True
+            self._prefixed = set(_PREFIXED_ATTRIBUTE.findall(self.raw))
+        return any(name.removeprefix("@").encode() in self._prefixed for name in names)
 
     def has_one_namespace(self) -> bool:
         """Whether all elements certainly have the namespace of the root. This spares most copies the parser."""

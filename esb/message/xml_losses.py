@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain, groupby
+from operator import attrgetter
 from typing import Any, Literal, NamedTuple
 
 Names = tuple[str, ...]
@@ -33,27 +34,53 @@ class Interleaving(NamedTuple):
 
 
 class Markup:
-    """The namespaces and the order in some documents of lxml, by local names. "" stands for no namespace."""
+    """The namespaces and the order in some documents of lxml, by local names. "" stands for no namespace.
+
+    Attributes and order are collected at their first use, because most copies cannot lose them."""
 
     def __init__(self, roots: Iterable[Any]) -> None:
+        self._roots = list(roots)
         self.elements: defaultdict[str, set[str]] = defaultdict(set)
-        self.attributes: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
-        """The namespaces for each name and value."""
-        self.parents: defaultdict[Names, list[Any]] = defaultdict(list)
-        """The elements with enough children to be interleaved, by the names of these."""
-        for element in chain.from_iterable(root.iter() for root in roots):
-            uri, name = _split_tag(element.tag)
+        self._local_names: dict[str, str] = {}
+        for tag in dict.fromkeys(map(attrgetter("tag"), self._walk())):
+            uri, name = _split_tag(tag)
             self.elements[name].add(uri)
-            for tag, value in element.items():
-                uri, name = _split_tag(tag)
-                self.attributes[name, value].add(uri)
-            if len(element) > 2:
-                self.parents[tuple([_split_tag(child.tag)[1] for child in element])].append(element)
-        self._alternating: set[str] = set().union(*map(_alternating_names, self.parents))
+            self._local_names[tag] = name
+        self._attributes: dict[tuple[str, str], set[str]] | None = None
+        self._parents: dict[Names, list[Any]] | None = None
+        self._alternating: set[str] | None = None
         self._interleavings: dict[frozenset[str], list[Interleaving]] = {}
+
+    def _walk(self) -> Iterator[Any]:
+        return chain.from_iterable(root.iter() for root in self._roots)
+
+    @property
+    def attributes(self) -> dict[tuple[str, str], set[str]]:
+        """The namespaces for each name and value."""
+        if self._attributes is None:
+            attributes = defaultdict(set)
+            pairs = (pair for element in self._walk() for pair in element.items())
+            for tag, value in dict.fromkeys(pairs):
+                uri, name = _split_tag(tag)
+                attributes[name, value].add(uri)
+            self._attributes = attributes
+        return self._attributes
+
+    @property
+    def parents(self) -> dict[Names, list[Any]]:
+        """The elements with enough children to be interleaved, by the names of these."""
+        if self._parents is None:
+            parents = defaultdict(list)
+            for element in self._walk():
+                if len(element) > 2:
+                    parents[tuple([self._local_names[child.tag] for child in element])].append(element)
+            self._parents = parents
+        return self._parents
 
     def find_interleaved(self, copied: Collection[str]) -> list[Interleaving]:
         """The interleavings among these names. They are cached, since each part of a split asks for them."""
+        if self._alternating is None:
+            self._alternating = set().union(*map(_alternating_names, self.parents))
         names = frozenset(self._alternating.intersection(copied))
         if names not in self._interleavings:
             self._interleavings[names] = _list_interleaved(self, names)
@@ -65,24 +92,29 @@ class Markup:
         return set().union(*self.elements.values())
 
 
-def find_losses(source: Markup, result: Markup, copied: Collection[str], inherited: Collection[str]) -> Iterator[Loss]:
-    """The losses of the `copied` names. An element may come into an `inherited` namespace by its new place alone; any
-    other namespace was chosen for it."""
+def find_lost_attribute_namespaces(source: Markup, result: Markup, copied: Collection[str]) -> Iterator[Loss]:
+    """Finds the `copied` attributes that had a namespace, and now have none."""
     for (name, value), uris in result.attributes.items():
         is_copied = f"@{name}" in copied or name in copied  # JsonML has no @
         if is_copied and "" in uris and "" not in source.attributes.get((name, value), uris):
             yield Loss("attribute namespaces", (name,), min(source.attributes[name, value]))
+
+
+def find_lost_element_namespaces(
+    source: Markup, result: Markup, copied: Collection[str], inherited: Collection[str]
+) -> Iterator[Loss]:
+    """An element may come into an `inherited` namespace by its new place alone; any other namespace was chosen for
+    it."""
     for name, uris in source.elements.items():
         others = result.elements.get(name, uris) - uris
         if name in copied and "" not in uris and not others.isdisjoint(inherited):
             yield from (Loss("element namespaces", (name,), uri) for uri in sorted(uris))
-    yield from _lost_orders(source, result, copied)
 
 
 def confirm_losses(
     possible: Losses, result: Markup, copied: Collection[str], inherited: Collection[str]
 ) -> Iterator[Loss]:
-    """Like `find_losses`, for a source of which only the `possible` losses are known."""
+    """The losses of the `copied` names, for a source of which only the `possible` losses are known."""
     plain = {name for (name, _), uris in result.attributes.items() if "" in uris}
     for loss in possible:
         if loss.kind == "attribute namespaces":
@@ -107,7 +139,7 @@ def _is_grouped(children: Names, names: Collection[str]) -> bool:
     return 1 < len(set(kept)) < len(kept) and not _is_interleaved(kept)
 
 
-def _lost_orders(source: Markup, result: Markup, copied: Collection[str]) -> Iterator[Loss]:
+def find_lost_orders(source: Markup, result: Markup, copied: Collection[str]) -> Iterator[Loss]:
     """Finds children that were interleaved, and now stand name by name."""
     for names, counts, grouped in source.find_interleaved(copied):
         if _grouped_texts(result, names, counts) - grouped:

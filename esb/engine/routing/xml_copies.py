@@ -153,7 +153,7 @@ def _list_copies(written: XmlDocument, sources: Sequence[XmlDocument], lossy: Co
     if all(kinds >= _ALL_LOSSES for kinds in meant):
         return
     for source, names, kinds in zip(sources, written.copied_names(sources), meant, strict=True):
-        if names:
+        if names and source.can_lose(names):
             yield source, names, kinds
 
 
