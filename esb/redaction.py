@@ -209,3 +209,7 @@ class Secrets:
     def known_values(self) -> frozenset[str]:
         """The values read so far that are long enough to search for."""
         return self._known
+
+    def set_known_values(self, values: frozenset[str]) -> None:
+        """Takes the `known_values` of the bus, in a process that reads no secrets itself."""
+        self._known = values

@@ -100,6 +100,7 @@ class Bus:
         self.notices = Notices(running, store)
         services.pools.workers = setup.workers.count
         services.format.on_note = self.notices.add
+        setup.planners.pool.on_information = self.notices.add_made
         self.delivery_doubts = DeliveryDoubts(running, clock)
         self.counters = slots.counters
         self._documents = StoredDocuments(running, store)
@@ -242,6 +243,7 @@ class Bus:
             await_reply=self.reading_requests.answer,
             await_passed=self.reading_requests.await_passed,
             watchdog=self.watchdog,
+            pool=self.planners.pool,
             has_shared_keys=self.cluster.has_shared_keys,
             forwarding=self.cluster.forwarding,
             choose_planner=self.slots.planner_choice.choose_planner,
@@ -311,7 +313,7 @@ class Bus:
         await self._documents.restore()
         stack.push_async_callback(self.planners.close)
         planners = await self.planners.build(self.config, self.services)
-        self.planners.activate(self.config, self.registry, planners)
+        self.planners.activate(self.config, self.services, planners)
         for spec in self.config.targets.values():
             lane = self.outbound.make_lane(spec, self.config, self.services)
             self.cluster.node.add_lane(lane)

@@ -42,7 +42,12 @@ class Notices:
         if guess is CLEAN_RUN:
             for earlier in self.wrong_results.list_open(made.within):
                 self.add(replace(earlier, is_over=True))
-            return
+        else:
+            self.add_made(made)
+
+    def add_made(self, made: MadeGuess) -> None:
+        """Takes a guess whose origin is known."""
+        guess = made.guess
         route = self._running.config.routes.get(made.route)
         if route is not None and route.once is not None and made.text and made.text in route.once:
             made = replace(made, uid="")  # the message gets its id from this key

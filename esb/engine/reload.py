@@ -160,7 +160,7 @@ def _swap(bus: Bus, ready: NewConfig, moved: Mapping[str, str]) -> Leftovers:
     running.config, running.registry, running.services = config, ready.registry, ready.services
     bus.notices.apply_config(before)
     sources = _swap_sources(bus, before, ready)
-    bus.planners.activate(config, ready.registry, ready.planners)
+    bus.planners.activate(config, ready.services, ready.planners)
     for step in ready.steps:
         step.after_swap()
     bus.outbound.wake(())

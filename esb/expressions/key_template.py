@@ -15,6 +15,7 @@ from esb.expressions.program import Program, TemplateProgram, root_of
 from esb.expressions.spellings import mark_of_scope
 from esb.expressions.syntax_tree import ListLiteral
 from esb.expressions.values import Optional
+from esb.message.bus_state import require_bus
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text, key_text
 from esb.message.typed_values import DeclaredText, plain_tree
@@ -234,6 +235,7 @@ class KeyTemplate:
 
     def _watch(self, written: str, key: str) -> None:
         """Notes a key that comes in a second spelling. Only hashes are remembered, no values of messages."""
+        require_bus()
         if len(self._spellings) >= MAX_REMEMBERED_KEYS:
             self._spellings.clear()
         if self._spellings.setdefault(hash(key), hash(written)) != hash(written):

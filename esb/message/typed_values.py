@@ -80,6 +80,10 @@ class _WithThousands(NumberText):
         if "," not in text and not self.has_made_thousands and text.count(".") == 1 and _THOUSANDS(text):
             _WithThousands.has_made_thousands = True
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """The copy in another process must pass `__init__` too."""
+        return type(self), (str(self),), self.__getstate__()
+
 
 class _CommaText(_WithThousands):
     __slots__ = ()

@@ -11,6 +11,10 @@ from esb.message.tree_path import TreePath
 
 log = logging.getLogger("esb.steps")
 
+MISS_EVENT = "step.path_missed"
+MissCounts = tuple[int, dict[str, int]]
+"""A number of messages, and their misses by path."""
+
 
 class MissLog:
     """Logs the 1st, 10th, 100th ... message in which a path of one step reaches nothing. An optional field is often
@@ -36,12 +40,35 @@ class MissLog:
             if self._add_miss(path) > (0 if hint else 1):
                 self._log(logging.WARNING, message, path, hint)
 
+    def take(self) -> MissCounts | None:
+        """Returns the counts, and begins again at zero."""
+        counts = (self._messages, dict(self._misses)) if self._messages else None
+        self._messages = 0
+        self._misses.clear()
+        return counts
+
+    def can_add(self, counts: MissCounts) -> bool:
+        """Whether no line of the log is due with these counts."""
+        _, misses = counts
+        totals = (self._misses[path] + more + 1 for path, count in misses.items() for more in range(count))
+        return not any(map(_is_power_of_ten, totals))
+
+    def add(self, counts: MissCounts) -> None:
+        """Adds the counts of another process."""
+        messages, misses = counts
+        self._messages += messages
+        self._misses.update(misses)
+
     def _add_miss(self, path: str) -> int:
         """Returns the number of misses when it is a power of ten, else 0."""
         misses = self._misses[path] = self._misses[path] + 1
-        return misses if str(misses).rstrip("0") == "1" else 0
+        return misses if _is_power_of_ten(misses) else 0
 
     def _log(self, level: int, message: Message, path: str, hint: str = "") -> None:
-        about = {"route": message.route, "message_id": message.uid, "event": "step.path_missed"}
+        about = {"route": message.route, "message_id": message.uid, "event": MISS_EVENT}
         text = "%s: %s reached nothing in %d of %d messages%s"
         log.log(level, text, self._step, path, self._misses[path], self._messages, hint, extra=about)
+
+
+def _is_power_of_ten(number: int) -> bool:
+    return str(number).rstrip("0") == "1"

@@ -214,9 +214,17 @@ def load_plugins(folder: Path | None = None, *, extra: Iterable[object] = ()) ->
     winner would depend on the order of loading. A fault in a shipped plugin, or in one of `extra`, raises ConfigError.
     A shipped component or function whose name is not reserved is replaced by any other plugin that uses the name.
     """
+    return _load_candidates(list(_with_unique_names(_candidates(folder, extra))))
+
+
+def load_shipped_plugins() -> Registry:
+    """Loads only the plugins of esb itself, so that no code of others runs."""
+    return _load_candidates([candidate for candidate in _candidates(None, ()) if candidate.is_shipped])
+
+
+def _load_candidates(candidates: list[Candidate]) -> Registry:
     manager = _PluginManager("esb")
     manager.add_hookspecs(esb.plugin.hookspecs)
-    candidates = list(_with_unique_names(_candidates(folder, extra)))
     listed = listed_contributions()
     found = {
         item.name: PluginFile(name=item.name, file=item.file) if item.name in listed else _register(manager, item)

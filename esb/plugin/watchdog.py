@@ -12,7 +12,7 @@ import threading
 import time
 import traceback
 import types
-from collections.abc import Callable, Collection, Coroutine, Generator, Iterator
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Generator, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -303,10 +303,14 @@ class Watchdog:
         def guarded() -> R:
             return self.guard_in_thread(owner, size, call, *arguments, **options)
 
+        return await self.wait_for(asyncio.to_thread(guarded))
+
+    async def wait_for(self, work: Awaitable[R]) -> R:
+        """Waits for the work of a thread or another process, which has a time limit of its own."""
         self._awaited += 1
         try:
-            with expected_wait():  # the call has a time limit of its own
-                return await asyncio.to_thread(guarded)
+            with expected_wait():
+                return await work
         finally:
             self._awaited -= 1
 

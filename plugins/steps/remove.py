@@ -25,7 +25,7 @@ class Remove:
         self._body = [path for path in paths if path.root == "body"]
         self._headers = {path.keys[0].lower() for path in paths if path.root == "header"}
         self._local = [path for path in paths if path.root == "local"]
-        self._misses = MissLog("remove")
+        self.misses = MissLog("remove")
 
     def apply(self, message: Message) -> Sequence[Message]:
         return self.apply_with_notes(message)[0]
@@ -44,7 +44,7 @@ class Remove:
                 "remove: the body has not been read; add a read before it", code="M280", place=self._body[0].text
             )
         body, missed = self._edit(message)
-        self._misses.count(message, missed)
+        self.misses.count(message, missed)
         if body is message.body:
             return (message,), miss_notes(missed)
         media_type = message.codec.media_type if message.codec is not None else message.media_type

@@ -52,7 +52,7 @@ class Set:
         self._capitals = [name for name in names if name != name.lower()]
         self._local = [(path, program) for path, program in fields if path.root == "local"]
         self._has_choices = any(path.choices for path, _ in self._body)
-        self._misses = MissLog("set")
+        self.misses = MissLog("set")
 
     def apply(self, message: Message) -> Sequence[Message]:
         return self.apply_with_notes(message)[0]
@@ -85,7 +85,7 @@ class Set:
             values = [(path, value) for path, program in self._body for value in _values(path, program, message)]
             return message.with_fields(values, "set") if values else message, ()
         body, missed = self._edit(message)
-        self._misses.count(message, missed)
+        self.misses.count(message, missed)
         return message if body is message.body else message.with_fields([(_BODY, body)], "set"), miss_notes(missed)
 
     def _edit(self, message: Message) -> tuple[Any, list[TreePath]]:

@@ -10,4 +10,4 @@ def keep_plans_on_loop(patch: pytest.MonkeyPatch) -> None:
     function, Python stops tracing."""
     patch.setattr("esb.plugin.loop_budget.LoopBudget.watch", lambda budget, thread: None)
     patch.setattr("esb.plugin.watchdog.STALL_S", math.inf)
-    patch.setattr("esb.engine.ingress.preparer.BUDGET_S", math.inf)  # each pause adds calls
+    patch.setattr("esb.engine.ingress.plan_runner.BUDGET_S", math.inf)  # each pause adds calls

@@ -21,8 +21,8 @@ from esb_plugins.formats.xml.patch import CannotPatch
 from esb_plugins.formats.xml.shape_pattern import ShapePattern
 from esb_plugins.formats.xml.simple_reader import NotSimple, SimpleReader
 
-from esb.engine.ingress import preparer
-from esb.engine.routing import planner
+from esb.engine.ingress import plan_runner, preparer
+from esb.engine.routing import placement, planner
 from esb.engine.staged import alike_rows, part_reader
 from esb.engine.store.sqlite import body_files
 from esb.engine.store.sqlite.body_file import BodyFile
@@ -81,8 +81,8 @@ WAYS = (
     Way("streamed", (part_reader.PartReader, "_stream"), is_proof=bool, streams=True),
     Way("streamed from a file", (BodyFile, "pieces"), [*_IN_A_FILE, *_IN_SMALL_PIECES], streams=True),
     Way("whole from a file", (BodyFile, "read"), _IN_A_FILE),
-    Way("in a batch", (preparer.Preparer, "_plan_stepwise"), is_batch=True),
-    Way("in a thread", (preparer.Preparer, "_run_in_thread"), [(preparer, "THREAD_DECODE_BYTES", -1)]),
+    Way("in a batch", (plan_runner.PlanRunner, "_plan_stepwise"), is_batch=True),
+    Way("in a thread", (plan_runner.PlanRunner, "_run_in_thread"), [(placement, "THREAD_DECODE_BYTES", -1)]),
     Way(
         "parts in batches",
         (planner.Planner, "plan_parts"),

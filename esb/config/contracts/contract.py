@@ -66,7 +66,7 @@ class Contract:
         """Whether it checks the XML itself, and not the tree."""
         self.warnings = tuple(warnings)
         """The parts of its files that are not checked as they are meant, for `esb check`."""
-        self._checker = checker
+        self.checker = checker
 
     def check(self, message: Message, formats: bool = False) -> list[Problem]:
         """All problems of a message, in order; none when it is valid.
@@ -76,11 +76,11 @@ class Contract:
         """
         if message.types is not None and (self.kind == "toml" or message.types.reading.has_numbers):
             message = message.with_(body=message.untyped_body())  # a shape must not make a wrong value pass
-        return self._checker.check(message, formats)
+        return self.checker.check(message, formats)
 
     def has_misplaced_element(self, document: bytes) -> bool:
         """Whether a short look shows that XML breaks an XML Schema by its names or their order."""
-        look = getattr(self._checker, "has_misplaced_element", None)
+        look = getattr(self.checker, "has_misplaced_element", None)
         return look is not None and bool(look(document))
 
 

@@ -23,6 +23,7 @@ from esb.expressions.date_functions import DateFunctions
 from esb.expressions.file_numbers import cell_number
 from esb.expressions.repetition_codegen import body_fields
 from esb.expressions.repetitions import KEEPS_MISSING
+from esb.message.bus_state import require_bus
 from esb.message.element_text import element_text
 from esb.message.message import Message, MessageScope
 from esb.message.path_choice import PathChoice
@@ -240,7 +241,7 @@ class FieldChecker:
         self._whole_names = field_list.whole_names()
         self._has_body_prefix = field_list.has_body_prefix()
         self._variants: dict[tuple[frozenset[str], bool], FieldChecker] = {}
-        self._unused = UnusedLines(name, field_list)
+        self.unused = UnusedLines(name, field_list)
 
     def check(self, message: Message, formats: bool, /) -> list[Problem]:
         body = message.body
@@ -254,10 +255,10 @@ class FieldChecker:
         if rules.numbered:
             problems = self._check_numbered(message, rules, reading)
         else:
-            self._unused.compare_names(message)
+            self.unused.compare_names(message)
             problems = self._check_named(body, rules, reading, is_valid)
             if has_cells(message):
-                problems += self._unused.misspelled_columns(body)
+                problems += self.unused.misspelled_columns(body)
         if self._field_list.rules:
             problems += self._check_rules(message)
         return sorted(problems, key=lambda problem: _SEVERITY_ORDER.index(problem.severity)) if problems else problems
@@ -275,6 +276,7 @@ class FieldChecker:
                 self._variants.clear()
             lines = self._field_list.without_body_prefix() if drops_prefix else self._field_list.with_names(key[0])
             self._variants[key] = FieldChecker(lines, self._environment, self._name)
+        require_bus()  # each variant counts its own unused lines
         return self._variants[key]
 
     def _reading(self, typed: bool, mark: str, is_changed: bool) -> tuple[Reading, IsValid]:
@@ -395,13 +397,13 @@ class FieldChecker:
         try:
             holds = rule.program.evaluate(scope)
         except MissingField:
-            self._unused.count_skipped(rule)
+            self.unused.count_skipped(rule)
             return ""
         except MessageError as error:
             fields = " ".join(rule.program.fields)
             reason = "a value has the wrong type" if any(name in fields for name in self.secret) else str(error)
             return f"{rule.spec.name}: cannot be checked, {reason}"
-        self._unused.applied.add(rule.spec.name)
+        self.unused.applied.add(rule.spec.name)
         return "" if holds is True else f"{RULE_PREFIX}{rule.spec.name}"
 
 

@@ -37,7 +37,7 @@ class ContractFolder:
         self.folder = folder
         self._environment = environment or Environment(variables=RULE_VARIABLES)
         self._compiled = {} if compiled is None else compiled
-        self._loaded: dict[str, Contract] = {}
+        self.loaded: dict[str, Contract] = {}
 
     def names(self) -> list[str]:
         """All contracts as `NAME@VERSION`, sorted."""
@@ -63,9 +63,9 @@ class ContractFolder:
     def get(self, name: str) -> Contract:
         """Loads a contract. Raises OptionError when it does not exist or is invalid, and ConfigError with all errors of
         a field list."""
-        if name not in self._loaded:
-            self._loaded[name] = self._find_compiled(name) or self._compile(name)
-        return self._loaded[name]
+        if name not in self.loaded:
+            self.loaded[name] = self._find_compiled(name) or self._compile(name)
+        return self.loaded[name]
 
     def _find_compiled(self, name: str) -> Contract | None:
         zone = str(self._environment.zone)

@@ -6,12 +6,13 @@ import logging
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from esb.config.contracts.contract import field_path
 from esb.config.contracts.field_list import Field, FieldList, Rule, Severity
 from esb.errors import Problem
 from esb.expressions.repetition_codegen import body_fields
+from esb.message.bus_state import require_bus
 from esb.message.message import Message
 from esb.redaction import shown
 
@@ -22,6 +23,14 @@ COMPARE_EVERY: Final = 1000
 """The names of the first message are compared, and then those of one in so many."""
 MAX_SKIPS: Final = 100
 """Messages without the fields of a rule, after which a rule that has never applied is reported."""
+
+
+class LineCounts(NamedTuple):
+    """The messages that a contract has checked, with the rules that they have skipped and met."""
+
+    messages: int
+    skips: dict[str, int]
+    applied: set[str]
 
 
 class UnusedLines:
@@ -60,6 +69,7 @@ class UnusedLines:
         self._until_next -= 1
         if self._until_next > 0:
             return
+        require_bus()
         self._until_next, body, fields = COMPARE_EVERY, message.body, self._root.subfields
         findings = [f"{field_path(path)} is spelled otherwise in the message" for path in _misspelled(self._root, body)]
         if not findings and fields and body and type(body) is dict and body.keys().isdisjoint(fields):
@@ -74,6 +84,26 @@ class UnusedLines:
         if self._skips[name] == MAX_SKIPS and name not in self.applied:
             fields = ", ".join(sorted(rule.program.fields))
             self._log(f'the rule "{name}" has applied to none of {MAX_SKIPS} messages; each lacks one of {fields}')
+
+    def take(self) -> LineCounts | None:
+        """Returns the counts since the last call, and begins again at zero."""
+        counts = LineCounts(COMPARE_EVERY - self._until_next, dict(self._skips), self.applied)
+        self._until_next = COMPARE_EVERY
+        self._skips.clear()
+        self.applied = set()
+        return counts if any(counts) else None
+
+    def can_add(self, counts: LineCounts) -> bool:
+        """Whether neither a comparison nor a report is due with these counts."""
+        if counts.messages and counts.messages >= self._until_next:
+            return False
+        return not any(0 < MAX_SKIPS - self._skips[name] <= more for name, more in counts.skips.items())
+
+    def add(self, counts: LineCounts) -> None:
+        """Adds the counts of a process of the pool."""
+        self._until_next -= counts.messages
+        self._skips.update(counts.skips)
+        self.applied |= counts.applied
 
     def _log(self, text: str) -> None:
         if text not in self._logged:

@@ -33,7 +33,7 @@ from esb.message.value_rules import has_no_value, key_of, letters_of, note_empty
 
 Key = tuple[str, ...]
 _MISSING: Final = object()
-_UNBOUND: Final = ConfigFormat()
+_DEFAULT_FORMAT: Final = ConfigFormat()
 
 
 def _ignore(key: Key) -> None:
@@ -54,7 +54,8 @@ class Lookup(Struct, frozen=True, dict=True):
     spellings: Mapping[Key, Sequence[Key]] = {}
     """The result of `index_spellings` for the rows."""
     has_empty_key: bool = False
-    format: ConfigFormat = _UNBOUND
+    format: ConfigFormat = _DEFAULT_FORMAT
+    has_format: bool = False
     text_columns: frozenset[str] = frozenset()
     """The columns that `types` calls texts. Their cells have no other spelling."""
     header: tuple[str, ...] = ()
@@ -70,7 +71,7 @@ class Lookup(Struct, frozen=True, dict=True):
 
     def with_format(self, format: ConfigFormat) -> Lookup:
         """The lookup that follows the rules of this format, unless it has a format already."""
-        return replace(self, format=format) if self.format is _UNBOUND else self
+        return self if self.has_format else replace(self, format=format, has_format=True)
 
     def find(self, key: Any, default: Any = _MISSING, decimal_mark: str = "", typed_from: TypedFrom = "") -> Any:
         """The row for a key; a key of several columns is a list. A row that is written like the key goes first. Raises

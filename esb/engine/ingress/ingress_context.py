@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from esb.clock import Clock
 from esb.engine.ingress.forwarding import Forwarding, NoForwarding
+from esb.engine.planner_pool.plan_pool import PlanPool
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.probe_mark import ProbeMark
 from esb.engine.routing.reply_correlation import PendingReplies
@@ -76,6 +77,7 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     """Waits for the reply to a request below a prefix: see `ReadingRequests.await_passed`."""
     watchdog: Watchdog
     """Limits the time of planning."""
+    pool: PlanPool
     forwarding: Forwarding = NoForwarding()
     """Leads to the other workers of this machine."""
     is_from_node: bool = False

@@ -7,17 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
-from functools import partial
 from typing import Final, cast
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.ingress.ingress_context import IngressContext
-from esb.engine.routing.plan_registry import warn_of_blocked_loop
+from esb.engine.ingress.plan_runner import Planning, PlanRunner
 from esb.engine.routing.planner import Plan, Planner
 from esb.engine.routing.step_runner import DecisionLog, with_first_notes
 from esb.engine.store.body_rows import body_files
@@ -31,14 +28,7 @@ from esb.message.ids import new_uid, uid_of_source_id
 from esb.message.message import HOPS_HEADER, REQUEST_HEADER, TOMBSTONE_TYPE, Headers, Message
 from esb.message.passed_headers import header_forms
 from esb.message.source_names import SOURCE_KEY, source_number
-from esb.plugin.loop_affinity import AFFINITY, GivenUp, run_moved
-from esb.plugin.loop_budget import BUDGET_S
-from esb.plugin.slow_bodies import rerun
 from esb.plugin.sources import Incoming
-from esb.plugin.thread_shares import threads_of
-
-THREAD_DECODE_BYTES = 262_144
-"""Larger bodies are planned in a thread at once, smaller ones when they have turned out to be slow."""
 
 ALONE_BYTES = 10_000_000
 """Larger bodies of one source are planned one after the other, so that only one of their trees is in memory."""
@@ -50,8 +40,8 @@ loop between two commits."""
 MAX_TOGETHER_BYTES = 131_072
 """The same limit for the size of their bodies."""
 
-MAX_WAITS = 8
-"""How often the planning of one message waits for a pending request, and begins again."""
+MAX_TOGETHER_IN_POOL = 64
+"""The limit while the pool plans them, which needs enough for all its processes."""
 
 GIVEN_UP = "the source was given up, because it went on after its cancellation"
 
@@ -61,25 +51,6 @@ FindPlanner = Callable[[str], Planner | None]
 """Returns the planner of a route in the running configuration, or None if that has no such route."""
 Prepared = Acceptance | BaseException
 """A message that is ready for its commit, or the error that has stopped it."""
-
-
-class Planning(Struct, eq=False):
-    """A message that is ready for its planner."""
-
-    incoming: Incoming
-    """The message as the source has received it."""
-    message: Message
-    """The message as the steps see it."""
-    body: NewBody
-    payload: bytes
-    """The SHA-256 of the body."""
-    journal_entry: bytes
-    """Is in the journal while the message is planned, so that the next start knows if the process has died of it."""
-    planner: Planner
-    may_refuse: bool
-    """An invalid message may be left with its sender."""
-    result: Plan | BaseException | None = None
-    """The result of stepwise planning; GivenUp if a step took too long for the event loop."""
 
 
 class Preparer:
@@ -93,7 +64,7 @@ class Preparer:
         self, route: str, name: str, find_planner: FindPlanner, context: IngressContext, waits_for_reply: bool
     ) -> None:
         self._route = route
-        self._owner = f"route {route}"
+        self._runner = PlanRunner(route, context)
         self._name = name
         self._find_planner = find_planner
         self._last_planner = find_planner(route)
@@ -195,12 +166,16 @@ class Preparer:
         if self._wrapper.needs_single_messages or any(message.urgent for message in messages):
             return 1
         largest = max([len(message.body) for message in messages if isinstance(message.body, bytes)], default=0)
+        planner = self._find_planner(self._route)
+        pool = self._context.pool
+        if planner is not None and pool.is_candidate(planner, largest) and pool.find_ready(planner) is not None:
+            return MAX_TOGETHER_IN_POOL
         return min(MAX_TOGETHER, MAX_TOGETHER_BYTES // (largest + 1) + 1)
 
     def plans_at_once(self, messages: Sequence[Incoming]) -> bool:
         """Whether the running configuration plans these messages without a thread and without a file."""
         planner = self._find_planner(self._route)
-        if planner is None or planner.blocks:
+        if planner is None or planner.placement.blocks:
             return False
         return all(type(message.body) is bytes and len(message.body) <= MAX_INLINE_BYTES for message in messages)
 
@@ -270,11 +245,11 @@ class Preparer:
     async def _plan(self, planner: Planner, incoming: Incoming, body: NewBody, data: bytes, now: float) -> Acceptance:
         """Plans one admitted message. `body` is for the store, and `data` are its bytes for the steps."""
         planning = self._begin(planner, incoming, body, data=data, now=now)
-        plan = await self._run_planner(planning)
+        plan = await self._runner.plan(planning)
         return self._to_acceptance(planning, plan)
 
     async def _prepare_together(self, messages: Sequence[Incoming], now: float) -> list[Prepared]:
-        """Admits small messages with one check, and plans them stepwise.
+        """Admits small messages with one check, and plans them together.
 
         The results end with the first message that is not ready.
         """
@@ -287,17 +262,13 @@ class Preparer:
                 begun.append(self._begin(planner, incoming, body, data=data, now=now))
             except Exception as error:
                 begun.append(error)
-        plannings = [planning for planning in begun if isinstance(planning, Planning)]
-        on_loop = [planning for planning in plannings if planning.planner.begins_on_loop(planning.body.size)]
-        await self._plan_stepwise(on_loop)
-        for planning in plannings:
-            # Without a result: the body may be slow, or a configuration that is new or on trial has steps that block.
-            if planning.result is None or isinstance(planning.result, (NotReady, GivenUp)):
-                [planning.result] = await asyncio.gather(self._run_planner(planning), return_exceptions=True)
-                if isinstance(planning.result, NotReady):
-                    begun = begun[: begun.index(planning) + 1]
-                    break
-        return [self._to_result(planning) for planning in begun]
+        await self._runner.plan_all([planning for planning in begun if isinstance(planning, Planning)])
+        prepared: list[Prepared] = []
+        for planning in begun:
+            prepared.append(self._to_result(planning))
+            if isinstance(prepared[-1], NotReady):
+                break
+        return prepared
 
     def _begin(self, planner: Planner, incoming: Incoming, body: NewBody, data: bytes, now: float) -> Planning:
         """Builds the message and chooses its planner.
@@ -339,114 +310,6 @@ class Preparer:
             planner=planner,
             may_refuse=context.may_reject(incoming),
         )
-
-    async def _run_planner(self, planning: Planning) -> Plan:
-        """Plans a message.
-
-        When a step lacks the answer to a pending request, waits for it and begins again.
-        """
-        for _ in range(MAX_WAITS):
-            try:
-                return await self._run_steps(planning)
-            except NotReady as error:
-                if error.pending is None:
-                    raise
-                await self._context.watchdog.wait_for_thread(error.pending, error.MAX_WAIT_S)
-                if not error.pending.done():
-                    raise
-        return await self._run_steps(planning)
-
-    async def _run_steps(self, planning: Planning) -> Plan:
-        """Runs the steps of the route: in a thread when they block or the body is large.
-
-        A small body moves there too when it is slow, or is handed to steps that block, unless it needs a plugin
-        that must stay on the event loop (`LoopAffinity`).
-        """
-        planner = planning.planner
-        size = planning.body.size
-        arguments = (planning.message, planning.body, _SOURCE, planning.may_refuse, planning.incoming.once)
-        if planner.route.blocking or (size > THREAD_DECODE_BYTES and not planner.route.ignores_body):
-            permit = nullcontext() if planner.blocks else planner.slow.take_thread(size, is_large=True)
-            async with permit:
-                return await self._run_in_thread(planning, planner.plan, *arguments)
-        is_given_up = type(planning.result) is GivenUp
-        if not is_given_up and planner.begins_on_loop(size):
-            try:
-                return self._run_on_loop(planning, planner.plan, *arguments)
-            except GivenUp:
-                is_given_up = True
-        plan = partial(planner.plan, *arguments)
-        measured = partial(planner.slow.measure, plan, size, is_given_up)
-        try:
-            permit = nullcontext() if planner.blocks else planner.slow.take_thread(size, is_large=False)
-            async with permit:
-                return await self._run_in_thread(planning, run_moved, planner.affinity, measured)
-        except GivenUp:
-            warn_of_blocked_loop(planner)
-            return self._run_on_loop(planning, rerun, plan)
-
-    def _run_on_loop(self, planning: Planning, plan: Callable[..., Plan], *arguments: object) -> Plan:
-        """Calls `plan` on the event loop, within the time limit and with an entry in the journal.
-
-        Raises GivenUp for a slow body that can be planned in a thread.
-        """
-        watchdog = self._context.watchdog
-        affinity = planning.planner.affinity
-        guard: Callable[..., Plan] = watchdog.guard if affinity.is_bound else watchdog.guard_briefly
-        slot = self._store.inflight.enter_encoded(planning.journal_entry)
-        token = AFFINITY.set(affinity)
-        try:
-            return guard(self._owner, plan, *arguments)
-        finally:
-            AFFINITY.reset(token)
-            self._store.inflight.leave(slot)
-            if watchdog.was_slow:
-                planning.planner.slow.add(planning.body.size)
-
-    async def _run_in_thread(self, planning: Planning, plan: Callable[..., Plan], *arguments: object) -> Plan:
-        """Calls `plan` in a thread, within the time limit and with an entry in the journal."""
-        slot = self._store.inflight.enter_encoded(planning.journal_entry)
-        try:
-            # Steps that only compute gain nothing from more threads, so all routes have one share for them.
-            share = self._owner if planning.planner.blocks else "planning"
-            with threads_of(share):
-                return await self._context.watchdog.run_in_thread(self._owner, planning.body.size, plan, *arguments)
-        finally:
-            self._store.inflight.leave(slot)
-
-    async def _plan_stepwise(self, plannings: Sequence[Planning]) -> None:
-        """Plans messages so that all pass one step before the next, and sets the `result` of each.
-
-        The time limit, the budget and the journal apply to the message that is in a step. Other tasks run whenever all
-        messages together have used a budget.
-        """
-        watchdog = self._context.watchdog
-        journal = self._store.inflight
-        running = []
-        for planning in plannings:
-            steps = planning.planner.plan_stepwise(
-                planning.message, planning.body, _SOURCE, may_refuse=planning.may_refuse, once=planning.incoming.once
-            )
-            running.append((planning, steps))
-        pause_at = time.monotonic() + BUDGET_S
-        while running:
-            for planning, steps in running:
-                affinity = planning.planner.affinity
-                slot = journal.enter_encoded(planning.journal_entry)
-                token = AFFINITY.set(affinity)
-                try:
-                    planning.result = watchdog.guard_step(self._owner, steps, is_brief=not affinity.is_bound)
-                except (Exception, GivenUp) as error:
-                    planning.result = error
-                finally:
-                    AFFINITY.reset(token)
-                    journal.leave(slot)
-                if watchdog.was_slow:
-                    planning.planner.slow.add(planning.body.size)
-                if time.monotonic() > pause_at:
-                    await asyncio.sleep(0)
-                    pause_at = time.monotonic() + BUDGET_S
-            running = [(planning, steps) for planning, steps in running if planning.result is None]
 
     def _to_result(self, planning: Planning | Exception) -> Prepared:
         """Returns the acceptance or the error of a message whose planning has ended."""

@@ -9,7 +9,7 @@ from typing import Final
 from esb.config.contracts.contract import field_path
 from esb.config.ways import BY_STEPS
 from esb.engine.routing.compiled_route import CompiledRoute, all_steps
-from esb.engine.routing.gone_names import runs_of
+from esb.engine.routing.gone_names import NameRun, runs_of
 from esb.engine.routing.list_watch import ListWatch
 from esb.engine.routing.purpose import PURPOSE
 from esb.engine.routing.route_reads import CASES, Point, PointKey, RouteReads
@@ -49,6 +49,11 @@ class PointWatch:
         """Whether it must see the next message."""
         return bool(self.reads or self.typed) or any(run.is_awake for run in self.runs)
 
+    def searches(self, ahead: int = 0) -> bool:
+        """Whether the message that was counted last is searched, or the one that comes so many after it."""
+        number = self.messages + ahead
+        return bool(self.reads or self.typed) and (number <= FIRST_MESSAGES or not number % FIRST_MESSAGES)
+
     def search(self, message: Message) -> Sequence[str]:
         """Logs the absent names of a message. Returns a note for each name that is probably misspelt."""
         tree = message.body if message.tree is None else message.tree
@@ -75,8 +80,8 @@ class AbsenceWatch:
 
     def __init__(self, route: CompiledRoute) -> None:
         points = RouteReads(route).points
-        self._watches = {key: PointWatch(point) for key, point in points.items()}
-        self.points = {key: watch for key, watch in self._watches.items() if watch.is_awake}
+        self.watches = {key: PointWatch(point) for key, point in points.items()}
+        self.points = {key: watch for key, watch in self.watches.items() if watch.is_awake}
         self._keys = group_pairs((point.place, key) for key, point in points.items())
         if route.streaming:  # see `Planner.work_on`
             self._keys[route.steps[(route.split_index or 0) - 1].spec.place].append(CASES)
@@ -103,17 +108,20 @@ class AbsenceWatch:
         them."""
         work = WORK.get()
         for key in self._keys.get(work.place, ()):
-            for run in self._watches[key].runs:
+            for run in self.watches[key].runs:
                 if run.name != name:
                     continue
                 if compared:
                     note_compared(compared)
-                if work.uid:
-                    run.count_missing(
-                        scope.get("body"), TREE_RULES[scope.format], work.uid, counts=PURPOSE.get().counts
-                    )
-                if run.is_awake:
-                    self.points[key] = self._watches[key]
+                self.count_missing(key, run, scope)
+
+    def count_missing(self, key: PointKey, run: NameRun, scope: BodyScope) -> None:
+        """Counts the running message for one run of a point, which may wake that point."""
+        uid = WORK.get().uid
+        if uid:
+            run.count_missing(scope.get("body"), TREE_RULES[scope.format], uid, counts=PURPOSE.get().counts)
+        if run.is_awake:
+            self.points[key] = self.watches[key]
 
     def note_list(self, scope: BodyScope, path: Keys, *, has_items: bool) -> None:
         """Learns from the document of an `each`, or checks one without items.
@@ -124,7 +132,7 @@ class AbsenceWatch:
             self.lists.learn(tree, path)
             return
         rules = TREE_RULES[scope.format]
-        runs = (run for key in self._keys.get(WORK.get().place, ()) for run in self._watches[key].runs)
+        runs = (run for key in self._keys.get(WORK.get().place, ()) for run in self.watches[key].runs)
         if not any(run.name == path[-1] and run.is_gone(tree, rules) for run in runs):
             self.lists.check_empty(tree, path, rules, is_record=True)
 
@@ -135,10 +143,10 @@ class AbsenceWatch:
             return ()
         for run in watch.runs:
             if run.is_awake and PURPOSE.get().counts:
-                run.count_present(message.body if message.tree is None else message.tree, message.tree_rules)
+                tree = message.body if message.tree is None else message.tree
+                run.count_present(run.find_owner(tree, message.tree_rules))
         watch.messages += 1
-        is_sampled = watch.messages <= FIRST_MESSAGES or not watch.messages % FIRST_MESSAGES
-        notes = watch.search(message) if is_sampled and (watch.reads or watch.typed) else ()
+        notes = watch.search(message) if watch.searches() else ()
         if not watch.is_awake:
             self.points.pop(key, None)
         return notes

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -32,7 +32,7 @@ class NameRun:
         self.name = path[-1]
         self._point = point
         self._path = path
-        self._is_list = is_list
+        self.is_list = is_list
         self._run_length = 0
         """The length of the latest run of messages with the name."""
         self._gap_length = 0
@@ -54,9 +54,16 @@ class NameRun:
         is_learning = self._run_length < LONG_RUN and self._idle < _MAX_IDLE_MESSAGES
         return is_learning or self._gap_length > 0
 
-    def count_present(self, tree: Any, rules: TreeRules) -> None:
-        """Counts a message if it has the name. Another one may never reach the expression, and is no evidence."""
-        owner = self._find_owner(tree, rules)
+    @property
+    def may_be_gone(self) -> bool:
+        """Whether the next message without this name, which is no list, may be reported."""
+        is_optional = self._short_runs >= _SHORT_RUNS_OF_OPTIONAL
+        return not is_optional and self._run_length >= LONG_RUN and self._gap_length + 1 >= SEVERAL
+
+    def count_present(self, owner: Iterable[str] | None) -> None:
+        """Counts a message if it has the name. Another one may never reach the expression, and is no evidence.
+
+        `owner` has the names of the object in which `find_owner` has found it."""
         if owner is None:
             self._idle += 1
             return
@@ -82,7 +89,7 @@ class NameRun:
             self._last_uid = uid
         elif not work.is_strict:
             return
-        if self._short_runs >= _SHORT_RUNS_OF_OPTIONAL or self._find_owner(tree, rules) is not None:
+        if self._short_runs >= _SHORT_RUNS_OF_OPTIONAL or self.find_owner(tree, rules) is not None:
             return
         if is_new:
             self._gap_length += 1
@@ -95,14 +102,22 @@ class NameRun:
         if guess is not None and is_new:
             self._report_gap(guess)
 
+    def count_harmless_miss(self, uid: str, *, is_elsewhere: bool) -> None:
+        """Counts like `count_missing` while `may_be_gone` is false. `is_elsewhere`: another object has the name."""
+        is_new = uid != self._last_uid
+        self._last_uid = uid
+        if is_new and not is_elsewhere and self._short_runs < _SHORT_RUNS_OF_OPTIONAL:
+            self._gap_length += 1
+            self._unreported.append(uid)
+
     def is_gone(self, tree: Any, rules: TreeRules) -> bool:
         """Whether `count_missing` reports this message."""
         return self._short_runs < _SHORT_RUNS_OF_OPTIONAL and self._find_evidence(tree, rules) is not None
 
     def _find_evidence(self, tree: Any, rules: TreeRules) -> Guess | None:
         """The notice that the name has gone; None while it may be optional."""
-        remedy = f"{MISSING_REMEDY} {'default(x, [])' if self._is_list else 'has(x) or default(x, ...)'}"
-        other = self._find_other_list(tree, rules) if self._is_list else ""
+        remedy = f"{MISSING_REMEDY} {'default(x, [])' if self.is_list else 'has(x) or default(x, ...)'}"
+        other = self._find_other_list(tree, rules) if self.is_list else ""
         if other:
             meaning = f'a missing list counts as empty, but "{other:.80}" has such items'
             return Guess(meaning, remedy, is_notice=True)
@@ -115,7 +130,7 @@ class NameRun:
         """The objects of a tree in which the name is expected."""
         return (owner for owner in values_at(tree, self._path[:-1]) if isinstance(owner, Mapping))
 
-    def _find_owner(self, tree: Any, rules: TreeRules) -> Mapping[str, Any] | None:
+    def find_owner(self, tree: Any, rules: TreeRules) -> Mapping[str, Any] | None:
         """An object that has the name. In XML an empty list is made by `arrays`, and is not in the document."""
         for owner in self._owners(tree):
             if self.name in owner and not (rules.xml and owner[self.name] == []):

@@ -20,10 +20,12 @@ from esb.config.locations import encode_config, lacks_included_companions, resto
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import has_order
+from esb.engine.planner_pool.plan_pool import PlanPool
 from esb.engine.planner_pool.processes import ProcessPool
 from esb.engine.routing.compiled_route import CompiledRoute, all_steps
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.doubts import DoubtWarnings
+from esb.engine.routing.placement import follow_handovers
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.route_compiler import RouteCompiler
 from esb.engine.routing.short_read import with_short_read
@@ -82,38 +84,9 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
     graph = RouteGraph(config.routes, without=("topic",))  # an event is planned when its subscriber reads it
     for name in config.routes:
         following[name] |= {route: planners[route] for route in graph.following(name) if route in planners}
-    _choose_threads(planners, RouteGraph(config.routes, ("handover",)))
+    placements = {name: planner.placement for name, planner in planners.items()}
+    follow_handovers(placements, RouteGraph(config.routes, ("handover",)))
     return planners
-
-
-def _choose_threads(planners: Mapping[str, Planner], handovers: RouteGraph) -> None:
-    """Decides for each planner whether it runs in threads or on the event loop.
-
-    A route plans the routes that it hands messages to, so their steps decide too. Any other following route is planned
-    later."""
-    routes = {name: planner.route for name, planner in planners.items()}
-    blocking = handovers.feeding(name for name, route in routes.items() if _has_blocking_step(route))
-    bound = handovers.feeding(name for name, route in routes.items() if _needs_loop(route))
-    opaque = handovers.feeding(name for name, route in routes.items() if _has_opaque_step(route))
-    for name, planner in planners.items():
-        planner.blocks = name in blocking
-        planner.affinity.is_bound = name in bound
-        planner.slow.gains_from_threads = name in opaque
-
-
-def _has_opaque_step(route: CompiledRoute) -> bool:
-    """Whether a step may leave its work to a library, as a stylesheet or a plugin does."""
-    return any(step.foreign or step.effect.body == "unknown" for step in all_steps(route))
-
-
-def warn_of_blocked_loop(planner: Planner) -> None:
-    """Logs that a blocking step of a following route runs on the event loop, if it does."""
-    if planner.blocks and planner.begins_on_loop(0):
-        log.warning(
-            'route "%s" hands messages to a blocking step, which holds the event loop because other code of a plugin '
-            "on that way is not marked as blocking: mark that code",
-            planner.route.spec.name,
-        )
 
 
 def _add_keepers(planners: Mapping[str, Planner], handovers: RouteGraph, cache: KeptWork) -> None:
@@ -134,19 +107,12 @@ def _can_keep_work(route: CompiledRoute) -> bool:
     return has_order(route.spec) or (not route.is_unstored and any(step.kind == "remote" for step in route.steps))
 
 
-def _needs_loop(route: CompiledRoute) -> bool:
-    return any(step.needs_loop for step in all_steps(route))
-
-
-def _has_blocking_step(route: CompiledRoute) -> bool:
-    return any(step.blocking for step in all_steps(route))
-
-
 class PlanRegistry:
     """The planners of the running configuration, and of older ones whose messages are not fully planned."""
 
     def __init__(self, config: Config, registry: Registry, store: Store, clock: Clock, processes: ProcessPool) -> None:
         self.processes = processes
+        self.pool = PlanPool(processes)
         self._config = config
         self._registry = registry
         self._store = store
@@ -164,7 +130,7 @@ class PlanRegistry:
         planners = await compile_planners(config, compiler, services.zone)
         for planner in planners.values():
             planner.steps.watch.lists.use_evidence(services.documents)
-            warn_of_blocked_loop(planner)
+            planner.placement.warn_of_blocked_loop()
         _add_keepers(planners, RouteGraph(config.routes, ("handover",)), self._store.kept)
         return planners
 
@@ -175,14 +141,15 @@ class PlanRegistry:
             body = await asyncio.to_thread(encode_config, config)
             await self._store.write(partial(save_definition, name=config.hash, kind="table", body=body))
 
-    def activate(self, config: Config, registry: Registry, planners: RoutePlanners) -> None:
+    def activate(self, config: Config, services: BusServices, planners: RoutePlanners) -> None:
         """Makes this the running configuration, which accepts new messages."""
         self._store.kept.clear()
         if self._planners:
             self.add_older(self._config, self._planners)
         self._config = config
-        self._registry = registry
+        self._registry = services.registry
         self._planners = planners
+        self.pool.activate(planners, services)
 
     def add_older(self, config: Config, planners: RoutePlanners) -> None:
         """Adds the planners of a configuration that does not run, or no longer, for its messages."""

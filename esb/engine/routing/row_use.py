@@ -41,6 +41,14 @@ class RowCounter:
         self._counts = defaultdict(int)
         return counts.copy()  # a thread may still count in it
 
+    def can_add(self, counts: Mapping[Any, int]) -> bool:
+        return True
+
+    def add(self, counts: Mapping[Any, int]) -> None:
+        """Adds the uses that a process of the pool has counted."""
+        for key, count in counts.items():
+            self._counts[key] += count
+
 
 def note_missed(section: Place, values: Mapping[str, Any]) -> None:
     """Records a missed row, if a dry run collects them. Only the latest ones stay."""

@@ -253,12 +253,12 @@ class RequestReply:
         watchdog, owner = self._context.watchdog, f"route {row.route}"
         size = row.size + sum(len(one.body) for step in (*row.answers.values(), state.answers) for one in step.values())
         plan = partial(copy_context().run, self._plan_turn, planner, row, (state, NOT_RELEASED), restored)
-        if size <= MAX_LOOP_BYTES and planner.begins_on_loop(size):
+        if size <= MAX_LOOP_BYTES and planner.placement.begins_on_loop(size):
             started, turn = time.monotonic(), watchdog.guard(owner, plan)
             if time.monotonic() - started > MAX_SHARED_S:
-                planner.slow.add(size)
+                planner.placement.note_slow(size)
             return turn
-        with threads_of(owner if planner.blocks else "planning"):
+        with threads_of(planner.placement.thread_owner):
             return await watchdog.run_in_thread(owner, size, plan)
 
     def _plan_turn(

@@ -139,7 +139,7 @@ def open_bus(folder: Path, route: str, plugin: Own) -> Any:
 
 async def send_as_slow(bus: Harness, route: str, count: int = 1, media_type: str = "application/json") -> None:
     """Sends messages to a route that has just had a slow body."""
-    bus.bus.planners.current(route).slow.add(0)
+    bus.bus.planners.current(route).placement.note_slow(0)
     message = Incoming(body=b'{"n": 1}', media_type=media_type, urgent=count == 1)
     results = await bus.bus.inbound.acceptor_for_worker(route, route).many([message] * count)
     assert not [result for result in results if isinstance(result, Exception)]
@@ -169,7 +169,10 @@ async def test_a_route_without_the_code_of_a_plugin_still_moves_r18(tmp_path: Pa
     async with open_bus(tmp_path, steps('{ read = "own" }', SET, WRITE), Own()) as bus:
         for route in ("r", "plain"):
             await send_as_slow(bus, route)
-        assert [bus.bus.planners.current(route).begins_on_loop(1) for route in ("r", "plain")] == [True, False]
+        assert [bus.bus.planners.current(route).placement.begins_on_loop(1) for route in ("r", "plain")] == [
+            True,
+            False,
+        ]
 
 
 @pytest.mark.parametrize("step", [SET, '{ own = "x" }', '{ write = "own" }'])

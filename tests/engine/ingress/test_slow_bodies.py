@@ -16,9 +16,9 @@ from msgspec import Struct
 from support.waiting import until
 
 from esb import Component, Incoming, hook
-from esb.plugin import slow_bodies
+from esb.engine.routing import placement, plan_threads
+from esb.engine.routing.placement import QUICK_IN_A_ROW
 from esb.plugin.loop_budget import BUDGET_S
-from esb.plugin.slow_bodies import QUICK_IN_A_ROW
 from esb.testing.harness import Harness, open_harness
 
 CONFIG = """
@@ -198,7 +198,7 @@ async def test_a_blocking_step_of_a_route_that_messages_are_handed_to_runs_in_a_
 async def test_a_batch_that_is_cancelled_between_two_steps_logs_no_fault_of_a_plugin(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("esb.engine.ingress.preparer.BUDGET_S", -1)
+    monkeypatch.setattr("esb.engine.ingress.plan_runner.BUDGET_S", -1)
     async with open_harness(CONFIG, plugins=[Fill()]) as bus:
         batch = bus.bus.inbound.acceptor_for_worker("r", "r").many([Incoming(body=body(1))] * 2)
         batch.send(None)
@@ -252,14 +252,14 @@ async def test_the_cleanup_of_garbage_is_never_given_up_r18(cause: str) -> None:
 async def test_a_route_computes_in_one_thread_unless_a_step_may_work_without_the_interpreter_lock(
     route: str, together: int, size: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(slow_bodies, "HEAD_START_S", 60.0)
+    monkeypatch.setattr(placement, "HEAD_START_S", 60.0)
     async with open_harness(CONFIG, plugins=[Fill()]) as bus:
-        slow = bus.bus.planners.current(route).slow
+        slow = bus.bus.planners.current(route).placement
         running = []
         counts = []
 
         async def plan(number):
-            async with slow.take_thread(size, is_large=bool(size)):
+            async with slow.take_thread(size):
                 running.append(number)
                 await asyncio.sleep(0)
                 counts.append(len(running))
@@ -270,8 +270,8 @@ async def test_a_route_computes_in_one_thread_unless_a_step_may_work_without_the
 
 
 async def test_a_backlog_of_plans_ends_in_groups_and_in_its_order(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(slow_bodies, "GROUP_S", 60.0)
-    threads = slow_bodies.StaggeredThreads(limit=2)
+    monkeypatch.setattr(plan_threads, "GROUP_S", 60.0)
+    threads = plan_threads.StaggeredThreads(limit=2)
     planned = []
     planned_before_end = {}
 

@@ -20,6 +20,7 @@ from support.kills_after_commits import deaths, taken
 from esb import Accepted, Component, Incoming, Invalid, Message, PipelinedAccept, hook
 from esb.clock import VirtualClock
 from esb.engine.ingress.acceptor import Acceptor
+from esb.engine.routing.placement import Placement
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
@@ -177,7 +178,7 @@ async def test_a_batch_is_planned_in_threads_by_a_canary_that_blocks() -> None:
         preparer, running = acceptor(bus, "watched").preparer, bus.bus.planners.current("watched")
         expected = await preparer.prepare_all(numbered(0, 1, 2), 1.0)
         tried = copy(running)
-        tried.route, tried.blocks = replace(running.route, blocking=True), True
+        tried.placement = Placement(replace(running.route, blocking=True))
         planners = iter([running, tried, running])
         preparer._context = replace(preparer._context, choose_planner=lambda *_: next(planners))
         threads = []

@@ -1,4 +1,4 @@
-"""Plans the small bodies of a route in threads, from the first one that has taken too long for the event loop."""
+"""Starts the threads that plan for a route, and keeps a plan that begins again from logging twice."""
 
 from __future__ import annotations
 
@@ -7,24 +7,11 @@ import logging
 import time
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from contextvars import ContextVar
 from typing import Final, TypeVar
 
 from esb.message.guesses import call_with
-from esb.plugin.loop_budget import BUDGET_S
-from esb.plugin.thread_shares import THREADS_OF_OWNER
-
-QUICK_IN_A_ROW = 16
-"""After so many quick bodies in threads, a route's bodies are planned on the event loop again."""
-
-MAX_THREADS = 2
-"""Threads for the slow bodies of one route: a quick body can pass a slow one, and the loop still gets the interpreter
-lock."""
-
-HEAD_START_S = 0.2
-HEAD_START_S_PER_BYTE = 3e-7
-"""A body lets the one before it compute alone for so long: a few times as long as it will need itself."""
 
 GROUP_S = 0.05
 """While further bodies of its route wait, a finished plan waits so long for them: they then share one commit."""
@@ -102,40 +89,3 @@ class StaggeredThreads:
         with suppress(TimeoutError):
             async with asyncio.timeout(left_s):
                 await self._latest_ended.wait()
-
-
-class SlowBodies:
-    """Remembers that a route has slow bodies: those of at least `from_bytes` are planned in threads.
-
-    `gains_from_threads`: a step may work without the interpreter lock, as a stylesheet does."""
-
-    def __init__(self) -> None:
-        self.from_bytes = float("inf")
-        self.gains_from_threads = False
-        self._for_small = StaggeredThreads(MAX_THREADS)
-        self._for_large = StaggeredThreads(THREADS_OF_OWNER // 2)  # half of them stay for other routes
-        self._quick = 0
-
-    def take_thread(self, size: int, *, is_large: bool) -> AbstractAsyncContextManager[None]:
-        """Waits until a body of this size may be planned in a thread."""
-        threads = self._for_large if is_large else self._for_small
-        if self.gains_from_threads:
-            return threads.take(head_start_s=0.0)
-        return threads.take(head_start_s=HEAD_START_S + size * HEAD_START_S_PER_BYTE)
-
-    def add(self, size: int) -> None:
-        """Notes that a body of this size has taken long."""
-        self.from_bytes, self._quick = min(self.from_bytes, size // 2), 0
-
-    def measure(self, plan: Callable[[], R], size: int, is_second_run: bool) -> R:
-        """Plans a body in this thread, and notes whether it was slow."""
-        used = time.thread_time()
-        try:
-            return rerun(plan) if is_second_run else plan()
-        finally:
-            if time.thread_time() - used > BUDGET_S:
-                self.add(size)
-            else:
-                self._quick += 1
-                if is_second_run or self._quick >= QUICK_IN_A_ROW:
-                    self.from_bytes = float("inf")

@@ -1,0 +1,252 @@
+"""Runs the plans of received messages where `esb.engine.routing.placement` wants them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+
+from msgspec import Struct
+
+from esb.engine.ingress.ingress_context import IngressContext
+from esb.engine.planner_pool.questions import PlanRequest
+from esb.engine.routing.plan_threads import rerun
+from esb.engine.routing.planner import Plan, Planner
+from esb.engine.store.records import NewBody
+from esb.errors import NotReady
+from esb.message.message import Message
+from esb.plugin.loop_affinity import AFFINITY, GivenUp, run_moved
+from esb.plugin.loop_budget import BUDGET_S
+from esb.plugin.sources import Incoming
+from esb.plugin.thread_shares import threads_of
+
+MAX_WAITS = 8
+"""How often the planning of one message waits for a pending request, and begins again."""
+
+
+class Planning(Struct, eq=False):
+    """A message that is ready for its planner."""
+
+    incoming: Incoming
+    """The message as the source has received it."""
+    message: Message
+    """The message as the steps see it."""
+    body: NewBody
+    payload: bytes
+    """The SHA-256 of the body."""
+    journal_entry: bytes
+    """Is in the journal while the message is planned, so that the next start knows if the process has died of it."""
+    planner: Planner
+    may_refuse: bool
+    """An invalid message may be left with its sender."""
+    result: Plan | BaseException | None = None
+    """The result of stepwise planning; GivenUp if a step took too long for the event loop."""
+    used_s: float = 0.0
+    """The time of its steps in stepwise planning."""
+    adopt: Callable[[], Plan | None] | None = None
+    """Adopts the answer of the pool, if that was asked."""
+
+    def to_request(self) -> PlanRequest:
+        return PlanRequest(self.message, self.body, self.may_refuse, self.incoming.once)
+
+
+class PlanRunner:
+    """Runs the plans of one source of a route."""
+
+    def __init__(self, route: str, context: IngressContext) -> None:
+        self._owner = f"route {route}"
+        self._context = context
+        self._journal = context.store.inflight
+        self._pool = context.pool
+        self._order = context.pool.orders[route]
+
+    async def plan(self, planning: Planning) -> Plan:
+        """Plans a message. Raises the errors of `Planner.plan`."""
+        candidates = [planning] if self._is_candidate(planning) else []
+        if not candidates and not self._order.under_way:
+            return await self._plan_in_bus(planning)
+        async with self._offering(candidates):
+            return await self._adopt_or_plan(planning)
+
+    async def plan_all(self, plannings: Sequence[Planning]) -> None:
+        """Plans small messages, and sets the `result` of each up to the first one that is not ready."""
+        async with self._offering(list(filter(self._is_candidate, plannings))):
+            if not any(planning.adopt for planning in plannings):
+                on_loop = [one for one in plannings if one.planner.placement.begins_on_loop(one.body.size)]
+                await self._plan_stepwise(on_loop)
+            await self._finish_in_order(plannings)
+
+    async def _finish_in_order(self, plannings: Sequence[Planning]) -> None:
+        """Gives a result to each message that stepwise planning has left out or given up."""
+        pause_at = time.monotonic() + BUDGET_S
+        for planning in plannings:
+            if planning.result is not None and not isinstance(planning.result, (NotReady, GivenUp)):
+                continue
+            if time.monotonic() > pause_at:
+                await asyncio.sleep(0)
+                pause_at = time.monotonic() + BUDGET_S
+            try:
+                planning.result = await self._adopt_or_plan(planning)
+            except Exception as error:
+                planning.result = error
+                if isinstance(error, NotReady):
+                    return
+
+    # In the pool
+
+    def _is_candidate(self, planning: Planning) -> bool:
+        return self._pool.is_candidate(planning.planner, planning.body.size) and self._context.mark is None
+
+    @asynccontextmanager
+    async def _offering(self, candidates: Sequence[Planning]) -> AsyncIterator[None]:
+        """Offers messages to the pool. The block begins when all earlier messages of the route are back from it."""
+        demand = self._pool.demand
+        if candidates:
+            demand.enter(len(candidates), sum(one.planner.placement.cost_of(one.body.size) for one in candidates))
+        try:
+            await self._context.watchdog.wait_for(self._order.keep(self._ask_pool(candidates)))
+            yield
+        finally:
+            # A plan on the event loop ends before the next begins. Messages of the same turn have waited for it.
+            asyncio.get_running_loop().call_soon(demand.leave, len(candidates))
+
+    async def _ask_pool(self, candidates: Sequence[Planning]) -> None:
+        """Sets `adopt` of the messages that the pool takes. Of their planners only the running one can be ready."""
+        for planner in {planning.planner for planning in candidates}:
+            pooled = self._pool.find_ready(planner)
+            if pooled is None:
+                continue
+            taken = [planning for planning in candidates if planning.planner is planner]
+            answers = await pooled.ask([planning.to_request() for planning in taken])
+            for planning, answer in zip(taken, answers, strict=True):
+                planning.adopt = partial(pooled.adopt, planner, planning.body, answer)
+
+    async def _adopt_or_plan(self, planning: Planning) -> Plan:
+        adopted = None if planning.adopt is None else planning.adopt()
+        return adopted or await self._plan_in_bus(planning)
+
+    # On the event loop and in threads
+
+    async def _plan_in_bus(self, planning: Planning) -> Plan:
+        """Plans a message in this process.
+
+        When a step lacks the answer to a pending request, waits for it and begins again.
+        """
+        for _ in range(MAX_WAITS):
+            try:
+                return await self._run_steps(planning)
+            except NotReady as error:
+                if error.pending is None:
+                    raise
+                await self._context.watchdog.wait_for_thread(error.pending, error.MAX_WAIT_S)
+                if not error.pending.done():
+                    raise
+        return await self._run_steps(planning)
+
+    async def _run_steps(self, planning: Planning) -> Plan:
+        """Runs the steps of the route.
+
+        A small body moves into a thread when it turns out to be slow, and back when it meets a plugin that must stay on
+        the event loop.
+        """
+        placement = planning.planner.placement
+        once = planning.incoming.once
+        plan = partial(planning.planner.plan, planning.message, planning.body, "source", planning.may_refuse, once)
+        if placement.needs_thread(planning.body.size):
+            return await self._run_in_thread(planning, partial(_run_measured, planning, plan, is_second_run=False))
+        is_given_up = type(planning.result) is GivenUp
+        if not is_given_up and placement.begins_on_loop(planning.body.size):
+            try:
+                return self._run_on_loop(planning, plan)
+            except GivenUp:
+                is_given_up = True
+        measured = partial(_run_measured, planning, plan, is_second_run=is_given_up)
+        try:
+            return await self._run_in_thread(planning, partial(run_moved, placement.affinity, measured))
+        except GivenUp:
+            placement.warn_of_blocked_loop()
+            return self._run_on_loop(planning, partial(rerun, plan))
+
+    def _run_on_loop(self, planning: Planning, plan: Callable[[], Plan]) -> Plan:
+        """Calls `plan` on the event loop, within the time limit and with an entry in the journal.
+
+        Raises GivenUp for a slow body that can be planned in a thread.
+        """
+        watchdog = self._context.watchdog
+        placement = planning.planner.placement
+        guard: Callable[..., Plan] = watchdog.guard if placement.affinity.is_bound else watchdog.guard_briefly
+        slot = self._journal.enter_encoded(planning.journal_entry)
+        token = AFFINITY.set(placement.affinity)
+        began = time.monotonic()
+        try:
+            return guard(self._owner, plan)
+        finally:
+            AFFINITY.reset(token)
+            self._journal.leave(slot)
+            placement.note_cost(planning.body.size, time.monotonic() - began)
+            if watchdog.was_slow:
+                placement.note_slow(planning.body.size)
+
+    async def _run_in_thread(self, planning: Planning, plan: Callable[[], Plan]) -> Plan:
+        """Calls `plan` in a thread when one is free, within the time limit and with an entry in the journal."""
+        placement = planning.planner.placement
+        async with placement.take_thread(planning.body.size):
+            slot = self._journal.enter_encoded(planning.journal_entry)
+            try:
+                with threads_of(placement.thread_owner):
+                    return await self._context.watchdog.run_in_thread(self._owner, planning.body.size, plan)
+            finally:
+                self._journal.leave(slot)
+
+    async def _plan_stepwise(self, plannings: Sequence[Planning]) -> None:
+        """Plans messages so that all pass one step before the next, and sets the `result` of each.
+
+        The time limit, the budget and the journal apply to the message that is in a step. Other tasks run whenever all
+        messages together have used a budget.
+        """
+        watchdog = self._context.watchdog
+        journal = self._journal
+        running = []
+        for planning in plannings:
+            steps = planning.planner.plan_stepwise(
+                planning.message, planning.body, "source", may_refuse=planning.may_refuse, once=planning.incoming.once
+            )
+            running.append((planning, steps))
+        began = time.monotonic()
+        pause_at = began + BUDGET_S
+        while running:
+            for planning, steps in running:
+                affinity = planning.planner.placement.affinity
+                slot = journal.enter_encoded(planning.journal_entry)
+                token = AFFINITY.set(affinity)
+                try:
+                    planning.result = watchdog.guard_step(self._owner, steps, is_brief=not affinity.is_bound)
+                except (Exception, GivenUp) as error:
+                    planning.result = error
+                finally:
+                    AFFINITY.reset(token)
+                    journal.leave(slot)
+                if watchdog.was_slow:
+                    planning.planner.placement.note_slow(planning.body.size)
+                ended = time.monotonic()
+                planning.used_s += ended - began
+                began = ended
+                if ended > pause_at:
+                    await asyncio.sleep(0)
+                    began = time.monotonic()
+                    pause_at = began + BUDGET_S
+            running = [(planning, steps) for planning, steps in running if planning.result is None]
+        for planning in plannings:
+            planning.planner.placement.note_cost(planning.body.size, planning.used_s)
+
+
+def _run_measured(planning: Planning, plan: Callable[[], Plan], *, is_second_run: bool) -> Plan:
+    """Calls `plan` in this thread, and tells the placement of the route how long it has taken."""
+    began = time.thread_time()
+    try:
+        return rerun(plan) if is_second_run else plan()
+    finally:
+        used_s = time.thread_time() - began
+        planning.planner.placement.note_thread_time(planning.body.size, used_s, is_second_run=is_second_run)

@@ -1,0 +1,163 @@
+"""The bus's side of planning in the pool: gives it the running configuration, asks for plans, and adopts them."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property, partial
+from itertools import count
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from esb.config.model import Config
+from esb.engine.planner_pool.arrival_order import ArrivalOrder
+from esb.engine.planner_pool.config_copy import encode_copy, without_code_of_others
+from esb.engine.planner_pool.process import NoAnswer
+from esb.engine.planner_pool.processes import ProcessPool
+from esb.engine.planner_pool.questions import PlanRequest, PooledPlan, Question, Returned, find_tallies
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.guess_places import MadeGuess
+from esb.engine.routing.placement import PoolDemand
+from esb.engine.routing.planner import Plan, Planner
+from esb.engine.store.records import NewBody
+from esb.message.bus_state import Tally
+from esb.message.guesses import WORK, call_with
+
+PROGRAM: Final = "esb.engine.planner_pool.program:open_planners"
+MAX_IN_QUESTION: Final = 8
+"""The most messages of a batch that go to one process together."""
+
+_setup_numbers: Final = count(1)
+
+
+class PooledConfig:
+    """One configuration in the pool. The processes open only the routes that have had a load."""
+
+    def __init__(self, planners: Mapping[str, Planner], services: BusServices, pool: PlanPool) -> None:
+        self.planners = planners
+        self._services = services
+        self._pool = pool
+        self._processes = pool.processes
+        self._key = ""
+        self._tallies: dict[str, Mapping[str, Tally[Any]]] = {}
+        """By the name of each route that the processes open."""
+
+    @cached_property
+    def _config(self) -> Config:
+        return without_code_of_others(self._services.config, self._services.registry)
+
+    def start(self, route: str) -> None:
+        """Gets processes ready for a route, in the background."""
+        if route not in self._config.routes:
+            return
+        if route not in self._tallies:
+            self._add_routes(self._list_fitting() if self._processes.is_forced else [route])
+        self._processes.start(self._key)
+
+    def _list_fitting(self) -> list[str]:
+        fitting = [name for name, planner in self.planners.items() if planner.placement.fits_pool]
+        return [name for name in fitting if name in self._config.routes]
+
+    def _add_routes(self, routes: Sequence[str]) -> None:
+        self.close()
+        self._tallies |= {route: find_tallies(self.planners[route], self._services) for route in routes}
+        self._key = f"planners {next(_setup_numbers)}"
+        encode = partial(encode_copy, self._config, self._services.registry, list(self._tallies))
+        self._processes.add_setup(self._key, PROGRAM, encode)
+
+    def close(self) -> None:
+        """Lets the processes forget this configuration. They still answer the questions that they have."""
+        if self._key:
+            self._processes.drop_setup(self._key)
+
+    def is_ready(self, route: str) -> bool:
+        """Whether a process can plan for the route now."""
+        return route in self._tallies and (self._processes.is_forced or self._processes.is_ready(self._key))
+
+    async def ask(self, requests: Sequence[PlanRequest]) -> Sequence[PooledPlan | Returned]:
+        """Shares messages out to the processes, and returns an answer for each."""
+        if self._processes.is_forced:
+            await self._processes.wait_until_ready(self._key)
+        if len(requests) == 1:
+            return await self._ask_one_process(requests)
+        share = min(MAX_IN_QUESTION, len(requests) // max(self._processes.size, 1) or 1)
+        shares = [requests[start : start + share] for start in range(0, len(requests), share)]
+        answered = await asyncio.gather(*map(self._ask_one_process, shares))
+        return [answer for answers in answered for answer in answers]
+
+    async def _ask_one_process(self, requests: Sequence[PlanRequest]) -> Sequence[PooledPlan | Returned]:
+        question = Question(requests, self._services.secrets.known_values())
+        try:
+            answers: Sequence[PooledPlan | Returned] = await self._processes.ask(self._key, question)
+        except NoAnswer:
+            return [Returned()] * len(requests)
+        return answers
+
+    def adopt(self, planner: Planner, body: NewBody, answer: PooledPlan | Returned) -> Plan | None:
+        """Gives a plan its effects in the bus, and returns it. None: the bus must plan the message itself.
+
+        Call it at the moment at which the bus would plan the message."""
+        tallies = self._tallies[planner.spec.name]
+        if isinstance(answer, Returned):
+            for logger, text in answer.faults:
+                logging.getLogger(logger).error("%s", text)
+        elif self._is_valid(answer, tallies):
+            call_with(WORK, planner.work_on(answer.plan.message.uid), self._add_effects, answer, tallies)
+            planner.placement.note_pooled(body.size, answer.used_s)
+            self._pool.adopted += 1
+            return replace(answer.plan, message=replace(answer.plan.message, body=body))
+        planner.placement.note_returned()
+        return None
+
+    def _is_valid(self, answer: PooledPlan, tallies: Mapping[str, Tally[Any]]) -> bool:
+        """Whether the bus would make the same plan in its present state."""
+        if answer.hidden_secrets != self._services.secrets.known_values():
+            return False
+        return all(name in tallies and tallies[name].can_add(counts) for name, counts in answer.counts.items())
+
+    def _add_effects(self, answer: PooledPlan, tallies: Mapping[str, Tally[Any]]) -> None:
+        for name, counts in answer.counts.items():
+            tallies[name].add(counts)
+        for made in answer.information:
+            self._pool.on_information(made)
+
+
+class PlanPool:
+    """The pool of one bus. Only the running configuration uses it: one on trial and older ones plan in the bus."""
+
+    def __init__(self, processes: ProcessPool) -> None:
+        self.processes = processes
+        self.demand = PoolDemand()
+        self.orders: Mapping[str, ArrivalOrder] = defaultdict(ArrivalOrder)
+        """By route, for all its sources and configurations."""
+        self.on_information: Callable[[MadeGuess], None] = lambda made: None
+        self.adopted = 0
+        """The number of plans that processes have made in place of the bus."""
+        self._running: PooledConfig | None = None
+
+    def activate(self, planners: Mapping[str, Planner], services: BusServices) -> None:
+        """Makes these the planners that the pool stands in for."""
+        if self._running is not None:
+            self._running.close()
+        self._running = PooledConfig(planners, services, self)
+
+    def is_candidate(self, planner: Planner, size: int) -> bool:
+        """Whether a body of this size would go to the pool under load."""
+        if self.processes.is_forced:
+            return planner.placement.can_use_pool(size)
+        return planner.placement.is_worth_pool(size) and self.processes.size > 0
+
+    def find_ready(self, planner: Planner) -> PooledConfig | None:
+        """The configuration that takes the candidates of this planner now, if any. A lasting load starts processes."""
+        running = self._running
+        route = planner.spec.name
+        is_forced = self.processes.is_forced
+        if running is None or running.planners.get(route) is not planner or planner.listener is not None:
+            return None
+        if is_forced or self.demand.is_lasting:
+            running.start(route)
+        is_wanted = is_forced or self.demand.is_crowded
+        return running if is_wanted and running.is_ready(route) else None

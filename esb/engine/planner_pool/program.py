@@ -1,0 +1,212 @@
+"""Plans messages in a process of the pool.
+
+A plan counts only if nothing unusual has happened. After a failure, a problem, a line of the log or the use of a
+secret, the bus plans the message itself.
+"""
+
+from __future__ import annotations
+
+import logging
+import signal
+import time
+import traceback
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from itertools import takewhile
+from pathlib import Path
+from types import FrameType
+from typing import Any, Final, NoReturn
+
+from msgspec.structs import replace
+
+from esb.clock import SystemClock
+from esb.config.file_paths import COMPANION_FOLDERS, LAST_GOOD_FOLDER
+from esb.config.model import Config
+from esb.config.sections.config_files import compute_hashes
+from esb.engine.planner_pool.config_copy import ConfigCopy, decode_copy
+from esb.engine.planner_pool.questions import PlanRequest, PooledPlan, Question, Returned, find_tallies
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.doubts import DoubtWarnings
+from esb.engine.routing.guess_places import MadeGuess, add_origin
+from esb.engine.routing.placement import POOLED_CODECS
+from esb.engine.routing.planner import Plan, Planner
+from esb.engine.routing.route_compiler import RouteCompiler
+from esb.engine.routing.short_read import with_short_read
+from esb.engine.routing.watch_events import RecordingWatch
+from esb.engine.store.records import NewBody
+from esb.errors import EsbError
+from esb.message.bus_state import IS_IN_POOL, NeedsBus
+from esb.message.guesses import Guess, call_with
+from esb.message.time_limit import EXTRA_S_PER_BYTE
+from esb.plugin.codecs import Codec
+from esb.plugin.loop_budget import BUDGET_S, can_give_up
+from esb.plugin.miss_log import MISS_EVENT
+from esb.plugin.registry import Registry, load_shipped_plugins
+from esb.redaction import noting_protected_uses
+
+MAX_PLAN_S: Final = 0.25
+"""A slower plan of a small body is left to the bus, where other messages can pass it and `step_timeout` applies."""
+
+_USUAL_STATES: Final = ("open", "done", "dropped")
+_NO_BODY: Final = NewBody()
+
+
+class ChangedFiles(Exception):
+    """No folder has the contracts and other files with which the bus has loaded its configuration."""
+
+
+class PoolServices(BusServices):
+    """Refuses the codecs and files that may give another result here than in the bus."""
+
+    def codec(self, name: str, options: Mapping[str, Any], /) -> Codec:
+        if name not in POOLED_CODECS:
+            raise NeedsBus
+        return super().codec(name, options)
+
+    def resource(self, path: str, /) -> Path:
+        file = super().resource(path)
+        folder = (self.config.snapshot_folder or self.config.folder).resolve()
+        if not any(file.is_relative_to(folder / name) for name in COMPANION_FOLDERS):
+            raise NeedsBus  # the hash of the configuration does not show whether it has changed
+        return file
+
+
+class Effects(logging.Handler):
+    """Collects the guesses and the lines of the log that one message causes."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.clear()
+
+    def clear(self) -> None:
+        self.is_unusual = False
+        self.information: dict[object, MadeGuess] = {}
+        self.faults: list[tuple[str, str]] = []
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if getattr(record, "event", "") != MISS_EVENT:  # the tally in the bus knows when that line is due
+            self.is_unusual = True
+        if record.levelno >= logging.ERROR and not hasattr(record, "message_id"):
+            self.faults.append((record.name, record.getMessage()))
+
+    def add_guess(self, guess: Guess) -> None:
+        if guess.is_information and not guess.difference:
+            made = add_origin(guess)
+            self.information.setdefault(made.key, made)
+        else:
+            self.is_unusual = True
+
+
+class PoolPlanners:
+    """Answers the questions about one configuration."""
+
+    def __init__(self, planners: Mapping[str, Planner], services: BusServices, effects: Effects) -> None:
+        self._planners = planners
+        self._secrets = services.secrets
+        self._effects = effects
+        self._longest_s = float(services.config.bus.step_timeout) / 2
+        self._tallies = {name: find_tallies(planner, services) for name, planner in planners.items()}
+        for route in planners:
+            self._take_counts(route)
+
+    def answer(self, question: Question) -> list[PooledPlan | Returned]:
+        self._secrets.set_known_values(question.hidden_secrets)
+        return [self._answer_one(request) for request in question.requests]
+
+    def _answer_one(self, request: PlanRequest) -> PooledPlan | Returned:
+        route = request.message.route
+        if route not in self._planners:
+            return Returned()
+        self._effects.clear()
+        plan = None
+        began = time.thread_time()
+        with suppress(Exception, NeedsBus), noting_protected_uses() as used_secrets:
+            plan = call_with(IS_IN_POOL, True, self.plan_briefly, request)
+        used_s = time.thread_time() - began
+        counts = self._take_counts(route)
+        is_unusual = self._effects.is_unusual or used_secrets or used_s > self._longest_s
+        if plan is None or is_unusual or plan.message.state not in _USUAL_STATES:
+            return Returned(self._effects.faults)
+        return PooledPlan(
+            plan=replace(plan, message=replace(plan.message, body=_NO_BODY)),
+            counts=counts,
+            information=list(self._effects.information.values()),
+            hidden_secrets=self._secrets.known_values(),
+            used_s=used_s,
+        )
+
+    def plan_briefly(self, request: PlanRequest) -> Plan:
+        """Plans a message. Raises NeedsBus when that takes long."""
+        planner = self._planners[request.message.route]
+        signal.setitimer(signal.ITIMER_VIRTUAL, MAX_PLAN_S + request.body.size * EXTRA_S_PER_BYTE, BUDGET_S)
+        try:
+            return planner.plan(request.message, request.body, may_refuse=request.may_refuse, once=request.once)
+        finally:
+            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+
+    def _take_counts(self, route: str) -> dict[str, Any]:
+        taken = ((name, tally.take()) for name, tally in self._tallies[route].items())
+        return {name: counts for name, counts in taken if counts}
+
+
+@asynccontextmanager
+async def open_planners(encoded: bytes) -> AsyncIterator[Callable[[Question], list[PooledPlan | Returned]]]:
+    """Opens the routes of a `ConfigCopy`, and yields the function that answers questions. Raises ChangedFiles."""
+    shipped = load_shipped_plugins()
+    copy = decode_copy(encoded, shipped)
+    functions = {**dict.fromkeys(copy.functions, _function_of_others), **shipped.functions}
+    registry = replace(shipped, functions=functions, plugins=copy.plugins)
+    config = _with_unchanged_files(copy.config, registry)
+    services = PoolServices(config, registry, SystemClock())
+    effects = Effects()
+    services.format.on_note = effects.add_guess
+    signal.signal(signal.SIGVTALRM, _give_up)
+    async with AsyncExitStack() as stack:
+        logging.root.setLevel(logging.INFO)
+        logging.root.addHandler(effects)
+        stack.callback(logging.root.removeHandler, effects)
+        planners = await _compile(copy, services, stack)
+        if not _has_unchanged_files(config, registry):
+            raise ChangedFiles
+        yield PoolPlanners(planners, services, effects).answer
+
+
+async def _compile(copy: ConfigCopy, services: BusServices, stack: AsyncExitStack) -> dict[str, Planner]:
+    """The planners of the wanted routes, as far as they can be opened here."""
+    config = services.config
+    compiler = RouteCompiler(config, services.environment, services.open, stack, services.numberings, services.secrets)
+    warnings = DoubtWarnings(config, services.zone)
+    planners: dict[str, Planner] = {}
+    for name in copy.routes:
+        with suppress(EsbError, NeedsBus):
+            route = with_short_read(await compiler.compile_route(config.routes[name]), config, services.environment)
+            planners[name] = Planner(route, config, services.zone, routes=lambda name: None, warnings=warnings)
+            planners[name].steps.watch = RecordingWatch(route)
+    return planners
+
+
+def _with_unchanged_files(config: Config, registry: Registry) -> Config:
+    """The configuration with its own folder, or with the saved one if a file was edited since. Raises ChangedFiles."""
+    saved = replace(config, snapshot_folder=config.data_folder / LAST_GOOD_FOLDER)
+    for candidate in (config, saved):
+        if _has_unchanged_files(candidate, registry):
+            return candidate
+    raise ChangedFiles
+
+
+def _has_unchanged_files(config: Config, registry: Registry) -> bool:
+    folder = config.snapshot_folder or config.folder
+    found, *_ = compute_hashes(config.file, folder, config.file_texts, registry, config.stored_tables)
+    return found == config.hash
+
+
+def _function_of_others(*arguments: object) -> NoReturn:
+    raise NeedsBus
+
+
+def _give_up(number: int, innermost: FrameType | None) -> None:
+    """Signal handler. Ends a plan that has used its time, if the code that runs allows it."""
+    stack = (frame for frame, _ in traceback.walk_stack(innermost))
+    frames = list(takewhile(lambda frame: frame.f_code is not PoolPlanners.plan_briefly.__code__, stack))
+    if frames and IS_IN_POOL.get() and can_give_up(frames, plugin_packages=()):
+        raise NeedsBus

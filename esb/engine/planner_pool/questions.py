@@ -1,0 +1,70 @@
+"""The values that go between the bus and the processes that plan for it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from msgspec import Struct
+
+from esb.config.contracts.field_checker import FieldChecker
+from esb.engine.routing.compiled_route import all_steps
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.guess_places import MadeGuess
+from esb.engine.routing.planner import Plan, Planner
+from esb.engine.routing.watch_events import WatchTally
+from esb.engine.store.records import NewBody
+from esb.message.bus_state import Tally
+from esb.message.message import Message
+
+
+class PlanRequest(Struct, frozen=True):
+    """The arguments of `Planner.plan` for a message of a source."""
+
+    message: Message
+    body: NewBody
+    may_refuse: bool
+    once: str | None
+
+
+class Question(Struct, frozen=True):
+    """Asks for the plans of some messages. The answer has a `PooledPlan` or a `Returned` for each."""
+
+    requests: Sequence[PlanRequest]
+    hidden_secrets: frozenset[str]
+    """The secrets that the bus has read, and so hides in notes and reasons."""
+
+
+class PooledPlan(Struct, frozen=True):
+    """A plan, with the effects that its planning would have had in the bus."""
+
+    plan: Plan
+    """It lacks the received body, which the bus still has."""
+    counts: Mapping[str, Any]
+    """By the names of `find_tallies`."""
+    information: Sequence[MadeGuess]
+    hidden_secrets: frozenset[str]
+    used_s: float
+
+
+class Returned(Struct, frozen=True):
+    """Leaves a message to the bus."""
+
+    faults: Sequence[tuple[str, str]] = ()
+    """The logger and the text of each error that is about no message. The bus would not meet it again."""
+
+
+def find_tallies(planner: Planner, services: BusServices) -> dict[str, Tally[Any]]:
+    """Everything that may count the messages of a route, by names that are the same in each process."""
+    tallies: dict[str, Tally[Any]] = {
+        "watch": WatchTally(planner.steps.watch),
+        "cases": planner.route.router.uses,
+        **services.row_counters,
+    }
+    for number, step in enumerate(all_steps(planner.route)):
+        if step.name in ("set", "remove"):
+            tallies[f"step.{number}"] = step.step.misses
+    for name, contract in services.contracts.loaded.items():
+        if isinstance(contract.checker, FieldChecker):
+            tallies[f"contract.{name}"] = contract.checker.unused
+    return tallies

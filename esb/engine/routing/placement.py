@@ -1,0 +1,250 @@
+"""Decides where a plan runs: on the event loop, in a thread, or in the pool of processes.
+
+- The pool gets the costly plans of a route while messages wait for each other, if all its steps are listed here.
+- A thread gets routes that block, large bodies, and small ones that have turned out to be slow.
+- The event loop gets all others, and the small bodies of routes with unmarked code of others.
+
+`esb.engine.ingress.plan_runner` carries the decision out.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager, nullcontext
+from typing import Final
+
+from esb.config.route_graph import RouteGraph
+from esb.config.sections.part_keys import has_order
+from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, all_recipients, all_steps
+from esb.engine.routing.plan_threads import StaggeredThreads
+from esb.plugin.loop_affinity import LoopAffinity
+from esb.plugin.loop_budget import BUDGET_S
+from esb.plugin.thread_shares import THREADS_OF_OWNER
+
+log = logging.getLogger("esb.routing")
+
+THREAD_DECODE_BYTES = 262_144
+"""Larger bodies are planned in a thread at once, smaller ones when they have turned out to be slow."""
+
+QUICK_IN_A_ROW = 16
+"""After so many quick bodies in threads, a route's bodies are planned on the event loop again."""
+
+MAX_THREADS = 2
+"""Threads for the slow bodies of one route: a quick body can pass a slow one, and the loop still gets the interpreter
+lock."""
+
+HEAD_START_S = 0.2
+HEAD_START_S_PER_BYTE = 3e-7
+"""A body lets the one before it compute alone for so long: a few times as long as it will need itself."""
+
+COSTLY_S: Final = 0.0005
+"""A quicker plan is not worth its way to the pool and back."""
+
+MAX_POOLED_BYTES: Final = 1_000_000
+"""The tree of a larger body would take too much memory in each process."""
+
+LASTING_PLANS: Final = 64
+LASTING_SHARE: Final = 0.2
+"""A load lasts when so many costly plans in a row have taken this share of the time."""
+
+ALONE_IN_A_ROW: Final = 8
+"""After so many costly messages that have met no other one, the pool would only make their sender wait longer."""
+
+MAX_RETURNED: Final = 128
+REST_PLANS: Final = 4000
+"""When the pool has returned so many more messages of a route than it has planned, it does not get the next ones."""
+
+POOLED_STEPS: Final = frozenset({
+    "cases", "check", "cloudevent_read", "cloudevent_write", "debezium", "decide", "delay", "expire", "keep", "loop",
+    "map", "read", "remove", "reply", "set", "template", "use", "write",
+})  # fmt: skip
+POOLED_CODECS: Final = frozenset({
+    "astm", "copybook", "csv", "edifact", "fixed", "form", "hl7", "json", "jsonl", "msgpack", "text", "x12", "xml",
+    "yaml",
+})  # fmt: skip
+"""The shipped components that only compute, and keep their state by the rules of `esb.message.bus_state`."""
+
+
+class Placement:
+    """Decides for the messages of one route, and learns from the time that their plans take."""
+
+    def __init__(self, route: CompiledRoute) -> None:
+        self.route = route
+        self.blocks = route.blocking
+        """A step blocks, here or in a route that this one hands messages to."""
+        self.gains_from_threads = False
+        """A step may work without the interpreter lock, as a stylesheet does."""
+        self.affinity = LoopAffinity()
+        self.fits_pool = _fits_pool(route)
+        self._slow_from_bytes = math.inf
+        self._quick_in_a_row = 0
+        self._small_threads = StaggeredThreads(MAX_THREADS)
+        self._large_threads = StaggeredThreads(THREADS_OF_OWNER // 2)  # half of them stay for other routes
+        self._costs_s = [0.0] * 64
+        """The usual time of a plan, for each power of two of the body's size."""
+        self._returned = 0
+        self._resting_plans = 0
+
+    # The event loop or a thread
+
+    def needs_thread(self, size: int) -> bool:
+        """Whether a body of this size is planned in a thread, whatever code its route has."""
+        return self.route.blocking or (size > THREAD_DECODE_BYTES and not self.route.ignores_body)
+
+    def begins_on_loop(self, size: int) -> bool:
+        """Whether the planning of a small body of this size begins on the event loop."""
+        if self.affinity.is_bound:
+            return not self.route.blocking
+        return size < self._slow_from_bytes and not self.blocks
+
+    def take_thread(self, size: int) -> AbstractAsyncContextManager[None]:
+        """Waits until a body of this size may be planned in a thread."""
+        if self.blocks:
+            return nullcontext()
+        threads = self._large_threads if self.needs_thread(size) else self._small_threads
+        if self.gains_from_threads:
+            return threads.take(head_start_s=0.0)
+        return threads.take(head_start_s=HEAD_START_S + size * HEAD_START_S_PER_BYTE)
+
+    @property
+    def thread_owner(self) -> str:
+        """The share of threads. Steps that only compute gain nothing from more, so all routes have one for them."""
+        return f"route {self.route.spec.name}" if self.blocks else "planning"
+
+    def note_slow(self, size: int) -> None:
+        """Notes that a body of this size has taken too long for the event loop."""
+        self._slow_from_bytes = min(self._slow_from_bytes, size // 2)
+        self._quick_in_a_row = 0
+
+    def note_thread_time(self, size: int, used_s: float, *, is_second_run: bool) -> None:
+        """Notes the processor time of a plan in a thread. Quick ones bring small bodies back to the event loop."""
+        self.note_cost(size, used_s)
+        if self.needs_thread(size):
+            return
+        if used_s > BUDGET_S:
+            self.note_slow(size)
+        else:
+            self._note_quick(is_second_run=is_second_run)
+
+    def _note_quick(self, *, is_second_run: bool) -> None:
+        self._quick_in_a_row += 1
+        if is_second_run or self._quick_in_a_row >= QUICK_IN_A_ROW:
+            self._slow_from_bytes = math.inf
+
+    def warn_of_blocked_loop(self) -> None:
+        """Logs that a blocking step of a following route runs on the event loop, if it does."""
+        if self.blocks and self.begins_on_loop(0):
+            log.warning(
+                'route "%s" hands messages to a blocking step, which holds the event loop because other code of a '
+                "plugin on that way is not marked as blocking: mark that code",
+                self.route.spec.name,
+            )
+
+    # The pool
+
+    def note_cost(self, size: int, used_s: float) -> None:
+        """Notes the time of a plan. One that is far above the usual counts little: it may include a pause."""
+        index = size.bit_length()
+        usual_s = self._costs_s[index]
+        self._costs_s[index] += (min(used_s, 2 * usual_s + COSTLY_S) - usual_s) / 8
+        if self._resting_plans:
+            self._resting_plans -= 1
+
+    def cost_of(self, size: int) -> float:
+        """The seconds that the plan of such a body usually takes."""
+        return self._costs_s[size.bit_length()]
+
+    def can_use_pool(self, size: int) -> bool:
+        """Whether the pool may plan a body of this size."""
+        return self.fits_pool and size <= MAX_POOLED_BYTES and not self.affinity.is_bound
+
+    def is_worth_pool(self, size: int) -> bool:
+        """Whether the pool would spare the bus time with such a body."""
+        return self.cost_of(size) > COSTLY_S and not self._resting_plans and self.can_use_pool(size)
+
+    def note_pooled(self, size: int, used_s: float) -> None:
+        """Notes a plan of the pool that has counted."""
+        self.note_cost(size, used_s)
+        self._returned = max(self._returned - 1, 0)
+        if used_s <= BUDGET_S:
+            self._note_quick(is_second_run=False)
+
+    def note_returned(self) -> None:
+        """Notes a message that was in the pool in vain, so that a route does not plan most of its messages twice."""
+        self._returned += 1
+        if self._returned >= MAX_RETURNED:
+            self._returned = 0
+            self._resting_plans = REST_PLANS
+
+
+class PoolDemand:
+    """Decides whether the costly messages of a whole bus call for the pool."""
+
+    def __init__(self) -> None:
+        self.is_lasting = False
+        """The load is worth the start of processes."""
+        self._under_way = 0
+        self._alone_in_a_row = ALONE_IN_A_ROW
+        self._plans = 0
+        self._cost_s = 0.0
+        self._counted_since = 0.0
+        self._last_at = 0.0
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether messages wait for each other, so that a second core would help."""
+        return self._alone_in_a_row < ALONE_IN_A_ROW
+
+    def enter(self, count: int, cost_s: float) -> None:
+        """Counts costly messages until `leave`. `cost_s` is the usual time of all their plans."""
+        self._under_way += count
+        self._alone_in_a_row = 0 if self._under_way > 1 else self._alone_in_a_row + 1
+        now = time.monotonic()
+        is_after_pause = now - self._last_at > 1.0 + cost_s / LASTING_SHARE
+        self._last_at = now
+        if is_after_pause or not self.is_crowded:
+            self._count_anew(now, is_lasting=False)
+        elif self._plans >= LASTING_PLANS:
+            self._count_anew(now, is_lasting=self._cost_s >= LASTING_SHARE * (now - self._counted_since))
+        self._plans += count
+        self._cost_s += cost_s
+
+    def leave(self, count: int) -> None:
+        self._under_way -= count
+
+    def _count_anew(self, now: float, *, is_lasting: bool) -> None:
+        self.is_lasting = is_lasting
+        self._plans = 0
+        self._cost_s = 0.0
+        self._counted_since = now
+
+
+def follow_handovers(placements: Mapping[str, Placement], handovers: RouteGraph) -> None:
+    """Lets the steps of the routes that a route hands messages to decide too, because it plans them.
+
+    Any other following route is planned later."""
+    steps = [(name, step) for name, placement in placements.items() for step in all_steps(placement.route)]
+    blocking = handovers.feeding(name for name, step in steps if step.blocking)
+    bound = handovers.feeding(name for name, step in steps if step.needs_loop)
+    opaque = handovers.feeding(name for name, step in steps if step.foreign or step.effect.body == "unknown")
+    for name, placement in placements.items():
+        placement.blocks = name in blocking
+        placement.affinity.is_bound = name in bound
+        placement.gains_from_threads = name in opaque
+
+
+def _fits_pool(route: CompiledRoute) -> bool:
+    """Whether the route only computes, and its plan ends with the deliveries to targets."""
+    if route.stops or route.taps or route.ignores_body or has_order(route.spec):
+        return False
+    has_only_targets = all(to.target is not None for to in all_recipients(route.cases, route.always))
+    return has_only_targets and all(map(_only_computes, all_steps(route)))
+
+
+def _only_computes(step: CompiledStep) -> bool:
+    if step.foreign or step.blocking or step.needs_loop or step.name not in POOLED_STEPS:
+        return False
+    return step.name not in ("read", "write") or step.step.format in POOLED_CODECS
