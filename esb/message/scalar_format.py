@@ -22,6 +22,10 @@ def spell_number(value: int | float | Decimal) -> str:
     if isinstance(value, Decimal):
         if not value.is_finite():
             raise ValueError(f"{value} is no number")
+        text = str(value)
+        has_exponent = "E" in text or "e" in text
+        if not has_exponent and len(text) <= MAX_EXPONENT:
+            return text if value else text.removeprefix("-")
         if abs(int(value.as_tuple().exponent)) > MAX_EXPONENT:
             raise ValueError(f"{value} is too large, or too small, to be written out")
         return f"{value:zf}"

@@ -94,7 +94,7 @@ def rows_of(tree: Any, format: str) -> Sequence[Mapping[str, Any]]:
     if not isinstance(rows, (list, tuple)):
         raise EncodeError(f"{format} is written from rows: a list of objects, or one object", place="body")
     for number, row in enumerate(rows):
-        if not isinstance(row, Mapping):
+        if not isinstance(row, (dict, Mapping)):
             raise EncodeError("a row is an object, its keys are the columns", place=f"body.rows[{number}]")
     return [
         {key: element_text(value) for key, value in row.items()} if dict in map(type, row.values()) else row

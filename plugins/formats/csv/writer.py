@@ -8,10 +8,9 @@ from datetime import UTC, date, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, Final, Literal
 
-from esb_plugins.formats.scalars import scalar_text
 from msgspec import Struct
 
-from esb import CsvDialect, DateFormat, EncodeError, note_guess, rows_of, spell_moment, time_of
+from esb import CsvDialect, DateFormat, EncodeError, note_guess, rows_of, spell_moment, spell_number, time_of
 
 HEADER_PLACE: Final = "the header"
 _FORMULA_STARTS: Final = frozenset("=+-@\t\r＝＋－＠")
@@ -20,6 +19,7 @@ _ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _NUMBER: Final = re.compile(r"[+-]?\d+([.,]\d+)?")
 _COMPUTATION: Final = re.compile(r"[=＝] *[\w(+\-@'\"]|.*(?:[A-Za-z]\(|\| *')")
 """An equation, a function or a call of a program. `@anna` and `- one item` only show an error in a spreadsheet."""
+_NUMBER_TYPES: Final = (Decimal, int, float)
 _ONE_CELL: Final = CsvDialect("\0")
 
 
@@ -74,7 +74,7 @@ class Writer:
         return self._encode(self._join_cells(self._header_cells(columns), HEADER_PLACE), columns, ())
 
     def _header_cells(self, columns: Sequence[str]) -> list[str]:
-        return [self._cell_text(name, HEADER_PLACE) or "" for name in columns]
+        return [self._string_text(name, HEADER_PLACE) for name in columns]
 
     def _columns_of(self, rows: Sequence[Mapping[str, Any]], known: Sequence[str] = ()) -> Sequence[str]:
         columns = self._options.columns or _columns_of_first_row(rows) or known
@@ -92,8 +92,10 @@ class Writer:
         cells: list[str | None] = []
         for column in columns:
             value = row.get(column)
-            if has_dates or not isinstance(value, str) or value[:1] in _FORMULA_STARTS:
-                value = self._cell_text(value, f"{place}.{column}")
+            if not isinstance(value, str):
+                value = self._value_text(value, place, column)
+            elif has_dates or value[:1] in _FORMULA_STARTS:
+                value = self._string_text(value, f"{place}.{column}")
             cells.append(value)
         return self._join_cells(cells, place)
 
@@ -113,24 +115,41 @@ class Writer:
         cells[at] = f"{dialect.quote}{columns[at]}{dialect.quote}"
         return dialect.delimiter.join(cells) + options.newline
 
-    def _cell_text(self, value: Any, place: str) -> str | None:
-        """The text of a cell without quotes. None is null."""
+    def _string_text(self, text: str, place: str) -> str:
+        """The cell of a string, without quotes."""
+        if self._options.dates is not None:
+            moment = time_of(text)
+            if isinstance(moment, date):
+                return self._date_text(moment)
+            if type(text) is str and _ISO_DAY.match(text):
+                meaning = "a date without a type stays a string, in spite of dates"
+                remedy = 'give it the type "date" with types or shape at the read'
+                note_guess(meaning, remedy, f"column {place.partition('].')[2]}")
+        if self._options.formula != "keep" and text[:1] in _FORMULA_STARTS:
+            return self._escape_formula(text, place)
+        return text
+
+    def _value_text(self, value: Any, row_place: str, column: str) -> str | None:
+        """The cell of a value that is not a string, without quotes. None is null."""
         if value is None:
             return None
-        if self._options.dates is not None:
-            value = time_of(value)
-            if type(value) is str and _ISO_DAY.match(value):
-                remedy = 'give it the type "date" with types or shape at the read'
-                note_guess(
-                    "a date without a type stays a string, in spite of dates",
-                    remedy,
-                    f"column {place.partition('].')[2]}",
-                )
-        if not isinstance(value, str):
-            return self._format_value(value, place)
-        if self._options.formula != "keep" and value[:1] in _FORMULA_STARTS:
-            return self._escape_formula(value, place)
-        return value
+        if type(value) is bool:
+            return self._options.true if value else self._options.false
+        if isinstance(value, date):
+            return self._date_text(value)
+        if isinstance(value, _NUMBER_TYPES):
+            try:
+                return spell_number(value).replace(".", self._options.decimal)
+            except ValueError as error:
+                raise EncodeError(str(error), code="M226", place=f"{row_place}.{column}") from None
+        if isinstance(value, timedelta):
+            return spell_moment(value)
+        raise _value_error(value, f"{row_place}.{column}")
+
+    def _date_text(self, value: date) -> str:
+        if self._options.dates is None:
+            return spell_moment(value)
+        return self._options.dates.write(value, self._options.zone or getattr(value, "tzinfo", None) or UTC)
 
     def _check_columns(self, row: Mapping[str, Any], columns: Sequence[str], place: str) -> None:
         if unexpected := [key for key in row if key not in columns]:
@@ -162,7 +181,10 @@ class Writer:
         options = self._options
         if options.dialect.skip_spaces or self._is_like_comment(text):
             return True
-        return (options.null is not None and options.null in cells) or any(mark in text for mark in self._marks)
+        for mark in self._marks:
+            if mark in text:
+                return True
+        return options.null is not None and options.null in cells
 
     def _format_cell(self, text: str | None, index: int, place: str) -> str:
         options = self._options
@@ -202,22 +224,6 @@ class Writer:
         escaped = self._needs_quotes.sub(lambda match: escape + match[0], text)
         return escape + escaped if self._is_like_comment(escaped) else escaped
 
-    def _format_value(self, value: Any, place: str) -> str:
-        """The cell of a value that is not a text."""
-        if isinstance(value, bool):
-            return self._options.true if value else self._options.false
-        if isinstance(value, (int, float, Decimal)):
-            return scalar_text(value, place).replace(".", self._options.decimal)
-        if isinstance(value, date) and self._options.dates is not None:
-            return self._options.dates.write(value, self._options.zone or getattr(value, "tzinfo", None) or UTC)
-        if isinstance(value, (date, timedelta)):
-            return spell_moment(value)
-        if isinstance(value, (Mapping, list, tuple)):
-            kind = "an object" if isinstance(value, Mapping) else "a list"
-            message = f'column "{place.rpartition(".")[2]}" holds {kind}; a cell holds one value'
-            raise EncodeError(message, code="M227", place=place)
-        raise EncodeError(f"CSV has no form for {type(value).__name__}", place=place)
-
     def _escape_formula(self, text: str, place: str) -> str:
         """The text in a form that a spreadsheet does not run as a formula (ASVS 1.2.10)."""
         if _NUMBER.fullmatch(text):
@@ -250,6 +256,14 @@ class Writer:
             )
             message = f'U+{ord(letter):04X} is not in {encoding}; write unmappable = "replace" to give it up'
             raise EncodeError(message, code="M225", place=place) from None
+
+
+def _value_error(value: Any, place: str) -> EncodeError:
+    if not isinstance(value, (Mapping, list, tuple)):
+        return EncodeError(f"CSV has no form for {type(value).__name__}", place=place)
+    kind = "an object" if isinstance(value, Mapping) else "a list"
+    message = f'column "{place.rpartition(".")[2]}" holds {kind}; a cell holds one value'
+    return EncodeError(message, code="M227", place=place)
 
 
 def _columns_of_first_row(rows: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
