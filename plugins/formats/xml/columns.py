@@ -35,7 +35,7 @@ class ColumnWriter(Struct, frozen=True):
         for begin in range(0, len(objects), _MAX_ROWS):
             rows = objects[begin : begin + _MAX_ROWS]
             parts = self._field(key, rows, separator, depth)
-            columns = [[part] * len(rows) if isinstance(part, str) else part for part in parts]
+            columns = [[part] * len(rows) if isinstance(part, str) else part for part in _join_strings(parts)]
             yield from map("".join, zip(*columns, strict=True))
 
     def _field(self, key: str, values: Sequence[Any], separator: str, depth: int) -> _Parts:
@@ -63,7 +63,7 @@ class ColumnWriter(Struct, frozen=True):
         layout = self.layouts[tuple(objects[0])]
         if layout.may_declare or (layout.has_text and layout.children):
             return None
-        columns = {field: [one[field] for one in objects] for field in objects[0]}
+        columns = dict(zip(objects[0], zip(*map(dict.values, objects), strict=True), strict=True))
         parts: _Parts = [f"{separator}<{self._name(key)}"]
         for field, attribute in layout.attributes:
             texts = column_texts(columns[field], SPECIAL_IN_ATTRIBUTE)
@@ -84,3 +84,14 @@ class ColumnWriter(Struct, frozen=True):
     def _name(self, key: str) -> str:
         """Checks a key, and declares its prefix."""
         return self.names.element(key, "")[0]
+
+
+def _join_strings(parts: _Parts) -> _Parts:
+    """The same pieces, with one string between two columns."""
+    joined: _Parts = []
+    for part in parts:
+        if joined and isinstance(part, str) and isinstance(joined[-1], str):
+            joined[-1] += part
+        else:
+            joined.append(part)
+    return joined

@@ -9,10 +9,11 @@ from decimal import Decimal
 from typing import Any, Final
 
 from esb_plugins.formats.scalars import Scalar, scalar_text
+from msgspec import to_builtins
 
 from esb import EncodeError
 
-_SPELLED_BY_STR: Final = frozenset((int, Decimal, date))
+_SPELLED_BY_STR: Final = frozenset((int, Decimal))
 _PLAIN_NUMBERS: Final = re.compile("[0-9. -]*")
 _MAX_PLAIN_DIGITS: Final = 40
 _MAX_PLAIN_INTEGER: Final = 10**_MAX_PLAIN_DIGITS
@@ -50,13 +51,21 @@ def column_texts(values: Sequence[Any], special: re.Pattern[str] = _SPECIAL_IN_T
     if all(issubclass(kind, str) for kind in kinds):
         if not all(values):
             return None
-        return [escape(value, "", special) for value in values] if special.search("".join(values)) else values
+        return [escape(value, "", special) for value in values] if _has_special("".join(values), special) else values
+    if kinds == {date}:
+        return list(to_builtins(values))  # ten times as fast as `isoformat`
     if kinds <= _SPELLED_BY_STR:
         texts = list(map(str, values))
         joined = " " + " ".join(texts)
         if _PLAIN_NUMBERS.fullmatch(joined) and " -0" not in joined and max(map(len, texts)) < _MAX_PLAIN_DIGITS:
             return texts
     return [scalar_text(value, "") for value in values] if all(issubclass(kind, Scalar) for kind in kinds) else None
+
+
+def _has_special(text: str, special: re.Pattern[str]) -> bool:
+    """A pattern is slow in a long text. All special characters without an entity are unprintable."""
+    may_have = any(letter in text for letter in _ENTITIES) or not text.isprintable()
+    return may_have and special.search(text) is not None
 
 
 def escape(text: str, place: str, special: re.Pattern[str] = _SPECIAL_IN_TEXT) -> str:

@@ -21,6 +21,7 @@ RARE_KEYS = ["@xmlns", "@xmlns:p", "@xmlns:r", "r:a", "#mixed", "a b", "@", "", 
 NUMBERS = [0, -7, 10**50, 1.5, *map(Decimal, ["1.50", "-0.00", "-2.5", "0", "1E+3", "1E-9"])]
 VALUES = ["x", "", "ä b", "a<&>", '"\n', "q:x", True, None, date(2026, 3, 1), datetime(2026, 3, 1, tzinfo=UTC)]
 RARE_VALUES = ["\0", "\ud800", Decimal("NaN"), Decimal("-Infinity"), Decimal("1." + "0" * 10_001), b"x", (), []]
+RARE_VALUES += ["\uffff", "\xa0", date.min]
 
 
 def draw_value(chance: random.Random, depth: int) -> Any:
