@@ -25,7 +25,7 @@ from msgspec import Struct
 from esb.errors import DecodeError
 from esb.message.csv_formulas import guard_formulas, unguard_formulas
 from esb.message.csv_wrong_quotes import ends_with_first_line
-from esb.message.encoding import LineEncoding
+from esb.message.encoding import LineEncoding, decoding_error
 from esb.message.guesses import note_guess
 
 LOOKAHEAD_LINES: Final = 20
@@ -68,6 +68,8 @@ class CsvDialect(NamedTuple):
 
     def has_spaces(self, text: str) -> bool:
         """Whether there is a space after each delimiter of a record."""
+        if " " not in text:
+            return False
         cells = [cell for cell in self._replace(skip_spaces=True).split_raw(text)[1:] if cell]
         return bool(cells) and all(cell[0] == " " for cell in cells)
 
@@ -397,11 +399,24 @@ def open_parser(lines: Iterable[str], dialect: CsvDialect) -> Iterator[list[str]
 
 
 def _parse_block(lines: list[str], dialect: CsvDialect) -> list[list[str]]:
-    """Like `open_parser`. Lines without quotes are only split, which is faster."""
-    if dialect.escape or dialect.skip_spaces or (dialect.quote and dialect.quote in "".join(lines)):
+    """Like `open_parser`, with fewer records than lines if one has a line break. Lines without quotes are only split,
+    which is faster."""
+    if dialect.escape or dialect.skip_spaces:
         return list(open_parser(lines, dialect))
-    texts = [line.rstrip("\r\n") for line in lines]
-    return [text.split(dialect.delimiter) if text else [] for text in texts]
+    quote = dialect.quote
+    delimiter = dialect.delimiter
+    quoted = [line for line in lines if quote in line] if quote else []
+    parsed = deque(open_parser(quoted, dialect))
+    if len(parsed) < len(quoted):
+        return []
+    records = []
+    for line in lines:
+        if parsed and quote in line:
+            records.append(parsed.popleft())
+        else:
+            text = line.rstrip("\r\n")
+            records.append(text.split(delimiter) if text else [])
+    return records
 
 
 def _double_lone_escapes(text: str, dialect: CsvDialect) -> str:
@@ -442,7 +457,7 @@ def _decode_lines(chunks: Iterable[bytes], encoding: str, errors: str, max_lengt
         try:
             text = decoder.decode(chunk, not chunk)
         except UnicodeError as error:
-            raise _encoding_error(error, encoding, line, offset, is_ascii=is_ascii) from None
+            raise decoding_error(error, encoding, line, offset, is_ascii=is_ascii) from None
         offset += len(chunk)
         is_ascii = is_ascii and text.isascii()
         lines = list(io.StringIO(unfinished + text, newline=""))
@@ -454,25 +469,6 @@ def _decode_lines(chunks: Iterable[bytes], encoding: str, errors: str, max_lengt
         yield lines
     if unfinished:
         yield [unfinished]
-
-
-def _encoding_error(error: UnicodeError, encoding: str, line: int, offset: int, *, is_ascii: bool) -> DecodeError:
-    """Names the encoding that is probably right. `is_ascii`: no letter before this chunk shows the declared one."""
-    start, hint = 0, ""
-    if isinstance(error, UnicodeDecodeError):
-        start = error.start
-        line += error.object.count(b"\n", 0, start)
-        if encoding == "utf-8":
-            if b"\0" in error.object:
-                hint = '; from Windows? then write encoding = "utf-16-le"'
-            elif is_ascii and error.object.decode("utf-8", "ignore").isascii():
-                hint = '; from Windows? then write encoding = "windows-1252"'
-            else:
-                hint = "; other characters are: the file mixes two encodings, save it as UTF-8"
-    elif encoding == "utf-16":
-        hint = '; it has no byte order mark: write encoding = "utf-16-le", or "utf-8"'
-    message = f"not {encoding} on line {line} (byte {offset + start}){hint}"
-    return DecodeError(message, code="M213", line=line, offset=offset + start)
 
 
 @lru_cache(maxsize=64)

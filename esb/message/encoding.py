@@ -156,6 +156,25 @@ def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False
     yield from whole if mark or not _is_single_byte(encoding) else _reject_utf8(whole, encoding, by_line)
 
 
+def decoding_error(error: UnicodeError, encoding: str, line: int, offset: int, *, is_ascii: bool) -> DecodeError:
+    """Names the encoding that is probably right. `is_ascii`: no letter before this chunk shows the declared one."""
+    start, hint = 0, ""
+    if isinstance(error, UnicodeDecodeError):
+        start = error.start
+        line += error.object.count(b"\n", 0, start)
+        if encoding == "utf-8":
+            if b"\0" in error.object:
+                hint = '; from Windows? then write encoding = "utf-16-le"'
+            elif is_ascii and error.object.decode("utf-8", "ignore").isascii():
+                hint = '; from Windows? then write encoding = "windows-1252"'
+            else:
+                hint = "; other characters are: the file mixes two encodings, save it as UTF-8"
+    elif encoding == "utf-16":
+        hint = '; it has no byte order mark: write encoding = "utf-16-le", or "utf-8"'
+    message = f"not {encoding} on line {line} (byte {offset + start}){hint}"
+    return DecodeError(message, code="M213", line=line, offset=offset + start)
+
+
 def _without_end_mark(chunks: Iterable[bytes]) -> Iterator[bytes]:
     """The chunks without a Ctrl-Z at the end of the last one, and without the line ends and NULs behind it."""
     held = b""
@@ -193,10 +212,10 @@ def _reject_single_byte(chunks: Iterable[bytes]) -> Iterator[bytes]:
                 message = f"line {line} is not utf-8; {advise_encoding(chunk)}"
                 raise DecodeError(message, code="M213", line=line) from None
             is_ascii = False
-        line += chunk.count(b"\n")
         yield chunk
         if not is_ascii:
             break
+        line += chunk.count(b"\n")
     yield from stream
 
 

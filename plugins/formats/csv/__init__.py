@@ -16,7 +16,8 @@ from esb_plugins.formats.control_totals import check_total, message_for_totals
 from esb_plugins.formats.csv.file_form import describe_form, find_form, find_part_form
 from esb_plugins.formats.csv.read_options import ReadOptions
 from esb_plugins.formats.csv.returned_rows import find_returned_form
-from esb_plugins.formats.csv.row_reader import BadRow, Row, RowReader
+from esb_plugins.formats.csv.row_reader import RowReader
+from esb_plugins.formats.csv.rows import Row, values_of
 from esb_plugins.formats.csv.writer import WriteOptions, Writer
 from msgspec import Struct
 from msgspec.structs import replace
@@ -182,7 +183,7 @@ class CsvCodec:
         if len(body) > self._options.max_size:
             raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", offset=0)
         reader = RowReader(self._read_options, _split_body(body))
-        rows = [_checked(row).values for row in reader.rows()]
+        rows = values_of(reader.blocks())
         about = {"head": reader.head, "foot": reader.foot}
         self._check_totals(reader, about)
         return Decoded(
@@ -192,7 +193,7 @@ class CsvCodec:
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The row of one part, which consists of the header and the text of the row."""
         reader = RowReader(find_part_form(raw, self._read_options), [raw], is_part=True)
-        rows = [_checked(row).values for row in reader.rows()]
+        rows = values_of(reader.blocks())
         if len(rows) != 1:
             raise DecodeError(f"a part is one row, not {len(rows)}", code="M217", line=1)
         return Decoded(rows[0], found_mark=reader.found_mark, refusal=reader.refusal)
@@ -289,12 +290,6 @@ def _read_options(options: Options, dialect: CsvDialect, mark: str) -> ReadOptio
         spaces_as_header=options.spaces == "header",
         text_formulas=options.formula != "keep",
     ).with_names([*options.columns, *options.types, *options.sum, options.row_names])
-
-
-def _checked(row: Row | BadRow) -> Row:
-    if isinstance(row, BadRow):
-        raise row.error
-    return row
 
 
 def _split_body(body: bytes) -> Sequence[bytes]:

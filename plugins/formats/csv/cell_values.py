@@ -63,10 +63,13 @@ class CellValues:
         """Adds a row to the sums, and replaces its texts by the declared types. Returns its `Part.refusal`. Raises
         DecodeError."""
         for column in self._unmarked:
-            self._points.add(column, values[column] or "", number, line)
+            cell = values[column] or ""
+            if "." in cell or "," in cell:
+                self._points.add(column, cell, number, line)
         self._found.refusal = None
         self._found.row = number
-        self._add_to_sums(values, line)
+        if self.sums:
+            self._add_to_sums(values, line)
         self._convert_types(values, line, number)
         return self._found.refusal
 

@@ -12,8 +12,8 @@ from esb_plugins.formats.csv import file_form, header, returned_rows
 from esb_plugins.formats.csv.cell_values import CellValues
 from esb_plugins.formats.csv.doubted_spellings import DoubtedSpellings
 from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
+from esb_plugins.formats.csv.rows import BadRow, Row, Rows, ValidRows
 from esb_plugins.formats.total_lines import FoundTitle, LineWatch
-from msgspec import Struct
 
 from esb import (
     CsvDialect,
@@ -30,24 +30,6 @@ from esb import (
 
 _MIN_BLOCK_ROWS: Final = 4
 """Fewer rows are converted faster one by one."""
-
-
-class Row(Struct, frozen=True):
-    """One row: its values by column, its original text and its first line. See `Part.refusal`."""
-
-    values: dict[str, Any]
-    text: str
-    line: int
-    refusal: DecodeError | None = None
-
-
-class BadRow(Struct, frozen=True):
-    """An invalid row. The following rows can be read. It has `values` when only a cell's type is wrong."""
-
-    error: DecodeError
-    text: str
-    line: int
-    values: dict[str, Any] | None = None
 
 
 class RowReader:
@@ -113,6 +95,10 @@ class RowReader:
 
     def rows(self) -> Iterator[Row | BadRow]:
         """Yields every row between head and foot."""
+        return chain.from_iterable(self.blocks())
+
+    def blocks(self) -> Iterator[Rows]:
+        """Yields the `rows` in blocks. Each must be read to its end before the next one is taken."""
         options = self._options
         records = self._read_header(self._records()) if options.header else self._without_header(self._records())
         waiting: deque[CsvRecord] = deque()
@@ -120,25 +106,25 @@ class RowReader:
         last: CsvRecord | None = None
         watch = self._start_watch()
         if not foot_size:
-            yield from self._rows_of_records(list(islice(records, self._sampled_count)), watch)
+            yield self._rows_of_records(list(islice(records, self._sampled_count)), watch)
         for record in records:
             if record.is_open:
                 raise _record_error(record)
             waiting.append(record)
             while len(waiting) > foot_size or (waiting and record.line <= self._last_returned_line):
                 last = waiting.popleft()
-                yield self._watched_row(last, watch)
+                yield [self._watched_row(last, watch)]
             if self._added_at or record.line != self._reader.line:  # records were read ahead
                 continue
             for cells, texts in iter(self._reader.read_block, None):
                 lines = range(self._reader.line - len(texts) + 1, self._reader.line + 1)
                 if not foot_size:
-                    yield from self._rows_of_block(cells, texts, lines, watch)
+                    yield self._rows_of_block(cells, texts, lines, watch)
                     continue
                 waiting.extend(self._without_blanks(map(CsvRecord, cells, texts, lines)))
                 ready = [waiting.popleft() for _ in range(len(waiting) - foot_size)]
                 last = ready[-1] if ready else last
-                yield from self._rows_of_records(ready, watch)
+                yield self._rows_of_records(ready, watch)
         watch.finish()
         self._note_long_rows()
         self.foot = [self._cells_for_source(record) for record in waiting]
@@ -166,7 +152,7 @@ class RowReader:
         return self._noted(self._make_row(record))
 
     def _noted(self, row: Row | BadRow) -> Row | BadRow:
-        if isinstance(row, BadRow):
+        if type(row) is BadRow:
             self.first_fault = self.first_fault or row.error
             self._bad_count += 1
         return row
@@ -194,16 +180,14 @@ class RowReader:
         self._last_long_lines[len(record.cells)] = record.line
         self._split_count += record.may_have_split_number()
 
-    def _rows_of_records(self, records: Sequence[CsvRecord], watch: LineWatch) -> Iterator[Row | BadRow]:
+    def _rows_of_records(self, records: Sequence[CsvRecord], watch: LineWatch) -> Rows:
         if len(records) < _MIN_BLOCK_ROWS or self._dialect.escape or any(record.fault for record in records):
             return map(self._watched_row, records, repeat(watch))
         cells = [record.cells for record in records]
         texts = [record.text for record in records]
         return self._rows_of_block(cells, texts, [record.line for record in records], watch)
 
-    def _rows_of_block(
-        self, cells: list[list[str]], texts: list[str], lines: Sequence[int], watch: LineWatch
-    ) -> Iterator[Row | BadRow]:
+    def _rows_of_block(self, cells: list[list[str]], texts: list[str], lines: Sequence[int], watch: LineWatch) -> Rows:
         """The rows of records without a fault. They are checked together, and converted column by column."""
         text = "".join(texts)
         records = self._without_blanks(map(CsvRecord, cells, texts, lines))
@@ -217,7 +201,7 @@ class RowReader:
             return map(self._noted, map(self._make_row, filled))
         watch.add_plain(cells)
         self.row_count += len(texts)
-        return map(Row, map(dict, map(zip, repeat(self.columns), rows)), texts, lines)
+        return ValidRows(map(dict, map(zip, repeat(self.columns), rows)), texts, lines)
 
     def _are_simple_rows(self, cells: list[list[str]], text: str) -> bool:
         """Whether each record is certainly a row, with a cell for each column, no null and no doubt."""
@@ -230,7 +214,8 @@ class RowReader:
             return False
         if self._known and self._known.has_header_among(cells, text):
             return False
-        return not self._dialect.may_have_late_quote(text) and all(map(str.strip, map("".join, cells)))
+        blank_rows = [row for row in cells if not row[0].strip() and not "".join(row).strip()]
+        return not blank_rows and not self._dialect.may_have_late_quote(text)
 
     def _records(self) -> Iterator[CsvRecord]:
         """The records after the head."""
@@ -401,11 +386,10 @@ class RowReader:
             raw = zip(columns, self._dialect.split_raw(record.text), strict=False)
             values.update({name: None for name, cell in raw if self._dialect.is_null(cell)})
         elif null is not None and null in cells:
-            unquoted = _unquoted_cells(record.text, self._dialect)
-            values = {
-                name: None if cell == null and (index >= len(unquoted) or unquoted[index]) else cell
-                for index, (name, cell) in enumerate(zip(columns, cells, strict=True))
-            }
+            unquoted = _unquoted_cells(record.text, dialect) if dialect.quote in record.text else []
+            for index, cell in enumerate(cells):
+                if cell == null and (index >= len(unquoted) or unquoted[index]):
+                    values[columns[index]] = None
         refusal = None
         if self.sums or self._options.types:
             try:
@@ -413,7 +397,8 @@ class RowReader:
             except DecodeError as error:
                 return BadRow(error, record.text, record.line, values)
             self.refusal = self.refusal or refusal
-        values = with_decimal_mark(values, self._options.mark)
+        if self._options.mark:
+            values = with_decimal_mark(values, self._options.mark)
         if self._spellings.may_be_in(record.text):
             self._spellings.check_row(values, cells)
         return Row(values, record.text, record.line, refusal)

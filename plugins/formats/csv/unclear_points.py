@@ -43,7 +43,7 @@ class UnclearPoints:
         return True
 
     def add(self, column: str, cell: str, row: int, line: int) -> None:
-        """Takes any cell. Raises DecodeError."""
+        """Takes a cell with a point or a comma. Raises DecodeError."""
         if _UNCLEAR.fullmatch(cell):
             self._column = self._column or column
             self._rows.append(row)

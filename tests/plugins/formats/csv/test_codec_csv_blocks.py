@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from esb_plugins.formats.csv import row_reader
 from esb_plugins.formats.csv.read_options import ReadOptions
-from esb_plugins.formats.csv.row_reader import Row, RowReader
+from esb_plugins.formats.csv.row_reader import RowReader
+from esb_plugins.formats.csv.rows import Row
 from esb_plugins.formats.csv.writer import WriteOptions, Writer
 from support.open_codecs import cut
 
@@ -19,6 +20,7 @@ ROWS = ["1,a,2", '2,"b,c",3', "3,Köln,4", "4,,5", '"5","""",6']
 ODD_LINES = [
     *("1.250,1.250,1.250", '"1,5","1,5","1,5"', "1,a,9.99", "Total,,9", "1,a,"),
     *("", " ", ",,", " , ,", '"","",""', "id,name,qty", "\ufeff1,a,2", "#1,a,2", "1,#,2", "1,a", "1,a,2,", "1,a,2,3"),
+    *('1,"a\nb\nc",2', '1,"a\n\n""\nc",2'),
     *('1,"a\nb",2', '1,"a,2', '1,a"b,2', '1,"a"b,2', '1, "a",2', '1,="007",2', "1,NULL,2", '1,"NULL",2', "1,a,x"),
     *("1,\0,2", "1,\udcff,2", "1,K\udcc3\udcb6ln,2", "1,\udc85,2", "1,a,2\\", "1,a\\,b,2", f"1,{'a' * 200},2"),
 ]

@@ -1,0 +1,56 @@
+"""The rows that the reader of CSV yields."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+from msgspec import Struct
+
+from esb import DecodeError
+
+
+class Row(Struct, frozen=True):
+    """One row: its values by column, its original text and its first line. See `Part.refusal`."""
+
+    values: dict[str, Any]
+    text: str
+    line: int
+    refusal: DecodeError | None = None
+
+
+class BadRow(Struct, frozen=True):
+    """An invalid row. The following rows can be read. It has `values` when only a cell's type is wrong."""
+
+    error: DecodeError
+    text: str
+    line: int
+    values: dict[str, Any] | None = None
+
+
+Rows = Iterable[Row | BadRow]
+
+
+class ValidRows(Struct, frozen=True):
+    """Rows without a fault or a refusal. They can be read once. A whole document needs only their `values`."""
+
+    values: Iterator[dict[str, Any]]
+    texts: Sequence[str]
+    lines: Sequence[int]
+
+    def __iter__(self) -> Iterator[Row]:
+        return map(Row, self.values, self.texts, self.lines)
+
+
+def values_of(blocks: Iterable[Rows]) -> list[dict[str, Any]]:
+    """The values of all rows. Raises the error of the first invalid one."""
+    values: list[dict[str, Any]] = []
+    for rows in blocks:
+        values += rows.values if isinstance(rows, ValidRows) else map(_checked_values, rows)
+    return values
+
+
+def _checked_values(row: Row | BadRow) -> dict[str, Any]:
+    if not isinstance(row, Row):
+        raise row.error
+    return row.values
