@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from esb.engine.ingress.ingress_context import IngressContext
 from esb.engine.planner_pool.questions import PlanRequest
+from esb.engine.routing.placement import TREE_BYTES_PER_BYTE
 from esb.engine.routing.plan_threads import rerun
 from esb.engine.routing.planner import Plan, Planner
 from esb.engine.store.records import NewBody
@@ -179,13 +180,13 @@ class PlanRunner:
         guard: Callable[..., Plan] = watchdog.guard if placement.affinity.is_bound else watchdog.guard_briefly
         slot = self._journal.enter_encoded(planning.journal_entry)
         token = AFFINITY.set(placement.affinity)
-        began = time.monotonic()
+        began = time.thread_time()
         try:
             return guard(self._owner, plan)
         finally:
             AFFINITY.reset(token)
             self._journal.leave(slot)
-            placement.note_cost(planning.body.size, time.monotonic() - began)
+            placement.note_cost(planning.body.size, time.thread_time() - began)
             if watchdog.was_slow:
                 placement.note_slow(planning.body.size)
 
@@ -193,6 +194,7 @@ class PlanRunner:
         """Calls `plan` in a thread when one is free, within the time limit and with an entry in the journal."""
         placement = planning.planner.placement
         async with placement.take_thread(planning.body.size):
+            self._pool.processes.make_room(planning.body.size * TREE_BYTES_PER_BYTE)
             slot = self._journal.enter_encoded(planning.journal_entry)
             try:
                 with threads_of(placement.thread_owner):

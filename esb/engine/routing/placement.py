@@ -46,9 +46,12 @@ COSTLY_S: Final = 0.0005
 MAX_POOLED_BYTES: Final = 1_000_000
 """The tree of a larger body would take too much memory in each process."""
 
+TREE_BYTES_PER_BYTE: Final = 30
+"""About so much memory the bus needs to plan a body. The pool gives way if that is not free."""
+
 LASTING_PLANS: Final = 64
 LASTING_SHARE: Final = 0.2
-"""A load lasts when so many costly plans in a row have taken this share of the time."""
+"""A load lasts when at least so many costly plans in a row have taken this share of the time."""
 
 ALONE_IN_A_ROW: Final = 8
 """After so many costly messages that have met no other one, the pool would only make their sender wait longer."""
@@ -208,7 +211,9 @@ class PoolDemand:
         if is_after_pause or not self.is_crowded:
             self._count_anew(now, is_lasting=False)
         elif self._plans >= LASTING_PLANS:
-            self._count_anew(now, is_lasting=self._cost_s >= LASTING_SHARE * (now - self._counted_since))
+            is_heavy = self._cost_s >= LASTING_SHARE * (now - self._counted_since)
+            if is_heavy or self._plans >= 4 * LASTING_PLANS:
+                self._count_anew(now, is_lasting=is_heavy)
         self._plans += count
         self._cost_s += cost_s
 
