@@ -22,15 +22,24 @@ class CodeCheck:
         self._checked_modules = 0
 
     def has_other_code(self) -> bool:
-        """Reads the disk only after an import. Installers can keep the modification time of a file, but not `ctime`."""
+        """Reads the disk only after an import."""
         if len(sys.modules) == self._checked_modules:
             return False
         self._checked_modules = len(sys.modules)
         try:
-            changed_ns = max(file.stat().st_ctime_ns for file in _list_installed_files())
+            changed_ns = max(map(_read_change_time, _list_installed_files()))
             return changed_ns > self._imported_ns or _OWN_FILE.stat().st_ino != self._inode
         except OSError:
             return True
+
+
+def _read_change_time(file: Path) -> int:
+    """Installers can keep the `mtime` of a file, but not its `ctime`. That also moves when another environment gets a
+    hard link to the file, as with uv. So a shared file has changed only if it was written, or its folder has too."""
+    status = file.stat()
+    if status.st_nlink == 1:
+        return status.st_ctime_ns
+    return min(status.st_ctime_ns, max(status.st_mtime_ns, file.parent.stat().st_ctime_ns))
 
 
 def _list_installed_files() -> list[Path]:

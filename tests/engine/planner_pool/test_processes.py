@@ -7,6 +7,7 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -154,6 +155,19 @@ async def test_a_library_that_was_upgraded_under_the_bus_gives_no_answer(pool, t
     with pytest.raises(NoAnswer):
         await pool.ask("a", partial(import_from, library))
     await until(lambda: "restart the bus" in caplog.text)
+
+
+async def test_a_hard_link_from_another_environment_is_no_upgrade_but_one_into_ours_is(pool, monkeypatch, tmp_path):
+    library = tmp_path / "site-packages" / "shared.py"
+    library.parent.mkdir()
+    library.touch()
+    monkeypatch.setattr(process, "CODE_VERSION", (time.time_ns(), process.CODE_VERSION[1]))
+    await start(pool)
+    os.link(library, tmp_path / "other.py")
+    await pool.ask("a", partial(import_from, library))
+    os.link(library, library.with_stem("upgraded"))
+    with pytest.raises(NoAnswer):
+        await pool.ask("a", partial(import_from, library.with_stem("upgraded")))
 
 
 @pytest.mark.parametrize("version", [(0, process.CODE_VERSION[1]), (process.CODE_VERSION[0], 0)])
