@@ -105,7 +105,8 @@ class PlanRunner:
         """Offers messages to the pool. The block begins when all earlier messages of the route are back from it."""
         demand = self._pool.demand
         if candidates:
-            demand.enter(len(candidates), sum(one.planner.placement.cost_of(one.body.size) for one in candidates))
+            cost_s = sum(one.planner.placement.cost_of(one.body.size) for one in candidates)
+            demand.enter(len(candidates), cost_s, time.monotonic())
         try:
             await self._context.watchdog.wait_for(self._order.keep(self._ask_pool(candidates)))
             yield

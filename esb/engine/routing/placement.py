@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import logging
 import math
-import time
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Final
@@ -201,11 +200,10 @@ class PoolDemand:
         """Whether messages wait for each other, so that a second core would help."""
         return self._alone_in_a_row < ALONE_IN_A_ROW
 
-    def enter(self, count: int, cost_s: float) -> None:
+    def enter(self, count: int, cost_s: float, now: float) -> None:
         """Counts costly messages until `leave`. `cost_s` is the usual time of all their plans."""
         self._under_way += count
         self._alone_in_a_row = 0 if self._under_way > 1 else self._alone_in_a_row + 1
-        now = time.monotonic()
         is_after_pause = now - self._last_at > 1.0 + cost_s / LASTING_SHARE
         self._last_at = now
         if is_after_pause or not self.is_crowded:

@@ -1,0 +1,101 @@
+"""The pool gets only costly plans of routes that only compute, and only while messages wait for each other."""
+
+import asyncio
+
+import pytest
+
+from esb.engine.routing.placement import (
+    ALONE_IN_A_ROW,
+    COSTLY_S,
+    LASTING_PLANS,
+    MAX_POOLED_BYTES,
+    MAX_RETURNED,
+    POOLED_CODECS,
+    POOLED_STEPS,
+    REST_PLANS,
+    Placement,
+    PoolDemand,
+)
+from esb.plugin.registry import load_shipped_plugins
+from esb.testing.harness import open_harness
+
+CONFIG = """
+esb = 2
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[route.plain]
+from = [{ memory = "plain" }, { route = true }]
+do = [{ read = "json" }, { write = "xml", root = "Order" }]
+to = ["erp"]
+[route.logs]
+from = { memory = "logs" }
+do = [{ read = "json" }, { log = "{body.id}" }]
+to = ["erp"]
+[route.hands-over]
+from = { memory = "hands-over" }
+do = [{ read = "json" }]
+to = ["route:plain"]
+[route.splits]
+from = { memory = "splits" }
+do = [{ read = "json" }, { split = "body.lines" }]
+to = ["erp"]
+"""
+
+
+def note_plans(route: Placement, count: int, size: int, used_s: float) -> None:
+    for _ in range(count):
+        route.note_cost(size, used_s)
+
+
+def test_the_listed_steps_and_codecs_are_shipped_and_neither_block_nor_keep_messages() -> None:
+    components = load_shipped_plugins().components
+    listed = [components["step", name] for name in POOLED_STEPS] + [components["codec", name] for name in POOLED_CODECS]
+    assert [component.name for component in listed if component.blocking or component.stateful] == []
+
+
+async def test_only_a_route_that_computes_up_to_its_targets_fits_the_pool() -> None:
+    async with open_harness(CONFIG) as bus:
+        assert [name for name, planner in bus.bus.planners.all().items() if planner.placement.fits_pool] == ["plain"]
+
+
+async def test_bodies_go_to_the_pool_by_the_usual_cost_of_their_size_unless_it_returns_most() -> None:
+    async with open_harness(CONFIG) as bus:
+        route = bus.bus.planners.current("plain").placement
+    note_plans(route, 30, size=100, used_s=COSTLY_S / 5)
+    note_plans(route, 1, size=100, used_s=1.0)
+    note_plans(route, 30, size=20_000, used_s=COSTLY_S * 4)
+    note_plans(route, 30, size=MAX_POOLED_BYTES + 1, used_s=1.0)
+    assert [route.is_worth_pool(size) for size in (100, 20_000, MAX_POOLED_BYTES + 1)] == [False, True, False]
+    for _ in range(MAX_RETURNED):
+        route.note_returned()
+    assert not route.is_worth_pool(20_000)
+    note_plans(route, REST_PLANS, size=20_000, used_s=COSTLY_S * 4)
+    assert route.is_worth_pool(20_000)
+
+
+@pytest.mark.parametrize(
+    ("together", "count", "pause_s", "is_lasting"),
+    [(4, 100, 0.01, True), (1, 1000, 0.002, False), (4, 1000, 0.5, False), (4, LASTING_PLANS // 8, 0.01, False)],
+    ids=["a load", "one caller", "a quiet bus", "a burst"],
+)
+def test_only_a_lasting_load_of_several_senders_starts_processes(together, count, pause_s, is_lasting) -> None:
+    demand = PoolDemand()
+    verdicts = []
+    for number in range(count):
+        demand.enter(together, cost_s=together * 0.002, now=100 + number * pause_s)
+        demand.leave(together)
+        verdicts.append(demand.is_lasting)
+    assert any(verdicts) == is_lasting
+
+
+async def test_callers_that_wait_for_each_other_are_told_from_one_that_waits_for_each_answer(monkeypatch) -> None:
+    async with open_harness(CONFIG) as bus:
+        pool = bus.bus.planners.pool
+        monkeypatch.setattr(pool, "is_candidate", lambda planner, size: True)
+        await asyncio.gather(bus.send("plain", '{"id":1}'), bus.send("plain", '{"id":2}'))
+        assert pool.demand.is_crowded
+        for _ in range(ALONE_IN_A_ROW):
+            await bus.send("plain", '{"id":3}')
+        assert not pool.demand.is_crowded
