@@ -28,7 +28,9 @@ class ChildProcess:
         arguments: Sequence[str],
         streams: tuple[int, int, int | None],
         environment: Mapping[str, str],
+        *,
         folder: str | None = None,
+        has_own_session: bool = False,
     ) -> None:
         stdin, stdout, stderr = streams
         lifeline, self._lifeline = Pipe(duplex=False)
@@ -41,7 +43,7 @@ class ChildProcess:
                 stderr=stderr,
                 env={**environment, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
                 cwd=folder,
-                process_group=0,  # Ctrl-C is for the bus, which then finishes its messages
+                start_new_session=has_own_session,
             )
             self.pid = self._process.pid
             _kill_on_close(lifeline.fileno(), self.pid)

@@ -121,6 +121,7 @@ class SaxonProcess:
                 streams=(reads.fileno(), writes.fileno(), None),
                 environment=environment,
                 folder="/",  # Saxon ends when its working folder is deleted
+                has_own_session=True,  # Ctrl-C is for the bus, which then finishes its messages
             )
 
     def _ask(self, request: dict[str, Any], limit_s: float) -> Reply:

@@ -72,7 +72,7 @@ def _forbid_core_dumps() -> None:
 
 
 def main() -> None:
-    for number in (signal.SIGINT, signal.SIGTERM):
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)  # the bus ends this process when it has finished its messages
     with suppress(OSError):
         Path("/proc/self/oom_score_adj").write_bytes(b"1000")  # without memory, the kernel ends this process first

@@ -61,7 +61,7 @@ async def test_each_question_gets_its_own_answer_also_behind_failed_and_cancelle
     assert answers[4:] == [large, "first"]
 
 
-async def test_a_process_survives_a_reload_and_ends_when_it_is_idle(pool, monkeypatch):
+async def test_a_process_survives_a_reload_and_is_gone_while_the_bus_is_idle(pool, monkeypatch):
     pid = await start(pool)
     pool.drop_setup("a")
     with pytest.raises(NoAnswer):
@@ -72,6 +72,9 @@ async def test_a_process_survives_a_reload_and_ends_when_it_is_idle(pool, monkey
     monkeypatch.setattr(processes, "IDLE_S", 0)
     await until(lambda: not is_alive(pid))
     assert not pool.failure
+    monkeypatch.setattr(processes, "IDLE_S", 60)
+    await pool.wait_until_ready("b")
+    assert await pool.ask("b", None) != pid
 
 
 async def test_the_processes_share_the_work_and_follow_a_new_size(pool, machine):
@@ -159,7 +162,7 @@ async def test_a_library_that_was_upgraded_under_the_bus_gives_no_answer(pool, t
 
 async def test_a_hard_link_from_another_environment_is_no_upgrade_but_one_into_ours_is(pool, monkeypatch, tmp_path):
     library = tmp_path / "site-packages" / "shared.py"
-    library.parent.mkdir()
+    library.with_name("__pycache__").mkdir(parents=True)
     library.touch()
     monkeypatch.setattr(process, "CODE_VERSION", (time.time_ns(), process.CODE_VERSION[1]))
     await start(pool)
@@ -184,9 +187,9 @@ async def test_a_process_takes_no_socket_signal_or_memory_from_the_bus_and_leave
         pid = await start(pool)
         files = [file.readlink() for file in Path(f"/proc/{pid}/fd").iterdir()]
         assert Path(f"/proc/self/fd/{listener.fileno()}").readlink() not in files
-    os.kill(pid, signal.SIGTERM)
-    os.kill(pid, signal.SIGINT)
-    assert await pool.ask("a", os.getpgrp) == pid
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        os.kill(pid, number)
+    assert await pool.ask("a", os.getpgrp) == os.getpgrp()
     assert resource.prlimit(pid, resource.RLIMIT_CORE) == (0, 0)
     assert int(Path(f"/proc/{pid}/coredump_filter").read_text(), 16) == 0
     assert int(Path(f"/proc/{pid}/oom_score_adj").read_text()) == 1000
