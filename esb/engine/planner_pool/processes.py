@@ -76,7 +76,9 @@ class ProcessPool:
     @property
     def size(self) -> int:
         """The number of processes under load, if they fit."""
-        wanted = self._forced_size or self._wanted_size()
+        wanted = self._wanted_size()
+        if self.is_forced:
+            return wanted or self._forced_size
         if wanted is not None:
             return wanted
         if self._cores is None:
