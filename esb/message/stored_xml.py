@@ -20,9 +20,8 @@ class StoredTree(XmlDocument, kw_only=True, eq=False):
     def of(cls, tree: Any, losses: Losses = ()) -> StoredTree:
         return cls(raw=b"", tree=tree, parse=bytes, losses=losses)
 
-    @property
-    def uris(self) -> set[str]:
-        return {loss.uri for loss in self.losses if loss.kind == "element namespaces"}
+    def has_namespace(self, uri: str) -> bool:
+        return any(loss.uri == uri for loss in self.losses if loss.kind == "element namespaces")
 
     def can_lose(self, copied: Collection[str]) -> bool:
         return True

@@ -19,6 +19,7 @@ from esb.message.xml_losses import (
 )
 
 _ROOT_WITH_NAMESPACE: Final = re.compile(rb'(?:<\?xml [^>]*+>\s*+)?<[\w.-]++ xmlns="[^"]')
+_PLAIN_URI: Final = re.compile(r"[\w:/.#-]+", re.ASCII)
 _PREFIXED_ATTRIBUTE: Final = re.compile(rb":([^\s<>=:]++)\s*+=")
 
 
@@ -44,6 +45,8 @@ class XmlDocument(Struct, kw_only=True, eq=False):
     _index: _NameIndex | None = None
     _declarations: int | None = None
     _prefixed: set[bytes] | None = None
+    _has_namespace: dict[str, bool] = {}
+    _has_ascii_names: bool | None = None
 
     def note(self) -> None:
         """Adds the document to the message that is being planned."""
@@ -67,16 +70,28 @@ class XmlDocument(Struct, kw_only=True, eq=False):
             self._markup = Markup(self.parse(document.raw) for document in (self, *self.alike))
         return self._markup
 
-    @property
-    def uris(self) -> set[str]:
-        """The namespaces of all elements."""
-        return self.markup.uris
+    def has_namespace(self, uri: str) -> bool:
+        """Whether an element has this namespace. The answer is cached, since each part of a split asks."""
+        if uri not in self._has_namespace:
+            self._has_namespace[uri] = self._may_spell(uri) and uri in self.markup.uris
+        return self._has_namespace[uri]
+
+    def _may_spell(self, uri: str) -> bool:
+        if not self._is_searchable() or not _PLAIN_URI.fullmatch(uri):
+            return True
+        return uri.encode() in self.raw or b"&#" in self.raw or b"<xml:" in self.raw
+
+    def _is_searchable(self) -> bool:
+        """Whether `raw` has all names in ASCII, unlike UTF-16 or a document with declared defaults."""
+        if self._has_ascii_names is None:
+            self._has_ascii_names = b"xmlns" in self.raw and b"<!DOCTYPE" not in self.raw
+        return self._has_ascii_names and not self.alike
 
     def find_losses(self, result: Markup, copied: Collection[str], inherited: Collection[str]) -> Iterator[Loss]:
         """The losses of the names that a `result` has copied from this document, apart from those in `lossy`."""
         if "attribute namespaces" not in self.lossy and self._may_have_prefix(copied):
             yield from find_lost_attribute_namespaces(self.markup, result, copied)
-        if "element namespaces" not in self.lossy:
+        if "element namespaces" not in self.lossy and not result.uris.isdisjoint(inherited):
             yield from find_lost_element_namespaces(self.markup, result, copied, inherited)
         if "order" not in self.lossy:
             yield from find_lost_orders(self.markup, result, copied)
@@ -88,11 +103,9 @@ class XmlDocument(Struct, kw_only=True, eq=False):
 
     def _may_have_prefix(self, names: Collection[str]) -> bool:
         """Whether an attribute of these names may have a prefix. A search in the bytes spares the parser."""
-        if self.alike or not all(map(str.isascii, names)):
+        if not self._is_searchable() or not all(map(str.isascii, names)):
             return True
         if self._prefixed is None:
-            if b"xmlns" not in self.raw or b"<!DOCTYPE" in self.raw:  # such as UTF-16, or declared defaults
-                return True
             self._prefixed = set(_PREFIXED_ATTRIBUTE.findall(self.raw))
         return any(name.removeprefix("@").encode() in self._prefixed for name in names)
 

@@ -16,8 +16,9 @@ def draw_document(dice: Random) -> XmlDocument:
     prefixes = ("", "", "", "p:", "xml:")
     spaces = ("", " ", "\r\n\t")
     attributes = " ".join(f"{dice.choice(prefixes)}{name}{dice.choice(spaces)}='1'" for name in NAMES)
+    uri = dice.choice(("urn:p", "urn:&#112;", "urn:p&amp;q", "urn:other"))
     encoding = dice.choice(("utf-8", "utf-8", "iso-8859-1", "utf-16"))
-    text = f'<?xml version="1.0" encoding="{encoding}"?><p:Qty xmlns:p="urn:p" {attributes}>2</p:Qty>'
+    text = f'<?xml version="1.0" encoding="{encoding}"?><p:Qty xmlns:p="{uri}" {attributes}>2</p:Qty>'
     return XmlDocument(raw=text.encode(encoding), tree=None, parse=etree.fromstring)
 
 
@@ -36,3 +37,10 @@ def test_a_copy_is_spared_the_parser_only_if_it_loses_nothing() -> None:
         assert source.can_lose(copied) or not losses
         spared += not source.can_lose(copied)
     assert spared > 10
+
+
+def test_a_namespace_is_found_in_any_spelling() -> None:
+    dice = Random(2)
+    for _ in range(100):
+        source = draw_document(dice)
+        assert set(filter(source.has_namespace, ("urn:p", "urn:p&q", "urn:other", "urn:"))) == source.markup.uris

@@ -133,7 +133,7 @@ def _tree_of(message: Message) -> Any:
 
 def _list_losses(copies: Sequence[_Copy], result: Markup, sources: Sequence[XmlDocument]) -> Iterator[Loss]:
     """The losses that are not meant."""
-    inherited = {""}.union(*(source.uris for source in sources))
+    inherited = {uri for uri in result.uris if not uri or any(source.has_namespace(uri) for source in sources)}
     for source, names, meant in copies:
         yield from (loss for loss in source.find_losses(result, names, inherited) if loss.kind not in meant)
 
