@@ -49,6 +49,12 @@ class Planning(Struct, eq=False):
     adopt: Callable[[], Plan | None] | None = None
     """Adopts the answer of the pool, if that was asked."""
 
+    def take_pooled(self) -> Plan | None:
+        """Adopts the plan of the pool, if there is one that counts. That is tried only once."""
+        adopt = self.adopt
+        self.adopt = None
+        return None if adopt is None else adopt()
+
     def to_request(self) -> PlanRequest:
         return PlanRequest(self.message, self.body, self.may_refuse, self.incoming.once)
 
@@ -126,8 +132,9 @@ class PlanRunner:
                 planning.adopt = partial(pooled.adopt, planner, planning.body, answer)
 
     async def _adopt_or_plan(self, planning: Planning) -> Plan:
-        adopted = None if planning.adopt is None else planning.adopt()
-        return adopted or await self._plan_in_bus(planning)
+        if planning.planner.placement.has_line_for_threads(planning.body.size):
+            return await self._plan_in_bus(planning)  # `_run_in_thread` adopts the plan when its turn has come
+        return planning.take_pooled() or await self._plan_in_bus(planning)
 
     # On the event loop and in threads
 
@@ -195,6 +202,9 @@ class PlanRunner:
         """Calls `plan` in a thread when one is free, within the time limit and with an entry in the journal."""
         placement = planning.planner.placement
         async with placement.take_thread(planning.body.size):
+            pooled = planning.take_pooled()
+            if pooled is not None:
+                return pooled
             self._pool.processes.make_room(planning.body.size * TREE_BYTES_PER_BYTE)
             slot = self._journal.enter_encoded(planning.journal_entry)
             try:

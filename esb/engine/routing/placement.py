@@ -106,10 +106,17 @@ class Placement:
         """Waits until a body of this size may be planned in a thread."""
         if self.blocks:
             return nullcontext()
-        threads = self._large_threads if self.needs_thread(size) else self._small_threads
+        threads = self._threads_for(size)
         if self.gains_from_threads:
             return threads.take(head_start_s=0.0)
         return threads.take(head_start_s=HEAD_START_S + size * HEAD_START_S_PER_BYTE)
+
+    def has_line_for_threads(self, size: int) -> bool:
+        """Whether a body of this size would wait behind others. With a plan of the pool it must not pass them."""
+        return self._threads_for(size).is_busy and (self.needs_thread(size) or not self.begins_on_loop(size))
+
+    def _threads_for(self, size: int) -> StaggeredThreads:
+        return self._large_threads if self.needs_thread(size) else self._small_threads
 
     @property
     def thread_owner(self) -> str:

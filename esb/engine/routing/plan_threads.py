@@ -55,7 +55,13 @@ class StaggeredThreads:
         self._latest_ended = asyncio.Event()
         self._latest_ended.set()
         self._unfinished = 0
+        self._in_group = 0
         self._group_end = asyncio.Event()
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether any work waits, runs, or has not gone on yet."""
+        return bool(self._unfinished or self._in_group)
 
     @asynccontextmanager
     async def take(self, head_start_s: float) -> AsyncIterator[None]:
@@ -80,7 +86,11 @@ class StaggeredThreads:
             self._group_end = asyncio.Event()
         has_backlog = self._unfinished > self._limit
         asyncio.get_running_loop().call_later(GROUP_S if has_backlog else 0, self._group_end.set)
-        await self._group_end.wait()
+        self._in_group += 1
+        try:
+            await self._group_end.wait()
+        finally:
+            self._in_group -= 1
 
     async def _wait_for_latest(self, head_start_s: float) -> None:
         left_s = self._latest_started_at + head_start_s - time.monotonic()

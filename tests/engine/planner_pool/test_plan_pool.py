@@ -145,3 +145,23 @@ async def test_edited_files_take_effect_at_the_reload_and_not_when_a_process_sta
         assert bus.bus.planners.pool.adopted == 2
     assert b"piece" in before.message.deliveries[0].body.data
     assert b"crate" in after.message.deliveries[0].body.data
+
+
+@pytest.mark.parametrize("thread_bytes", [100_000, 0], ids=["on the loop", "in threads"])
+async def test_no_caller_passes_a_message_that_the_bus_plans_again(tmp_path, monkeypatch, thread_bytes) -> None:
+    monkeypatch.setenv(FORCE_VARIABLE, "2")
+    monkeypatch.setattr("esb.engine.routing.placement.THREAD_DECODE_BYTES", thread_bytes)
+    monkeypatch.setattr("esb.engine.routing.placement.HEAD_START_S", 60.0)
+    monkeypatch.setattr("esb.plugin.loop_budget.LoopBudget.watch", lambda budget, thread: None)
+    monkeypatch.setattr("esb.plugin.watchdog.STALL_S", 60.0)
+    planned = []
+    async with open_bus(tmp_path, CONFIG.replace("remark = ", "# ")) as bus:
+        preparer = bus.bus.inbound.acceptor_for_worker("mapped", "mapped").preparer
+
+        async def call(number: int) -> None:
+            await preparer.prepare(order(number), 1.0)
+            planned.append(number)
+
+        await asyncio.gather(*map(call, range(100)))
+        assert bus.bus.planners.pool.adopted == 98
+    assert planned == list(range(100))
