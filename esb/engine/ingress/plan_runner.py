@@ -42,6 +42,8 @@ class Planning(Struct, eq=False):
     planner: Planner
     may_refuse: bool
     """An invalid message may be left with its sender."""
+    admitted: tuple[Planner, Incoming]
+    """The running planner and the unchanged message, as they were at the admission."""
     result: Plan | BaseException | None = None
     """The result of stepwise planning; GivenUp if a step took too long for the event loop."""
     used_s: float = 0.0
@@ -60,9 +62,10 @@ class Planning(Struct, eq=False):
 
 
 class PlanRunner:
-    """Runs the plans of one source of a route."""
+    """Runs the plans of one source of a route. `renew` gives a message that has waited the running configuration."""
 
-    def __init__(self, route: str, context: IngressContext) -> None:
+    def __init__(self, route: str, context: IngressContext, renew: Callable[[Planning], None]) -> None:
+        self._renew = renew
         self._owner = f"route {route}"
         self._context = context
         self._journal = context.store.inflight
@@ -71,15 +74,14 @@ class PlanRunner:
 
     async def plan(self, planning: Planning) -> Plan:
         """Plans a message. Raises the errors of `Planner.plan`."""
-        candidates = [planning] if self._is_candidate(planning) else []
-        if not candidates and not self._order.under_way:
+        if not (self._order.under_way or self._pool.is_candidate(planning.planner, planning.body.size)):
             return await self._plan_in_bus(planning)
-        async with self._offering(candidates):
+        async with self._offering([planning]):
             return await self._adopt_or_plan(planning)
 
     async def plan_all(self, plannings: Sequence[Planning]) -> None:
         """Plans small messages, and sets the `result` of each up to the first one that is not ready."""
-        async with self._offering(list(filter(self._is_candidate, plannings))):
+        async with self._offering(plannings):
             if not any(planning.adopt for planning in plannings):
                 on_loop = [one for one in plannings if one.planner.placement.begins_on_loop(one.body.size)]
                 await self._plan_stepwise(on_loop)
@@ -103,20 +105,23 @@ class PlanRunner:
 
     # In the pool
 
-    def _is_candidate(self, planning: Planning) -> bool:
-        return self._pool.is_candidate(planning.planner, planning.body.size) and self._context.mark is None
-
     @asynccontextmanager
-    async def _offering(self, candidates: Sequence[Planning]) -> AsyncIterator[None]:
+    async def _offering(self, plannings: Sequence[Planning]) -> AsyncIterator[None]:
         """Offers messages to the pool. The block begins when all earlier messages of the route are back from it."""
         demand = self._pool.demand
+        candidates = [one for one in plannings if self._pool.is_candidate(one.planner, one.body.size)]
         if candidates:
             cost_s = sum(one.planner.placement.cost_of(one.body.size) for one in candidates)
             demand.enter(len(candidates), cost_s, time.monotonic())
         try:
-            await self._context.watchdog.wait_for(self._order.keep(self._ask_pool(candidates)))
+            if candidates or self._order.under_way:
+                await self._context.watchdog.wait_for(self._order.keep(self._ask_pool(candidates)))
+                for planning in plannings:
+                    self._renew(planning)
             yield
         finally:
+            if any(planning.adopt for planning in candidates):
+                self._pool.reopen()
             # A plan on the event loop ends before the next begins. Messages of the same turn have waited for it.
             asyncio.get_running_loop().call_soon(demand.leave, len(candidates))
 
@@ -124,9 +129,11 @@ class PlanRunner:
         """Sets `adopt` of the messages that the pool takes. Of their planners only the running one can be ready."""
         for planner in {planning.planner for planning in candidates}:
             pooled = self._pool.find_ready(planner)
-            if pooled is None:
+            if pooled is None or self._context.mark is not None:
                 continue
             taken = [planning for planning in candidates if planning.planner is planner]
+            for planning in taken:
+                planning.adopt = lambda: None  # the answer is outstanding
             answers = await pooled.ask([planning.to_request() for planning in taken])
             for planning, answer in zip(taken, answers, strict=True):
                 planning.adopt = partial(pooled.adopt, planner, planning.body, answer)

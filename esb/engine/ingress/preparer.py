@@ -64,7 +64,7 @@ class Preparer:
         self, route: str, name: str, find_planner: FindPlanner, context: IngressContext, waits_for_reply: bool
     ) -> None:
         self._route = route
-        self._runner = PlanRunner(route, context)
+        self._runner = PlanRunner(route, context, self._renew)
         self._name = name
         self._find_planner = find_planner
         self._last_planner = find_planner(route)
@@ -278,6 +278,7 @@ class Preparer:
         """
         if incoming.problem is not None:
             raise Invalid(incoming.problem.message, code=incoming.problem.code)
+        admitted = (planner, incoming)
         context = self._context
         journal = self._store.inflight
         message = self._build_message(incoming, data, now)
@@ -309,7 +310,25 @@ class Preparer:
             journal_entry=entry,
             planner=planner,
             may_refuse=context.may_reject(incoming),
+            admitted=admitted,
         )
+
+    def _renew(self, planning: Planning) -> None:
+        """Begins again with a message that has waited for the pool during a reload, as if it had come after that.
+
+        The counts and notices of the former configuration are closed.
+        """
+        former, incoming = planning.admitted
+        planner = self._current_planner()
+        data = planning.message.raw
+        is_unread = len(data) != planning.body.size
+        if planner is former or is_unread:
+            return
+        again = self._begin(planner, incoming, planning.body, data=data, now=planning.message.accepted_at)
+        planning.incoming = again.incoming
+        planning.message = again.message
+        planning.planner = again.planner
+        planning.adopt = None
 
     def _to_result(self, planning: Planning | Exception) -> Prepared:
         """Returns the acceptance or the error of a message whose planning has ended."""

@@ -38,16 +38,17 @@ class PooledConfig:
 
     def __init__(self, planners: Mapping[str, Planner], services: BusServices, pool: PlanPool) -> None:
         self.planners = planners
-        self._services = services
+        self.services = services
         self._pool = pool
         self._processes = pool.processes
         self._key = ""
+        self._is_closed = False
         self._tallies: dict[str, Mapping[str, Tally[Any]]] = {}
         """By the name of each route that the processes open."""
 
     @cached_property
     def _config(self) -> Config:
-        return without_code_of_others(self._services.config, self._services.registry)
+        return without_code_of_others(self.services.config, self.services.registry)
 
     def start(self, route: str) -> None:
         """Gets processes ready for a route, in the background."""
@@ -62,16 +63,16 @@ class PooledConfig:
         return [name for name in fitting if name in self._config.routes]
 
     def _add_routes(self, routes: Sequence[str]) -> None:
-        self.close()
-        self._tallies |= {route: find_tallies(self.planners[route], self._services) for route in routes}
+        self._processes.drop_setup(self._key)
+        self._tallies |= {route: find_tallies(self.planners[route], self.services) for route in routes}
         self._key = f"planners {next(_setup_numbers)}"
-        encode = partial(encode_copy, self._config, self._services.registry, list(self._tallies))
+        encode = partial(encode_copy, self._config, self.services.registry, list(self._tallies))
         self._processes.add_setup(self._key, PROGRAM, encode)
 
     def close(self) -> None:
-        """Lets the processes forget this configuration. They still answer the questions that they have."""
-        if self._key:
-            self._processes.drop_setup(self._key)
+        """Lets the processes forget this configuration. Their outstanding answers do not count."""
+        self._is_closed = True
+        self._processes.drop_setup(self._key)
 
     def is_ready(self, route: str) -> bool:
         """Whether a process can plan for the route now."""
@@ -89,7 +90,7 @@ class PooledConfig:
         return [answer for answers in answered for answer in answers]
 
     async def _ask_one_process(self, requests: Sequence[PlanRequest]) -> Sequence[PooledPlan | Returned]:
-        question = Question(requests, self._services.secrets.known_values())
+        question = Question(requests, self.services.secrets.known_values())
         try:
             answers: Sequence[PooledPlan | Returned] = await self._processes.ask(self._key, question)
         except NoAnswer:
@@ -114,7 +115,7 @@ class PooledConfig:
 
     def _is_valid(self, answer: PooledPlan, tallies: Mapping[str, Tally[Any]]) -> bool:
         """Whether the bus would make the same plan in its present state."""
-        if answer.hidden_secrets != self._services.secrets.known_values():
+        if self._is_closed or answer.hidden_secrets != self.services.secrets.known_values():
             return False
         return all(name in tallies and tallies[name].can_add(counts) for name, counts in answer.counts.items())
 
@@ -144,6 +145,13 @@ class PlanPool:
             self._running.close()
         self._running = PooledConfig(planners, services, self)
 
+    def reopen(self) -> None:
+        """Lets the processes begin anew, after the bus has left an answer unused.
+
+        That message may have used up a warning that a process gives only once."""
+        if self._running is not None:
+            self.activate(self._running.planners, self._running.services)
+
     def is_candidate(self, planner: Planner, size: int) -> bool:
         """Whether a body of this size would go to the pool under load."""
         if self.processes.is_forced:
@@ -157,7 +165,8 @@ class PlanPool:
         is_forced = self.processes.is_forced
         if running is None or running.planners.get(route) is not planner or planner.listener is not None:
             return None
-        if is_forced or self.demand.is_lasting:
+        if not (is_forced or self.demand.is_crowded):
+            return None
+        if is_forced or self.demand.is_lasting or self.processes.pids:
             running.start(route)
-        is_wanted = is_forced or self.demand.is_crowded
-        return running if is_wanted and running.is_ready(route) else None
+        return running if running.is_ready(route) else None

@@ -48,9 +48,9 @@ MAX_POOLED_BYTES: Final = 1_000_000
 TREE_BYTES_PER_BYTE: Final = 30
 """About so much memory the bus needs to plan a body. The pool gives way if that is not free."""
 
-LASTING_PLANS: Final = 64
-LASTING_SHARE: Final = 0.2
-"""A load lasts when at least so many costly plans in a row have taken this share of the time."""
+LASTING_S: Final = 1.0
+QUIET_SHARE: Final = 0.05
+"""A load lasts when costly plans have taken so many seconds more than this share of the time."""
 
 ALONE_IN_A_ROW: Final = 8
 """After so many costly messages that have met no other one, the pool would only make their sender wait longer."""
@@ -193,13 +193,9 @@ class PoolDemand:
     """Decides whether the costly messages of a whole bus call for the pool."""
 
     def __init__(self) -> None:
-        self.is_lasting = False
-        """The load is worth the start of processes."""
         self._under_way = 0
         self._alone_in_a_row = ALONE_IN_A_ROW
-        self._plans = 0
-        self._cost_s = 0.0
-        self._counted_since = 0.0
+        self._load_s = 0.0
         self._last_at = 0.0
 
     @property
@@ -207,29 +203,22 @@ class PoolDemand:
         """Whether messages wait for each other, so that a second core would help."""
         return self._alone_in_a_row < ALONE_IN_A_ROW
 
+    @property
+    def is_lasting(self) -> bool:
+        """Whether the load is worth the start of processes."""
+        return self._load_s >= LASTING_S
+
     def enter(self, count: int, cost_s: float, now: float) -> None:
         """Counts costly messages until `leave`. `cost_s` is the usual time of all their plans."""
         self._under_way += count
         self._alone_in_a_row = 0 if self._under_way > 1 else self._alone_in_a_row + 1
-        is_after_pause = now - self._last_at > 1.0 + cost_s / LASTING_SHARE
+        self._load_s = max(self._load_s - QUIET_SHARE * (now - self._last_at), 0.0)
         self._last_at = now
-        if is_after_pause or not self.is_crowded:
-            self._count_anew(now, is_lasting=False)
-        elif self._plans >= LASTING_PLANS:
-            is_heavy = self._cost_s >= LASTING_SHARE * (now - self._counted_since)
-            if is_heavy or self._plans >= 4 * LASTING_PLANS:
-                self._count_anew(now, is_lasting=is_heavy)
-        self._plans += count
-        self._cost_s += cost_s
+        if self.is_crowded:
+            self._load_s = min(self._load_s + cost_s, 2 * LASTING_S)
 
     def leave(self, count: int) -> None:
         self._under_way -= count
-
-    def _count_anew(self, now: float, *, is_lasting: bool) -> None:
-        self.is_lasting = is_lasting
-        self._plans = 0
-        self._cost_s = 0.0
-        self._counted_since = now
 
 
 def follow_handovers(placements: Mapping[str, Placement], handovers: RouteGraph) -> None:

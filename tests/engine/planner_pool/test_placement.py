@@ -7,7 +7,6 @@ import pytest
 from esb.engine.routing.placement import (
     ALONE_IN_A_ROW,
     COSTLY_S,
-    LASTING_PLANS,
     MAX_POOLED_BYTES,
     MAX_RETURNED,
     POOLED_CODECS,
@@ -77,8 +76,8 @@ async def test_bodies_go_to_the_pool_by_the_usual_cost_of_their_size_unless_it_r
 
 @pytest.mark.parametrize(
     ("together", "count", "pause_s", "is_lasting"),
-    [(4, 100, 0.01, True), (1, 1000, 0.002, False), (4, 1000, 0.5, False), (4, LASTING_PLANS // 8, 0.01, False)],
-    ids=["a load", "one caller", "a quiet bus", "a burst"],
+    [(4, 200, 0.01, True), (1, 1000, 0.002, False), (4, 1000, 0.5, False), (150, 100, 60.0, False)],
+    ids=["a load", "one caller", "a quiet bus", "a batch each minute"],
 )
 def test_only_a_lasting_load_of_several_senders_starts_processes(together, count, pause_s, is_lasting) -> None:
     demand = PoolDemand()
