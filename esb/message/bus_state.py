@@ -1,6 +1,7 @@
 """State that outlasts a message is kept by the bus alone, also when a process of its pool makes the plan.
 
-Code with such state either is a `Tally`, or calls `require_bus`. A cache that changes no result needs neither.
+In the core and in components with the trait `pure`, such state is a `Tally`, or its code calls `require_bus`.
+A cache that changes no result needs neither.
 """
 
 from __future__ import annotations

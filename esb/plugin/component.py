@@ -82,9 +82,9 @@ Trait = Literal[
     "null cells", "own days", "own numbers", "no days", "accumulates", "whole lists", "typed columns",
     "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
     "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions", "passes requests", "no body",
-    "partitions", "broker", "unstored", "folder", "polls", "arranges xml",
+    "partitions", "broker", "unstored", "folder", "polls", "arranges xml", "pure",
 ]  # fmt: skip
-"""A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
+"""A property of a component that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
     "subscription": "sources: reads a topic with `Context.events`. Has the options `topic`, `start`, `begin`, `bus`",
     "files": "sources: a message is a file, which may correct the rows of an earlier file",
@@ -139,6 +139,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "own names": "codecs: the names in its tree are not those of a contract",
     "packed": "codecs: a small body can be much work, so its route runs in threads. Its bodies cannot be appended to "
     "each other, and the `raw` of a part is JSON",
+    "pure": "shipped steps and codecs: only computes, so another process may run it",
 }
 
 BusOption = Literal[
@@ -225,7 +226,7 @@ class _CommonFields(Struct, Generic[O], frozen=True, kw_only=True):
     opened; it then runs without a guard and stays open when those sections change. Such a target is also
     pipelined when it has `deliver_pipelined` (`esb.engine.delivery.pipelining.PipelinedTarget`)."""
     traits: Callable[[O], Iterable[Trait]] | None = None
-    """The properties of a source, target or codec with these options."""
+    """The properties of the component with these options."""
     needs: Mapping[str, str] = {}
     """Import names, each with a requirement that has a version, or an extra of esb: `{"faxmodem": "fax-modem>=2"}`."""
     needs_with: Callable[[O], Mapping[str, str]] | None = None

@@ -88,6 +88,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="shapes",
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             effect=lambda options: StepEffect(body="inner"),
             example="""do = [
   { read = "json" },

@@ -200,6 +200,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="contract",
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             effect=lambda options: StepEffect(body="same", contract=options.contract, reads_only_options=True),
             example='do = [{ read = "xml" }, { check = "partner-order@1", bad = "reply 422" }]',
         )

@@ -209,6 +209,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             source_fields=lambda options: [SOURCE_KEY] if options.result == "row" else [],
             open=lambda options, context: nullcontext(Debezium(options)),
             trusted=True,
+            traits=lambda options: ["pure"],
             check=_check,
             effect=lambda options: StepEffect(body="mapped", needs_tree=True),
             sample=Sample(body=b'{"before":null,"after":{"id":7,"shipped":20513},"source":{"table":"a"},"op":"c"}'),

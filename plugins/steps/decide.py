@@ -83,6 +83,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="table",
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             check=check_miss,
             effect=lambda options: StepEffect(body="same", sets=(options.into,), decision=options.table),
             example='do = [{ read = "json" }, { decide = "terms", into = "body.terms" }]',

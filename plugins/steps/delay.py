@@ -43,6 +43,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="after",
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             effect=lambda options: StepEffect(body="same", timing="delays", reads_only_options=True),
             example='do = [{ delay = "10m" }]',
         )

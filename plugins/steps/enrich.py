@@ -205,6 +205,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="source",
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             effect=_effect,
             check=_check,
             example='do = [{ read = "json" }, { enrich = "products", with = "{body.sku}", into = "body.product" }]',

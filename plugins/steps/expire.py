@@ -58,6 +58,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="after",
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             effect=lambda options: StepEffect(body="same", timing="expires", reads_only_options=True),
             example='do = [{ expire = "2h" }]',
         )

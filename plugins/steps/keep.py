@@ -68,6 +68,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="condition",
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             effect=lambda options: StepEffect(body="same", filters=True, reads_only_options=True),
             example="""do = [{ read = "json" }, { keep = 'body.state != "closed"', reason = "closed customer" }]""",
         )

@@ -179,6 +179,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="rounds",
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             example="""do = [
   { read = "json" },
   { loop = [{ set = { "body.n" = 'body.n / 2' } }], while = 'body.n > 100', most = 20 },

@@ -112,6 +112,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             own_braces=("each", "by"),
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             effect=_effect,
             example='do = [{ read = "xml" }, { map = "order_to_erp" }, { write = "json" }]',
         )

@@ -209,6 +209,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="format",
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             warnings=_warnings,
             body_fields=lambda options: options.types,
             effect=lambda options: StepEffect(body="read", shape=options.shape),

@@ -91,6 +91,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="paths",
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             effect=lambda options: StepEffect(body="same", removes=options.paths, reads_only_options=True),
             example="""do = [{ read = "json" }, { remove = ["body.note", "header.x-debug"] }]""",
         )

@@ -97,6 +97,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             open=_open,
             check=lambda options: ReplyHeaders.check(options.headers),
             trusted=True,
+            traits=lambda options: ["pure"],
             effect=lambda options: StepEffect(body="same", replies_to="sender"),
             example="""[route.price]
 from = { route = true }

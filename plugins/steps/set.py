@@ -191,6 +191,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="fields",
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             effect=_effect,
             example="""do = [
   { read = "json" },

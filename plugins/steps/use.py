@@ -33,6 +33,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="name",
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             example='do = [{ use = "read_orders" }]',
         )
     ]

@@ -289,6 +289,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="format",
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             warnings=_warnings,
             body_fields=lambda options: options.text_columns,
             effect=lambda options: StepEffect(body="written", needs_tree=True, reads_only_options=True),

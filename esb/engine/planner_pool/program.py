@@ -21,14 +21,13 @@ from msgspec.structs import replace
 
 from esb.clock import SystemClock
 from esb.config.file_paths import COMPANION_FOLDERS, LAST_GOOD_FOLDER
-from esb.config.model import Config
+from esb.config.model import ComponentSpec, Config
 from esb.config.sections.config_files import compute_hashes
 from esb.engine.planner_pool.config_copy import ConfigCopy, decode_copy
 from esb.engine.planner_pool.questions import PlanRequest, PooledPlan, Question, Returned, find_tallies
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.doubts import DoubtWarnings
 from esb.engine.routing.guess_places import MadeGuess, add_origin
-from esb.engine.routing.placement import POOLED_CODECS
 from esb.engine.routing.planner import Plan, Planner
 from esb.engine.routing.route_compiler import RouteCompiler
 from esb.engine.routing.short_read import with_short_read
@@ -38,7 +37,7 @@ from esb.errors import EsbError
 from esb.message.bus_state import IS_IN_POOL, NeedsBus
 from esb.message.guesses import Guess, call_with
 from esb.message.time_limit import EXTRA_S_PER_BYTE
-from esb.plugin.codecs import Codec
+from esb.plugin.context import Context
 from esb.plugin.loop_budget import BUDGET_S, can_give_up
 from esb.plugin.miss_log import MISS_EVENT
 from esb.plugin.registry import Registry, load_shipped_plugins
@@ -56,12 +55,12 @@ class ChangedFiles(Exception):
 
 
 class PoolServices(BusServices):
-    """Refuses the codecs and files that may give another result here than in the bus."""
+    """Refuses the components and files that may give another result here than in the bus."""
 
-    def codec(self, name: str, options: Mapping[str, Any], /) -> Codec:
-        if name not in POOLED_CODECS:
+    def context(self, spec: ComponentSpec, name: str) -> Context:
+        if "pure" not in spec.traits:
             raise NeedsBus
-        return super().codec(name, options)
+        return super().context(spec, name)
 
     def resource(self, path: str, /) -> Path:
         file = super().resource(path)

@@ -16,6 +16,7 @@ from esb.engine.routing.watch_events import WatchTally
 from esb.engine.store.records import NewBody
 from esb.message.bus_state import Tally
 from esb.message.message import Message
+from esb.plugin.miss_log import MissLog
 
 
 class PlanRequest(Struct, frozen=True):
@@ -62,8 +63,9 @@ def find_tallies(planner: Planner, services: BusServices) -> dict[str, Tally[Any
         **services.row_counters,
     }
     for number, step in enumerate(all_steps(planner.route)):
-        if step.name in ("set", "remove"):
-            tallies[f"step.{number}"] = step.step.misses
+        misses = getattr(step.step, "misses", None)
+        if isinstance(misses, MissLog):
+            tallies[f"step.{number}"] = misses
     for name, contract in services.contracts.loaded.items():
         if isinstance(contract.checker, FieldChecker):
             tallies[f"contract.{name}"] = contract.checker.unused

@@ -1,6 +1,6 @@
 """Decides where a plan runs: on the event loop, in a thread, or in the pool of processes.
 
-- The pool gets the costly plans of a route while messages wait for each other, if all its steps are listed here.
+- The pool gets the costly plans of a route while messages wait for each other, if all its steps have the trait `pure`.
 - A thread gets routes that block, large bodies, and small ones that have turned out to be slow.
 - The event loop gets all others, and the small bodies of routes with unmarked code of others.
 
@@ -58,16 +58,6 @@ ALONE_IN_A_ROW: Final = 8
 MAX_RETURNED: Final = 128
 REST_PLANS: Final = 4000
 """When the pool has returned so many more messages of a route than it has planned, it does not get the next ones."""
-
-POOLED_STEPS: Final = frozenset({
-    "cases", "check", "cloudevent_read", "cloudevent_write", "debezium", "decide", "delay", "expire", "keep", "loop",
-    "map", "read", "remove", "reply", "set", "template", "use", "write",
-})  # fmt: skip
-POOLED_CODECS: Final = frozenset({
-    "astm", "copybook", "csv", "edifact", "fixed", "form", "hl7", "json", "jsonl", "msgpack", "text", "x12", "xml",
-    "yaml",
-})  # fmt: skip
-"""The shipped components that only compute, and keep their state by the rules of `esb.message.bus_state`."""
 
 
 class Placement:
@@ -244,6 +234,7 @@ def _fits_pool(route: CompiledRoute) -> bool:
 
 
 def _only_computes(step: CompiledStep) -> bool:
-    if step.foreign or step.blocking or step.needs_loop or step.name not in POOLED_STEPS:
+    """Code of others never counts, whatever it declares: it either blocks or needs the event loop."""
+    if step.foreign or step.blocking or step.needs_loop or "pure" not in step.spec.traits:
         return False
-    return step.name not in ("read", "write") or step.step.format in POOLED_CODECS
+    return not step.codec_traits or "pure" in step.codec_traits

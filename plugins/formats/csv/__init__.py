@@ -358,7 +358,7 @@ def esb_codecs() -> list[Component[Any]]:
             escapes=lambda field: '^""$',
             source_fields=lambda options: ["head", "foot"],
             reach=Reach.nothing,
-            traits=_traits,
+            traits=lambda options: ["pure", *_traits(options)],
             tree=TreeRules(only_texts=True),
             reading=frozenset(
                 {

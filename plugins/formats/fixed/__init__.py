@@ -235,7 +235,7 @@ def esb_codecs() -> list[Component[Any]]:
             options=Options,
             main="format",
             reach=lambda options: Reach(reads=[options.layout]),
-            traits=lambda options: ["rows", "own days"],
+            traits=lambda options: ["pure", "rows", "own days"],
             source_fields=lambda options: ["foot"] if options.foot else [],
             reading=frozenset({"max_size", "short", "foot", "row_count", "counted"}),
             writing=frozenset({"newline"}),

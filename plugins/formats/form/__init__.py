@@ -78,7 +78,7 @@ def esb_codecs() -> list[Component[Any]]:
             reach=Reach.nothing,
             reading=frozenset({"max_size"}),
             writing=frozenset({"multipart", "nested"}),
-            traits=lambda options: ["record"],
+            traits=lambda options: ["pure", "record"],
             open=open_codec,
             sample=Sample(body=b"name=J%C3%B6rg+Lee&tag=a&tag=b"),
             example='do = [{ read = "form" }, { write = "json" }]',

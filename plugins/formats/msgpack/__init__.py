@@ -213,7 +213,7 @@ def esb_codecs() -> list[Component[Any]]:
             options=Options,
             main="format",
             reach=Reach.nothing,
-            traits=lambda options: ["rows"] if options.many else [],
+            traits=lambda options: ["pure", "rows"] if options.many else ["pure"],
             reading=frozenset({"max_size"}),
             writing=frozenset({"decimals"}),
             open=open_codec,

@@ -85,7 +85,7 @@ def esb_codecs() -> list[Component[Any]]:
             main="format",
             escapes=lambda field: r"<!\[CDATA\[|&(?:amp|lt|gt|quot|apos|#\w+);",
             reach=Reach.nothing,
-            traits=_traits,
+            traits=lambda options: ["pure", *_traits(options)],
             tree=TreeRules(xml=True, only_texts=True),
             reading=frozenset({"arrays", "types", "prefixes", "max_attributes", "max_size"}),
             writing=frozenset({"root", "declaration", "indent", "empty", "cdata", "nulls", "order"}),

@@ -190,7 +190,7 @@ def esb_codecs() -> list[Component[Any]]:
             options=Options,
             main="format",
             reach=Reach.nothing,
-            traits=lambda options: ["rows"] if options.many else [],
+            traits=lambda options: ["pure", "rows"] if options.many else ["pure"],
             needs={"yaml": "yaml"},
             reading=frozenset({"max_size"}),
             open=open_codec,

@@ -165,6 +165,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             reach=lambda options: Reach(reads=[options.file or None]),
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             check=_check,
             warnings=_warnings,
             effect=_effect,

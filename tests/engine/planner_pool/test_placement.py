@@ -9,13 +9,10 @@ from esb.engine.routing.placement import (
     COSTLY_S,
     MAX_POOLED_BYTES,
     MAX_RETURNED,
-    POOLED_CODECS,
-    POOLED_STEPS,
     REST_PLANS,
     Placement,
     PoolDemand,
 )
-from esb.plugin.registry import load_shipped_plugins
 from esb.testing.harness import open_harness
 
 CONFIG = """
@@ -46,12 +43,6 @@ to = ["erp"]
 def note_plans(route: Placement, count: int, size: int, used_s: float) -> None:
     for _ in range(count):
         route.note_cost(size, used_s)
-
-
-def test_the_listed_steps_and_codecs_are_shipped_and_neither_block_nor_keep_messages() -> None:
-    components = load_shipped_plugins().components
-    listed = [components["step", name] for name in POOLED_STEPS] + [components["codec", name] for name in POOLED_CODECS]
-    assert [component.name for component in listed if component.blocking or component.stateful] == []
 
 
 async def test_only_a_route_that_computes_up_to_its_targets_fits_the_pool() -> None:
