@@ -26,8 +26,8 @@ pytestmark = pytest.mark.slow
 SAMPLE_SHARE = 0.05
 LOST_NAMESPACE = re.compile(r"(to keep the namespace of @)(?:xml:|xsi:)?([^\s,]+).*? \(information: \w+")
 """Intended changes: without `strict`, each loss of copied XML is information, and its advice is complete."""
-NAMED_CURE = re.compile(r'; write \w+ = "[^"]+" if all files have this form')
-"""Intended too: a declared form names the option for a value that it refuses."""
+NAMED_CURE = re.compile(r'; write \w+ = "[^"]+" if all files have this form|; its form needs .+? before the check')
+"""Intended too: a declared form or a schema names the cure for a value that it refuses."""
 PUBLIC = [pytest.mark.corpus, pytest.mark.skipif(not SCHEMAS.is_dir(), reason=f"needs {trials.MAPPING}")]
 GENERATORS = [
     trials.from_xml,
