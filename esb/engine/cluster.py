@@ -13,7 +13,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from esb.config.model import ReplySpec, TargetSpec
+from esb.config.model import ReplySpec, RouteSpec, SourceSpec, TargetSpec
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LaneSource
 from esb.engine.delivery.outbox_relay import PrefetchWindow
@@ -117,6 +117,8 @@ class Cluster(Struct, frozen=True, kw_only=True):
     placement: Placement
     limits: TargetLimits
     forwarding: Forwarding
+    runs_source: Callable[[RouteSpec, SourceSpec], bool] = lambda route, source: True
+    """Whether this process may run a source at all."""
     group_register: GroupRegister = GroupRegister()
     remote_topics: RemoteTopics | None = None
     has_shared_keys: Callable[[str], bool] = lambda route: False

@@ -76,7 +76,7 @@ class Inbound:
         return {
             name: (route, source)
             for name, route, source in sources_of(config)
-            if route.name not in config.stopped_routes
+            if route.name not in config.stopped_routes and self._cluster.runs_source(route, source)
             if source.node in names or (route.name in with_home and chosen_node(source) and not is_read_at_home(source))
         }
 
