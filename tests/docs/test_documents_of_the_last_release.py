@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -14,11 +13,9 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from lxml import etree
 from support import document_trials as trials
-from support.document_trials import Draw, Project
+from support.document_trials import GENERATORS, Draw, Project, write_project
 from support.old_programs import Release, running_releases
-from support.paths import SCHEMAS
 from support.releases import LAST_RELEASE
 
 pytestmark = pytest.mark.slow
@@ -28,20 +25,6 @@ LOST_NAMESPACE = re.compile(r"(to keep the namespace of @)(?:xml:|xsi:)?([^\s,]+
 """Intended changes: without `strict`, each loss of copied XML is information, and its advice is complete."""
 NAMED_CURE = re.compile(r'; write \w+ = "[^"]+" if all files have this form|; its form needs .+? before the check')
 """Intended too: a declared form or a schema names the cure for a value that it refuses."""
-PUBLIC = [pytest.mark.corpus, pytest.mark.skipif(not SCHEMAS.is_dir(), reason=f"needs {trials.MAPPING}")]
-GENERATORS = [
-    trials.from_xml,
-    trials.absent_fields,
-    trials.mapped_to_xml,
-    trials.unmapped_to_xml,
-    trials.from_csv,
-    trials.dates,
-    trials.numbers,
-    trials.wrong_formats,
-    pytest.param(trials.public_files, marks=PUBLIC),
-    pytest.param(trials.public_maps, marks=PUBLIC),
-    pytest.param(trials.public_schemas, marks=PUBLIC),
-]
 SAMPLED_IN_FORMAT_1 = (trials.unmapped_to_xml, trials.numbers, trials.wrong_formats, trials.public_maps)
 
 Generator = Callable[[Draw], Iterator[Project]]
@@ -51,20 +34,6 @@ Generator = Callable[[Draw], Iterator[Project]]
 def releases(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[Release]]:
     with running_releases(tmp_path_factory.mktemp("releases")) as start:
         yield start(LAST_RELEASE), start(None)
-
-
-def write_project(project: Project, format: int, folder: Path) -> None:
-    for source in project.folders:
-        shutil.copytree(source, folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns("*.toml"))
-    (folder / "routes.toml").write_text(f"esb = {format}\n{project.sections}")
-    if project.schema:
-        location = project.schema.relative_to(SCHEMAS)
-        shutil.copytree(SCHEMAS / location.parts[0], folder / "contracts" / location.parts[0])
-        namespace = etree.parse(project.schema).getroot().get("targetNamespace")
-        (folder / "contracts" / "public@1.xsd").write_text(
-            f'<schema xmlns="http://www.w3.org/2001/XMLSchema" targetNamespace="{namespace}">'
-            f'<include schemaLocation="{location}"/></schema>'
-        )
 
 
 def run_project(release: Release, project: Project, folder: Path) -> dict[str, str]:

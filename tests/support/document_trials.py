@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -10,6 +11,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+import pytest
 from lxml import etree
 from support import trade_documents as trade
 from support.altered_documents import DAYS, NUMBERS, ODD_VALUES, TEXTS, alter_csv, alter_json, alter_text, alter_xml
@@ -90,6 +92,20 @@ class Draw:
 
     def add_altered(self, bodies: list[bytes], alter: Callable[[bytes, Random], bytes], count: int) -> list[bytes]:
         return bodies + [alter(self.random.choice(bodies), self.random) for _ in range(round(count * self.share))]
+
+
+def write_project(project: Project, format: int, folder: Path) -> None:
+    for source in project.folders:
+        shutil.copytree(source, folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns("*.toml"))
+    (folder / "routes.toml").write_text(f"esb = {format}\n{project.sections}")
+    if project.schema:
+        location = project.schema.relative_to(SCHEMAS)
+        shutil.copytree(SCHEMAS / location.parts[0], folder / "contracts" / location.parts[0])
+        namespace = etree.parse(project.schema).getroot().get("targetNamespace")
+        (folder / "contracts" / "public@1.xsd").write_text(
+            f'<schema xmlns="http://www.w3.org/2001/XMLSchema" targetNamespace="{namespace}">'
+            f'<include schemaLocation="{location}"/></schema>'
+        )
 
 
 def join_routes(routes: Iterable[tuple[str, Sequence[bytes]]], maps: str = "") -> Project:
@@ -299,3 +315,19 @@ def public_schemas(draw: Draw) -> Iterator[Project]:
         text = route(f'{READ_JSON}, {{ write = "xml" }}', accepting("public@1"))
         project = join_routes([(text, draw.add_altered(bodies, alter_json, 100))])
         yield replace(project, schema=SCHEMAS / schema)
+
+
+PUBLIC = [pytest.mark.corpus, pytest.mark.skipif(not SCHEMAS.is_dir(), reason=f"needs {MAPPING}")]
+GENERATORS = [
+    from_xml,
+    absent_fields,
+    mapped_to_xml,
+    unmapped_to_xml,
+    from_csv,
+    dates,
+    numbers,
+    wrong_formats,
+    pytest.param(public_files, marks=PUBLIC),
+    pytest.param(public_maps, marks=PUBLIC),
+    pytest.param(public_schemas, marks=PUBLIC),
+]

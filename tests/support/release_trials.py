@@ -111,7 +111,7 @@ def run_trials(release: Release, series: Series, trials: Sequence[Trial]) -> lis
             (file.parent / name).write_text(text)
         loaded = dict(named)
         while loaded:
-            owners = _write_config(file, series, loaded, api.url)
+            owners = write_trials(file, series, loaded, api.url)
             code, output, text, _ = release.call("run_command", folder, ["check", "--json"])
             problems = [
                 (item, owners(item["line"]) if item["file"].endswith(file.name) else list(loaded))
@@ -140,7 +140,7 @@ def run_trials(release: Release, series: Series, trials: Sequence[Trial]) -> lis
     return list(results.values())
 
 
-def _write_config(file: Path, series: Series, trials: Mapping[str, Trial], url: str) -> Callable[[int], list[str]]:
+def write_trials(file: Path, series: Series, trials: Mapping[str, Trial], url: str) -> Callable[[int], list[str]]:
     """Returns a function that gives the trials to which a line belongs."""
     lines = f"esb = {series.format}\n{HEAD}{series.sections}".splitlines()
     owners = {}

@@ -1,0 +1,143 @@
+"""The generated routes and documents, and the shipped steps and formats, give the same results with the pool and without."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from random import Random
+
+import pytest
+import tomlkit
+from support import document_trials, step_trials, value_trials
+from support.document_trials import GENERATORS, Draw, join_routes, write_project
+from support.example_steps import example_step
+from support.pool_comparison import compare_routes
+from support.release_trials import TRIALS_OF_A_BUS, Series, Trial, write_trials
+from support.small_configs import registry
+from support.value_trials import route
+
+from esb.config.loader import load_with_problems
+from esb.config.locations import write_files
+from esb.testing.plugin_checks.examples import Example
+
+pytestmark = pytest.mark.slow
+
+SAMPLE_SHARE = 0.05
+SAMPLE_TRIALS = 5
+ASKED_TARGET = re.compile('"echo"|"none"')
+FORMATS_OF_THE_BUS = {"avro", "json_schema", "protobuf", "xlsx"}
+
+
+def list_error_lines(file: Path) -> list[int]:
+    _, problems = load_with_problems(file, registry(), {})
+    return [problem.line for problem in problems if problem.severity == "error"]
+
+
+# -- documents
+
+
+async def compare_documents(generate, draw: Draw, format: int, root: Path, processes: int) -> None:
+    adopted = 0
+    for number, project in enumerate(generate(draw)):
+        file = root / str(number) / "routes.toml"
+        file.parent.mkdir()
+        write_project(project, format, file.parent)
+        if not list_error_lines(file):
+            adopted += sum((await compare_routes(file, project.bodies, processes)).values())
+    assert adopted
+
+
+async def test_a_sample_of_documents_has_the_same_results(tmp_path) -> None:
+    await compare_documents(document_trials.from_xml, Draw(Random(2), SAMPLE_SHARE), 2, tmp_path, processes=2)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("format", [1, 2])
+@pytest.mark.parametrize("generate", [item for item in GENERATORS if item is not document_trials.wrong_formats])
+async def test_all_documents_have_the_same_results(generate, format: int, tmp_path) -> None:
+    await compare_documents(generate, Draw(Random(format), share=1.0), format, tmp_path, processes=2)
+
+
+# -- routes
+
+
+async def compare_trials(series: Series, trials: Sequence[Trial], folder: Path, processes: int) -> int:
+    """Leaves out the trials that do not load. Returns how many plans came from the pool."""
+    file = folder / "routes.toml"
+    write_files(folder, series.files)
+    named = {f"t{number}": trial for number, trial in enumerate(trials)}
+    while named:
+        owners = write_trials(file, series, named, url="")
+        wrong = {name for line in list_error_lines(file) for name in owners(line)}
+        if not wrong:
+            bodies = {name: list(trial.bodies.values()) for name, trial in named.items()}
+            return sum((await compare_routes(file, bodies, processes)).values())
+        named = {name: trial for name, trial in named.items() if name not in wrong}
+    return 0
+
+
+@pytest.mark.parametrize(("format", "title"), [(1, "semicolons; "), (2, "xml; tables")])
+async def test_a_sample_of_routes_has_the_same_results(format: int, title: str, tmp_path) -> None:
+    series = next(series for series in value_trials.list_series(format) if series.trials[0].title.startswith(title))
+    assert await compare_trials(series, Random(0).sample(series.trials, SAMPLE_TRIALS), tmp_path, processes=1)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("format", [1, 2])
+@pytest.mark.parametrize("title", [title for title, *_ in value_trials.list_reads()])
+async def test_all_routes_have_the_same_results(title: str, format: int, tmp_path) -> None:
+    chosen = [series for series in value_trials.list_series(format) if series.trials[0].title.startswith(f"{title};")]
+    adopted = 0
+    for series in chosen:
+        for start in range(0, len(series.trials), TRIALS_OF_A_BUS):
+            trials = series.trials[start : start + TRIALS_OF_A_BUS]
+            adopted += await compare_trials(series, trials, tmp_path, processes=2)
+    assert bool(adopted) == (title != "xlsx")
+
+
+# -- the lists of steps and formats
+
+
+async def list_pooled(routes: Sequence[tuple[str, str, Sequence[bytes]]], sections: str, folder: Path) -> set[str]:
+    """Compares routes, each given as a label, steps and bodies. Returns the labels for which the pool has planned."""
+    project = join_routes([(route(steps), bodies) for _, steps, bodies in routes], sections)
+    write_files(folder, {"routes.toml": f"esb = 2\n{project.sections}"})
+    adopted = await compare_routes(folder / "routes.toml", project.bodies)
+    return {label for (label, *_), count in zip(routes, adopted.values(), strict=True) if count}
+
+
+async def test_each_option_of_each_step_of_the_pool_has_the_same_results(tmp_path) -> None:
+    """A step that asks a target is staged, and `reply` needs a source that waits."""
+    with_traits = [item for item in registry().components.values() if item.kind == "step" and item.traits]
+    pure = {item.name for item in with_traits if "pure" in example_step(item).traits}
+    routes = []
+    for option, trial in step_trials.TRIALS.items():
+        step = option.partition(".")[0]
+        bodies = [body.encode() for body in trial.sent if isinstance(body, str)]
+        if step in pure and not ASKED_TARGET.search(trial.step):
+            routes += [(step, trial.do(which), [*bodies, *bodies, b"{}"]) for which in (0, 1)]
+    used = "".join(steps for _, steps, _ in routes)
+    sections = "".join(f"{text}\n" for name, text in step_trials.SECTIONS.items() if name in used)
+    write_files(tmp_path, step_trials.FILES)
+    assert await list_pooled(routes, sections, tmp_path) == pure - {"reply"}
+
+
+def spell_read_step(codec) -> str:
+    options = Example(codec).change(codec.sample.options).options
+    step = tomlkit.inline_table()
+    step.update(options)
+    return step.as_string()
+
+
+async def test_each_format_has_the_same_results(tmp_path) -> None:
+    routes = []
+    for codec in (item for item in registry().components.values() if item.kind == "codec"):
+        write_files(tmp_path, codec.sample.files)
+        body = codec.sample.body
+        bodies = [body, body, body[: len(body) // 2], b""]
+        read = spell_read_step(codec)
+        as_json = f'{read}, {{ write = "json", indent = 2 }}'
+        routes.append((codec.name, as_json, bodies))
+        routes.append((codec.name, f'{read}, {{ set = {{ body = "body" }} }}', bodies))
+    assert await list_pooled(routes, "", tmp_path) == {name for name, *_ in routes} - FORMATS_OF_THE_BUS
