@@ -53,6 +53,7 @@ async def test_a_sample_of_documents_has_the_same_results(tmp_path) -> None:
 
 
 @pytest.mark.soak
+@pytest.mark.timeout(1200)
 @pytest.mark.parametrize("format", [1, 2])
 @pytest.mark.parametrize("generate", [item for item in GENERATORS if item is not document_trials.wrong_formats])
 async def test_all_documents_have_the_same_results(generate, format: int, tmp_path) -> None:
@@ -84,6 +85,7 @@ async def test_a_sample_of_routes_has_the_same_results(format: int, title: str, 
 
 
 @pytest.mark.soak
+@pytest.mark.timeout(1200)
 @pytest.mark.parametrize("format", [1, 2])
 @pytest.mark.parametrize("title", [title for title, *_ in value_trials.list_reads()])
 async def test_all_routes_have_the_same_results(title: str, format: int, tmp_path) -> None:
