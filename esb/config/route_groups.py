@@ -10,7 +10,7 @@ But a route without a home remembers nothing, so it gets one if no other route h
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from msgspec import Struct
 
@@ -62,15 +62,20 @@ def find_home_groups(config: Config) -> Mapping[str, RouteGroup]:
     return find_remembering(config) if config.bus.has_homes else {}
 
 
-def find_remembering(config: Config, *, joins_all: bool = False) -> Mapping[str, RouteGroup]:
+def find_related(config: Config) -> Mapping[str, RouteGroup]:
     """The group of each route whose result depends on earlier messages in its store.
 
     Side resources do not join routes whose sources name different nodes, because one source would have to stop."""
+    return _join_homes(config, _main_memory(config), _side_memory(config))
+
+
+def find_remembering(config: Config) -> Mapping[str, RouteGroup]:
+    """The groups of `find_related` as homes make them: side resources move a home only for a strict route.
+
+    Nodes of different versions must agree on each home and on the name of its inbox, so this result must not change."""
     main = _main_memory(config)
-    joined = _join_homes(config, main, _side_memory(config, joins_all=True))
-    if joins_all:
-        return joined
-    kept = _join_homes(config, main, _side_memory(config, joins_all=False))
+    joined = _join_homes(config, main, _side_memory(config))
+    kept = _join_homes(config, main, _side_memory(config, only_main=list_lenient_routes(config)))
     groups = dict(kept)
     for group in dict.fromkeys(joined.values()):
         if not _moves_home(group, kept):
@@ -83,7 +88,7 @@ def find_divided_groups(config: Config) -> list[RouteGroup]:
     if len(set(_chosen_nodes(config, config.routes))) < 2:
         return []
     made = set(find_remembering(config).values())
-    divided = _find_divided(config, _main_memory(config), _side_memory(config, joins_all=True))
+    divided = _find_divided(config, _main_memory(config), _side_memory(config))
     return [group for group in divided if group not in made]
 
 
@@ -99,21 +104,31 @@ def is_read_at_home(source: SourceSpec) -> bool:
     return source.runs_on_one_node or (source.placement is None and source.component.lag is not None)
 
 
+def list_lenient_routes(config: Config) -> list[str]:
+    """The routes without `strict`."""
+    return [name for name in config.routes if not config.is_strict(name)]
+
+
 def _find_worker_groups(config: Config, *, joins_all: bool) -> Mapping[str, RouteGroup]:
+    return find_worker_groups(config, only_main=() if joins_all else list_lenient_routes(config))
+
+
+def find_worker_groups(config: Config, only_main: Collection[str] = ()) -> Mapping[str, RouteGroup]:
+    """The group of each route whose messages must meet in one worker. Routes in `only_main` have no side resources."""
     home_groups = find_home_groups(config)
     if home_groups:
         return home_groups
     main = _main_resources(config, by_overwrites=True, with_state=_keeps_state_in_store(config))
-    return _join(config, main, _of_joining_routes(config, _side_resources(config), joins_all=joins_all))
+    return _join(config, main, _without(_side_resources(config), only_main))
 
 
-def _of_joining_routes(config: Config, side: Resources, *, joins_all: bool) -> Resources:
-    return {name: own if joins_all or config.is_strict(name) else set() for name, own in side.items()}
+def _without(side: Resources, routes: Collection[str]) -> Resources:
+    return {name: set() if name in routes else own for name, own in side.items()}
 
 
 def _join_homes(config: Config, main: Resources, side: Resources) -> Mapping[str, RouteGroup]:
     divided = {name for group in _find_divided(config, main, side) for name in group.routes}
-    return _join(config, main, {name: resources for name, resources in side.items() if name not in divided})
+    return _join(config, main, _without(side, divided))
 
 
 def _moves_home(group: RouteGroup, kept: Mapping[str, RouteGroup]) -> bool:
@@ -216,7 +231,7 @@ def _main_memory(config: Config) -> Resources:
     return _collect(RouteGraph(config.routes, without=("dead copy",)), of_route)
 
 
-def _side_memory(config: Config, *, joins_all: bool) -> Resources:
+def _side_memory(config: Config, only_main: Collection[str] = ()) -> Resources:
     """The resources of homes behind all links and edges, and the sources that `strict` keeps from a second reader."""
     graph = RouteGraph(config.routes)
 
@@ -227,7 +242,7 @@ def _side_memory(config: Config, *, joins_all: bool) -> Resources:
         yield from _lines(targets_of(config, [route]))
         yield from _entered_routes(config, graph, route, with_state=True)
 
-    resources = _of_joining_routes(config, _collect(graph, of_route), joins_all=joins_all)
+    resources = _without(_collect(graph, of_route), only_main)
     for reading in find_double_readings(config):
         if reading.is_strict and config.bus.homes:
             resources[reading.route].add(f"route {reading.route}")

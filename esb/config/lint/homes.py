@@ -8,7 +8,14 @@ from typing import NamedTuple
 from esb.config.double_reading import find_double_readings
 from esb.config.file_paths import overlay_path
 from esb.config.model import Config, Place, SourceSpec
-from esb.config.route_groups import RouteGroup, chosen_node, find_divided_groups, find_home_groups, find_remembering
+from esb.config.route_groups import (
+    RouteGroup,
+    chosen_node,
+    find_divided_groups,
+    find_home_groups,
+    find_related,
+    find_remembering,
+)
 from esb.config.toml.diagnostics import Diagnostics
 from esb.network.addresses import is_loopback
 from esb.plugin.remote import Remote
@@ -54,7 +61,7 @@ def find_group_risks(config: Config) -> list[GroupRisk]:
 def _find_missing_homes(config: Config) -> Iterator[GroupRisk]:
     if config.bus.homes is not None:
         return
-    groups = find_remembering(config, joins_all=True)
+    groups = find_related(config)
     names = ", ".join(sorted(name for name, it in groups.items() if not _is_pinned(config, it)))
     risk = "an old value can overwrite a newer one, and a duplicate can be delivered again"
     if names:
@@ -67,7 +74,7 @@ def _find_homes_apart(config: Config) -> Iterator[GroupRisk]:
     if not config.bus.homes:
         return
     made = find_remembering(config)
-    joined = find_remembering(config, joins_all=True)
+    joined = find_related(config)
     names = sorted(name for name, group in joined.items() if group != made.get(name) and not config.is_strict(name))
     if names:
         message = f"behind a tap or a request, messages of the routes {', '.join(names)} can overtake each other"
