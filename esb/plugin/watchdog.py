@@ -424,8 +424,7 @@ class Watchdog:
 
     def _give_up(self, innermost: types.FrameType) -> None:
         """Raises GivenUp if the code that runs allows it."""
-        stack = (frame for frame, _ in traceback.walk_stack(innermost))
-        frames = list(takewhile(lambda frame: frame.f_code not in _BRIEF_GUARDS, stack))
+        frames = list_frames(innermost, within=_BRIEF_GUARDS)
         if frames and frames[-1].f_globals is not globals() and can_give_up(frames, self._plugin_packages()):
             self._given_up = self._started
             raise GivenUp
@@ -437,6 +436,12 @@ class Watchdog:
         log.critical(text, place, held_s, owner, where, extra={"component": owner})
         self._on_kill(owner, held_s)
         os._exit(70)
+
+
+def list_frames(innermost: types.FrameType | None, within: Collection[types.CodeType]) -> list[types.FrameType]:
+    """The frames that one of these functions has called, the innermost first."""
+    stack = (frame for frame, _ in traceback.walk_stack(innermost))
+    return list(takewhile(lambda frame: frame.f_code not in within, stack))
 
 
 def _name_of(code: object) -> str:

@@ -7,6 +7,8 @@ import time
 from pathlib import Path
 from typing import Final
 
+from esb.plugin.registry import is_shipped_file
+
 EXIT_OTHER_CODE: Final = 3
 _OWN_FILE: Final = Path(__file__)
 CODE_VERSION: Final = (time.time_ns(), _OWN_FILE.stat().st_ino)
@@ -47,7 +49,7 @@ def _list_installed_files() -> list[Path]:
     files = []
     for name, module in sys.modules.copy().items():
         file = getattr(module, "__file__", None) or ""
-        is_ours = name.startswith(("esb.", "esb_plugins."))
+        is_ours = name.startswith("esb.") or is_shipped_file(name)
         if file and (is_ours or "-packages/" in file):
             files.append(Path(file))
     return files

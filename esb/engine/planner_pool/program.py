@@ -9,10 +9,8 @@ from __future__ import annotations
 import logging
 import signal
 import time
-import traceback
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from itertools import takewhile
 from pathlib import Path
 from types import FrameType
 from typing import Any, Final, NoReturn
@@ -41,6 +39,7 @@ from esb.plugin.context import Context
 from esb.plugin.loop_budget import BUDGET_S, can_give_up
 from esb.plugin.miss_log import MISS_EVENT
 from esb.plugin.registry import Registry, load_shipped_plugins
+from esb.plugin.watchdog import list_frames
 from esb.redaction import noting_protected_uses
 
 MAX_PLAN_S: Final = 0.25
@@ -205,7 +204,6 @@ def _function_of_others(*arguments: object) -> NoReturn:
 
 def _give_up(number: int, innermost: FrameType | None) -> None:
     """Signal handler. Ends a plan that has used its time, if the code that runs allows it."""
-    stack = (frame for frame, _ in traceback.walk_stack(innermost))
-    frames = list(takewhile(lambda frame: frame.f_code is not PoolPlanners.plan_briefly.__code__, stack))
+    frames = list_frames(innermost, within=[PoolPlanners.plan_briefly.__code__])
     if frames and IS_IN_POOL.get() and can_give_up(frames, plugin_packages=()):
         raise NeedsBus

@@ -10,13 +10,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.waiting import until
 
-from esb import Incoming
+from esb import Incoming, hook
+from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.config.locations import save_last_good, write_files
 from esb.engine.planner_pool.processes import FORCE_VARIABLE
 from esb.plugin.registry import load_plugins
-from esb.testing.harness import Harness, open_config_harness
+from esb.testing.harness import Harness, open_config_harness, open_harness
 
 pytestmark = pytest.mark.slow
 
@@ -165,3 +167,43 @@ async def test_no_caller_passes_a_message_that_the_bus_plans_again(tmp_path, mon
         await asyncio.gather(*map(call, range(100)))
         assert bus.bus.planners.pool.adopted == 98
     assert planned == list(range(100))
+
+
+SIMPLE = """
+esb = 2
+[bus]
+step_timeout = "1s"
+budget = 1000000000
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[route.r]
+from = { file = "in", settled = "0s" }
+do = [{ read = "json" }, { set = { "body.made" = 'VALUE' } }, { write = "json" }]
+to = ["erp"]
+"""
+
+
+class Doubling:
+    @hook
+    def esb_functions(self) -> dict[str, Any]:
+        return {"twice": lambda number: number * 2}
+
+
+async def test_files_are_planned_in_the_pool_but_a_function_of_others_runs_in_the_bus() -> None:
+    files = {f"in/{number}.json": json.dumps({"n": number}) for number in range(6)}
+    config = SIMPLE.replace("VALUE", "body.n == 5 ? twice(body.n) : body.n")
+    async with open_harness(config, files=files, plugins=[Doubling()], sources=True, clock=SystemClock()) as bus:
+        await until(lambda: len(bus.targets["erp"].bodies) == 6)
+        assert sorted(json.loads(body)["made"] for body in bus.targets["erp"].bodies) == [0, 1, 2, 3, 4, 10]
+        assert 0 < bus.bus.planners.pool.adopted < 6
+
+
+async def test_a_process_leaves_an_endless_plan_to_the_time_limit_of_the_bus_and_goes_on() -> None:
+    endless = "body.l.all(a, body.l.all(b, body.l.all(c, a * b * c >= 0)))"
+    async with open_harness(SIMPLE.replace("VALUE", endless)) as bus:
+        preparer = bus.bus.inbound.acceptor_for_worker("r", "r").preparer
+        planned = await preparer.prepare(Incoming(body=json.dumps({"l": list(range(900))}).encode()), 1.0)
+        assert "was stopped" in planned.message.reason
+        assert bus.bus.planners.processes.answers == 1
