@@ -9,6 +9,9 @@ from support.source_rules import Source, apply_rule, list_sources
 BUILDERS = {"pickle", "cPickle", "dill", "marshal", "shelve", "yaml", "jsonpickle"}
 RUNNERS = {"eval", "exec", "compile", "__import__"}
 ALLOWED = {
+    ("esb/engine/planner_pool/child.py", "pickle"),
+    ("esb/engine/planner_pool/config_copy.py", "pickle"),
+    ("esb/engine/planner_pool/process.py", "pickle"),
     ("esb/expressions/program.py", "exec"),
     ("esb/expressions/program.py", "compile"),
     ("esb/plugin/local_files.py", "exec"),
@@ -19,7 +22,8 @@ ALLOWED = {
 }
 """The one generator of code: from a parsed and checked expression or field list, never from a message. The
 importer of plugins runs the bytes whose owner and hash it has checked. Of YAML's
-library only events are used, which build nothing. The XML writer only compares the bytes of `marshal.dumps`."""
+library only events are used, which build nothing. The XML writer only compares the bytes of `marshal.dumps`.
+The bus and its planners load only the pickles that the other has made, from a private socket. A body is bytes in them."""
 
 
 def dangers(source: Source) -> set[str]:
