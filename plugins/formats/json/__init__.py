@@ -236,7 +236,9 @@ def esb_codecs() -> list[Component[Any]]:
             main="format",
             escapes=lambda field: r'^\\"$',
             reach=Reach.nothing,
-            traits=lambda options: ["pure", "lists", "no days", *(["rows"] if options.many else [])],
+            traits=lambda options: (
+                ["pure", "lists", "no days", "rows"] if options.many else ["pure", "lists", "no days"]
+            ),
             tree=TreeRules(typed=True),
             reading=frozenset({"arrays", "duplicates", "max_number", "max_size"}),
             writing=frozenset({"nulls", "indent"}),
