@@ -11,6 +11,7 @@ CATALOGS = {
     "esb/plugin/samples.py": "lazy_peer, which only plugins of others call",
     "esb/hooks.py": "the features in FEATURES",
     "esb/cli/__init__.py": "the commands in COMMANDS",
+    "esb/engine/planner_pool/child.py": "the program of a process, which the bus names as it would for python -m",
 }
 
 
