@@ -3,27 +3,12 @@ store."""
 
 from __future__ import annotations
 
-import hashlib
+from collections.abc import Sequence
 
 from esb.config.model import Config
 from esb.config.route_groups import find_routes_apart, group_routes
+from esb.engine.register.owners import FormerPlace, Owners, group_owner, once_key_owner, source_message_owner
 from esb.plugin.sources import Incoming
-
-
-def key_owner(key: str, count: int) -> int:
-    """The worker out of `count` that owns this key: the same for every caller. Few keys move when the count changes
-    (rendezvous hashing)."""
-    return max(range(1, count + 1), key=lambda number: hashlib.sha256(f"{number} {key}".encode()).digest())
-
-
-def group_owner(group: str, count: int) -> int:
-    """The worker out of `count` that gets all messages of a group of routes."""
-    return key_owner(f"group {group}", count)
-
-
-def source_message_owner(source_id: str, count: int) -> int:
-    """The worker out of `count` that handles the message with this source message id."""
-    return int.from_bytes(hashlib.sha256(source_id.encode()).digest()[:8], "big") % count + 1
 
 
 def describe_routes_apart(config: Config) -> str:
@@ -49,7 +34,8 @@ class Ownership:
     other stores (`RepeatFinder`).
     """
 
-    def __init__(self, config: Config, count: int, *, joins_all: bool = True) -> None:
+    def __init__(self, config: Config, count: int, owners: Owners = Owners(), *, joins_all: bool = True) -> None:
+        self.owners = owners
         self._count = count
         self._joins_all = joins_all
         self.apply(config)
@@ -59,6 +45,11 @@ class Ownership:
         self._with_idempotency_key = {name for name, route in config.routes.items() if route.once is not None}
         groups = group_routes(config, joins_all=self._joins_all)
         self.group_owners = {route: group_owner(group, self._count) for route, group in groups.items()}
+
+    def former_places(self, route: str) -> Sequence[FormerPlace]:
+        """The places that may have earlier keys of a route. Some may have expired since the last change."""
+        places = self.owners.routes.get(route)
+        return () if places is None else places.former
 
     def is_planned_first(self, route: str) -> bool:
         """Whether the owner of a route's messages is known only after the receiving worker has planned them."""
@@ -76,7 +67,7 @@ class Ownership:
 
     def owner_of_key(self, route: str, caller: str, key: str) -> int:
         """The owner of an idempotency key in a route that belongs to no group."""
-        return key_owner(f"once {route} {caller} {key}", self._count)
+        return once_key_owner(route, caller, key, self._count)
 
     def _by_key(self, route: str, message: Incoming, key: str | None) -> int | None:
         if key is not None:

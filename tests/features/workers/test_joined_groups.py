@@ -17,7 +17,7 @@ from support.waiting import until
 
 from esb.admin.store.data_folder import joins_all_routes
 from esb.clock import SystemClock
-from esb.features.workers.ownership import key_owner
+from esb.engine.register.owners import key_owner
 
 pytestmark = pytest.mark.slow
 

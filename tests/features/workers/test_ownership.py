@@ -12,7 +12,8 @@ from support.small_configs import registry, written
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.config.route_groups import group_routes
-from esb.features.workers.ownership import Ownership, source_message_owner
+from esb.engine.register.owners import source_message_owner
+from esb.features.workers.ownership import Ownership
 from esb.features.workers.supervisor import NO_NODE, worker_config
 from esb.features.workers.worker_group import SourceShare, WorkerGroup
 from esb.plugin.registry import load_plugins

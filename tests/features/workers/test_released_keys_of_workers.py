@@ -17,7 +17,7 @@ from support.encryption import encrypting
 from support.ports import free_port
 from support.waiting import until
 
-from esb.features.workers.ownership import key_owner
+from esb.engine.register.owners import key_owner
 
 pytestmark = pytest.mark.slow
 

@@ -1,0 +1,78 @@
+"""The record of which store of one machine has the memory of each route, and which stores had it before.
+
+All names are stored names. The store of a run without workers has the number 0."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Final
+
+from msgspec import Struct
+
+OWNERS_NAME: Final = "owners"
+"""The name of the record among the checkpoints that workers share."""
+
+
+def key_owner(key: str, count: int) -> int:
+    """The worker out of `count` that owns this key: the same for every caller. Few keys move when the count changes
+    (rendezvous hashing)."""
+    return max(range(1, count + 1), key=lambda number: hashlib.sha256(f"{number} {key}".encode()).digest())
+
+
+def once_key_owner(route: str, caller: str, key: str, count: int) -> int:
+    """The worker out of `count` that owns an idempotency key of a route without a group."""
+    return key_owner(f"once {route} {caller} {key}", count)
+
+
+def group_owner(group: str, count: int) -> int:
+    """The worker out of `count` that gets a new group of routes."""
+    return key_owner(f"group {group}", count)
+
+
+def source_message_owner(source_id: str, count: int) -> int:
+    """The worker out of `count` that handles the message with this source message id."""
+    return int.from_bytes(hashlib.sha256(source_id.encode()).digest()[:8], "big") % count + 1
+
+
+class Place(Struct, frozen=True):
+    """The stores of a route's messages: either the one `store`, or those of the workers 1 to `count`."""
+
+    store: int | None = None
+    count: int = 0
+
+    def find_store(self, route: str, caller: str, key: str | None, source_id: str | None) -> int | None:
+        """The store of a message. None if any worker may have it."""
+        if self.store is not None:
+            return self.store
+        if key is not None:
+            return once_key_owner(route, caller, key, self.count)
+        if source_id is not None:
+            return source_message_owner(source_id, self.count)
+        return None
+
+
+class FormerPlace(Struct, frozen=True):
+    """A place that a route has left, with the times at which its last idempotency key and source ID there expire."""
+
+    place: Place
+    keys_until: float
+    ids_until: float
+
+
+class RoutePlaces(Struct, frozen=True):
+    """The present and the former places of a route."""
+
+    place: Place
+    key_lifetime_s: float
+    """The greatest `once_for` that the route has had."""
+    former: tuple[FormerPlace, ...] = ()
+
+
+class Owners(Struct, frozen=True):
+    """The places of all routes. Removed routes and resources stay in it, for a rollback."""
+
+    routes: dict[str, RoutePlaces] = {}
+    resources: dict[str, int] = {}
+    """The store of each resource of a group, such as `target wms`."""
+    apart: tuple[str, ...] = ()
+    """The digests of the groups that an earlier release has divided among stores."""
