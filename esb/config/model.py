@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Annotated, Any, Literal, get_args
 
 from msgspec import Meta, Struct, field
+from msgspec.structs import replace
 
 from esb.config.contracts.contract import CompiledSchemas
 from esb.config.contracts.known_fields import KnownFields
@@ -24,6 +25,7 @@ from esb.config.policies.retry import RetryPolicy
 from esb.config.tables.decision import Decision
 from esb.config.tables.lookup import Lookup
 from esb.errors import OptionError, Problem
+from esb.message.part_names import NO_NAMES, Names
 from esb.message.source_names import source_name
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.component import BusOption, Component, OverwrittenKey, Trait
@@ -83,6 +85,7 @@ class ComponentSpec(Struct, frozen=True, kw_only=True):
     options: Any
     place: Place
     folder: Path | None = None
+    names: Names = NO_NAMES  # of the renamed targets and routes in its options
 
     @property
     def main_value(self) -> Any:
@@ -132,6 +135,7 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
     window: OpeningHours | None = None
     node: str | None = None  # the name of the node that runs it
     name: str | None = None  # of a subscription, whose position is stored under it
+    is_named_after_route: bool = False  # a subscription or a timer without a name of its own
     sender: str = ""  # the address that gets digests of quarantined messages
     digest: Duration = Duration(86400)
     limit: Rate | None = None  # of each caller
@@ -305,6 +309,7 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
 
     name: str
     place: Place
+    was: str | None = None
     about: str = ""
     owner: str = ""
     contact: str = ""
@@ -422,6 +427,7 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
     """One `[target.NAME]`."""
 
     name: str
+    was: str | None = None
     auth: str | None = None
     limit: Rate | None = None
     burst: int | None = None
@@ -829,6 +835,12 @@ class ConnectionSpec(Struct, frozen=True):
     pool_size: int | None = None
 
 
+_BOUND_FIELDS = (
+    "names", "unbound", "routes", "targets", "defaults", "alerts", "probes", "lending_targets", "routes_without_cookie",
+    "routes_without_body", "stopped_routes", "absent_targets", "class_limits", "named_columns",
+)  # fmt: skip
+
+
 class Config(Struct, frozen=True, kw_only=True):
     """The whole configuration."""
 
@@ -901,6 +913,19 @@ class Config(Struct, frozen=True, kw_only=True):
     source_numbers: Mapping[str, tuple[int, ...]] = {}
     """The numbers of a route's sources, where they are not the places in `from`. A bus has them from its register."""
     source_map: Any = field(default=None)  # esb.config.toml.diagnostics.SourceMap
+    names: Names = NO_NAMES
+    """The renamed routes and targets. They have their stored names here: see `esb.config.names.binding`."""
+    unbound: Config | None = None
+    """The configuration before it got the stored names."""
+
+    @property
+    def written(self) -> Config:
+        """The configuration with the names that its files have."""
+        if self.unbound is None:
+            return self
+        values = {key: getattr(self.unbound, key) for key in _BOUND_FIELDS}
+        numbers = {self.names.shown("route", route): found for route, found in self.source_numbers.items()}
+        return replace(self, source_numbers=numbers, **values)
 
     def named_sources(self, route: str) -> dict[str, SourceSpec]:
         """The sources of a route by their names, in the order of `from`."""

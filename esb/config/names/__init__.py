@@ -1,0 +1,1 @@
+"""Renamed routes and targets: the key `was`, and the configuration with their stored names."""

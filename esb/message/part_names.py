@@ -1,0 +1,87 @@
+"""The two names of a renamed route or target.
+
+The stored name is its first name: the engine, the store and the broker use it. The written name is the one in the
+configuration: people, steps and expressions use it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from functools import cached_property
+from typing import Final, Literal
+
+from msgspec import Struct
+
+PartKind = Literal["route", "target"]
+
+_ROUTES_AS_TARGETS: Final = ("route", "keys")
+"""`route:NAME` and `keys:NAME` stand for a route in the place of a target."""
+_NAME_IN_TEXT: Final = re.compile(r'(?:(?<![\w-])|(?<=--))([Rr]oute|[Tt]arget)( "|[ .:])(?!route:\w)([\w-]+)')
+
+
+class Names(Struct, frozen=True, dict=True):
+    """The written name for each stored name that differs from it. Any other name passes unchanged."""
+
+    routes: Mapping[str, str] = {}
+    targets: Mapping[str, str] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self.routes or self.targets)
+
+    def __hash__(self) -> int:
+        return hash((frozenset(self.routes.items()), frozenset(self.targets.items())))
+
+    @cached_property
+    def _inverse(self) -> Names:
+        routes = {written: stored for stored, written in self.routes.items()}
+        targets = {written: stored for stored, written in self.targets.items()}
+        return Names(routes, targets)
+
+    def shown(self, kind: PartKind, stored: str) -> str:
+        """The written name. A target may also be `route:NAME` or `keys:NAME`."""
+        if kind == "route":
+            return self.routes.get(stored, stored)
+        prefix, _, route = stored.partition(":")
+        if route in self.routes and prefix in _ROUTES_AS_TARGETS:
+            return f"{prefix}:{self.routes[route]}"
+        return self.targets.get(stored, stored)
+
+    def stored(self, kind: PartKind, written: str) -> str:
+        """The reverse of `shown`."""
+        return self._inverse.shown(kind, written)
+
+    def shown_part(self, part: str) -> str:
+        """`route.orders`, `route.orders.1` or `target.erp.do` with the written name."""
+        return ".".join(map(str, self.shown_place(tuple(part.split(".")))))
+
+    def stored_part(self, part: str) -> str:
+        """The reverse of `shown_part`."""
+        return self._inverse.shown_part(part)
+
+    def shown_place(self, place: tuple[str | int, ...]) -> tuple[str | int, ...]:
+        """A place such as `("route", "orders", "do", 0)` with the written name."""
+        match place:
+            case ("route", str(name), *rest):
+                return ("route", self.shown("route", name), *rest)
+            case ("target", str(name), *rest):
+                return ("target", self.shown("target", name), *rest)
+        return place
+
+    def stored_place(self, place: tuple[str | int, ...]) -> tuple[str | int, ...]:
+        """The reverse of `shown_place`."""
+        return self._inverse.shown_place(place)
+
+    def in_text(self, text: str) -> str:
+        """The text with the written name in `route X`, `route "X"`, `route.X`, `route:X` and `--route X`, and in the
+        same forms for a target."""
+        return _NAME_IN_TEXT.sub(self._show_found, text) if self else text
+
+    def _show_found(self, found: re.Match[str]) -> str:
+        word, separator, name = found.groups()
+        kind: PartKind = "route" if word.lower() == "route" else "target"
+        return f"{word}{separator}{self.shown(kind, name)}"
+
+
+NO_NAMES: Final = Names()
+"""Nothing is renamed."""
