@@ -55,6 +55,8 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     """A worker gets as much time as for a plan. It always does with "first"."""
     is_internal: bool = False
     """Only for workers and nodes: refused over TCP."""
+    has_written_names: bool = False
+    """The handler takes and returns the names in the files. Any other works with the stored names of renamed parts."""
     rejection: str = ""
     role: Role | None = None
     payloads: Literal["never", "partly", "always"] = "never"
