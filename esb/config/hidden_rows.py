@@ -14,7 +14,7 @@ from esb.message.masking import Mask
 
 def find_hidden_comparison(config: Config, route: str) -> str | None:
     """The first expression of the route's table that reads a hidden field."""
-    cases = config.raw_values.get("route", {}).get(route, {}).get("cases")
+    cases = config.raw_section("route", route).get("cases")
     if not isinstance(cases, Mapping):
         return None
     mask = Mask(config.hidden_fields)

@@ -29,6 +29,7 @@ from esb.config.model import (
     TemplateSpec,
     UserSpec,
 )
+from esb.config.names.former_names import check_former_names
 from esb.config.policies.retry import RetryPolicy
 from esb.config.sections import settings
 from esb.config.sections import short_forms as forms
@@ -338,6 +339,7 @@ class ConfigBuilder:
         )
         config = with_parts_for_lists(with_overwrite_order(config, self._diagnostics))
         config = with_named_columns(with_sole_readers(config), files.folder)
+        check_former_names(config, self._diagnostics)
         check_alerts(config, self._diagnostics)
         check_lookup_secrets(self._section("lookup"), secrets, self._diagnostics)
         settings.SettingsChecker(config, self._diagnostics).check(name for name, _ in self._subsections("listener"))

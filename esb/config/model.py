@@ -119,8 +119,10 @@ class ComponentSpec(Struct, frozen=True, kw_only=True):
 
     @property
     def target_names(self) -> tuple[str, ...]:
-        """The names of the targets in its options."""
-        return () if self.component.targets is None else tuple(self.component.targets(self.options))
+        """The stored names of the targets in its options."""
+        if self.component.targets is None:
+            return ()
+        return tuple(self.names.stored("target", name) for name in self.component.targets(self.options))
 
 
 class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
@@ -926,6 +928,11 @@ class Config(Struct, frozen=True, kw_only=True):
         values = {key: getattr(self.unbound, key) for key in _BOUND_FIELDS}
         numbers = {self.names.shown("route", route): found for route, found in self.source_numbers.items()}
         return replace(self, source_numbers=numbers, **values)
+
+    def raw_section(self, kind: str, name: str | int) -> Any:
+        """The raw values of `[kind.name]`, by its stored name; {} if there is none."""
+        _, written = self.names.shown_place((kind, name))
+        return self.raw_values.get(kind, {}).get(written, {})
 
     def named_sources(self, route: str) -> dict[str, SourceSpec]:
         """The sources of a route by their names, in the order of `from`."""

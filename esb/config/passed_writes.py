@@ -41,5 +41,5 @@ def _asks_for_repeats(config: Config, target: TargetSpec) -> bool:
 
 def _has_own_key(config: Config, target: TargetSpec, key: str) -> bool:
     place = (*target.place, key)
-    value = config.raw_values.get("target", {}).get(target.name, {}).get(key)
+    value = config.raw_section("target", target.name).get(key)
     return bool(value) and config.source_map.require_location(place).path[-len(place) :] == place

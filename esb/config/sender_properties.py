@@ -61,7 +61,7 @@ def _find_left_out(config: Config, route: RouteSpec, source: SourceSpec) -> Iter
     Only `to` relays a message: the receiver of a copy or a request must not reply to its sender."""
     named = targets_of(config, [route], without=OUTSIDE_TO)
     targets = [(it.name, config.targets.get(name, it)) for it in named for name in it.members or [it.name]]
-    places = places_of_route(config, str(source.place[1]))
+    places = places_of_route(config, config.names.stored("route", str(source.place[1])))
     sections = [config.raw_values.get(str(kind), {}).get(name) for kind, name, *_ in places if kind in _READERS]
     reached = [target for target in config.targets.values() if target.place in places]
     for role, field in source.properties.items() if source.reply.kind == "stored" else ():
@@ -70,19 +70,19 @@ def _find_left_out(config: Config, route: RouteSpec, source: SourceSpec) -> Iter
         without = [(name, target) for name, target in targets if not _sends(config, target, role, field)]
         ends_replies = role == "reply_to" and not any(_sends(config, target, role, field) for target in reached)
         for name, target in without:
-            if "broker" in target.traits and config.raw_values["target"][target.name].get("pass_headers") != []:
+            if "broker" in target.traits and config.raw_section("target", target.name).get("pass_headers") != []:
                 yield LeftOut(name, target.name, field, ends_replies, target.component.name == source.component.name)
 
 
 def _sends(config: Config, target: TargetSpec, role: str, field: str) -> bool:
     """Whether a target passes the property on, reads it, or has its own value for it."""
-    section = config.raw_values.get("target", {}).get(target.name, {})
+    section = config.raw_section("target", target.name)
     is_passed = any(fnmatchcase(field.replace("_", "-"), name.lower()) for name in target.option("pass_headers", ()))
     return is_passed or role in section or _reads(section, field)
 
 
 def _names_headers(config: Config, target: str) -> bool:
-    return not {"headers", "pass_headers"}.isdisjoint(config.raw_values["target"][target])
+    return not {"headers", "pass_headers"}.isdisjoint(config.raw_section("target", target))
 
 
 def _reads(section: object, field: str) -> bool:

@@ -45,8 +45,8 @@ class ConnectionPauses:
     async def restore_past(self) -> None:
         """The pauses of earlier runs do not count towards the age of a delivery."""
         past = await self._store.query(past_pauses, scope="connection")
-        for name, lane in self._lanes.items():
-            lane.flow.switch.past = past.get(self._names.get(("target", name), ""), [])
+        for lane in self._lanes.values():
+            lane.flow.switch.past = past.get(self._names.get(lane.spec.place, ""), [])
 
     def pause(self, name: str, reason: str, *, until: float | None, by: str, since: float | None = None) -> None:
         since = since or self._clock.now()
@@ -92,8 +92,8 @@ class ConnectionPauses:
         self.resume(name)
 
     def _switch_uses(self, lanes: Mapping[str, Lane]) -> None:
-        for name, lane in lanes.items():
-            lane.flow.switch.set(self.find(("target", name)), self._clock.now())
+        for lane in lanes.values():
+            lane.flow.switch.set(self.find(lane.spec.place), self._clock.now())
         for state in self._sources:
             state.set_connection_pause(self.find(state.spec.place))
         self._changed.set()

@@ -148,7 +148,7 @@ def _routes_of(made: MadeGuess, config: Config) -> set[str]:
 def _has_section(made: MadeGuess, before: Config, after: Config) -> bool:
     """Whether the section of the step, target or source is as it was. A guess without one stays only while all are."""
     kind, name, *_ = *made.within, "", ""
-    old, new = (config.raw_values.get(str(kind), {}).get(name, config.raw_values) for config in (before, after))
+    old, new = (config.raw_section(str(kind), name) or config.raw_values for config in (before, after))
     return bool(old == new)
 
 

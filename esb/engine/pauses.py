@@ -259,7 +259,8 @@ class Pauses:
     def find_paused_connection(self, scope: str, name: str) -> str | None:
         """The name of a paused connection of this target, or of a source of this route."""
         route = self._config.routes.get(name) if scope == "route" else None
-        places = [(scope, name)] if route is None else [source.place for source in route.sources]
+        section = self._config.names.shown_place((scope, name))
+        places = [section] if route is None else [source.place for source in route.sources]
         return next((pause.name for pause in map(self.connections.find, places) if pause is not None), None)
 
     def _is_paused_by_operator(self, target: str) -> bool:

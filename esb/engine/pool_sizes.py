@@ -22,7 +22,7 @@ def _pool_sizes(config: Config) -> dict[str, int]:
     """The stated sizes, by the `Context.name` of each use."""
     sources = {spec.place: name for name, _, spec in sources_of(config)}
     return {
-        sources.get(place, f"{place[0]}.{place[1]}"): connection.pool_size
+        sources.get(place, config.names.stored_part(f"{place[0]}.{place[1]}")): connection.pool_size
         for connection in config.connections.values()
         if connection.pool_size is not None
         for place in connection.uses

@@ -25,6 +25,7 @@ from esb.expressions.time_functions import GETTERS
 from esb.expressions.type_checker import TypeChecker
 from esb.message.config_format import ConfigFormat
 from esb.message.masking import Mask
+from esb.message.part_names import NO_NAMES, Names
 from esb.redaction import Secrets
 
 _DAY: Final = "day|timestamp|string"
@@ -114,11 +115,13 @@ class Environment:
         secrets: Secrets | None = None,
         holidays: Holidays = no_holidays,
         mask: Callable[[], Mask] = Mask,
+        names: Names = NO_NAMES,
     ) -> None:
         is_of_messages = variables is None or not VARIABLES.isdisjoint(variables)
         self.format: Final = format if format is not None and is_of_messages else ConfigFormat()
         self.budget: Final = budget
         self.zone: Final = zone
+        self.names: Final = names
         self.variables: Final = VARIABLES if variables is None else variables
         self.functions: Final[Mapping[str, Function]] = {
             **SHIPPED_FUNCTIONS,

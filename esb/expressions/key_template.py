@@ -18,6 +18,7 @@ from esb.expressions.values import Optional
 from esb.message.bus_state import require_bus
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text, key_text
+from esb.message.part_names import NO_NAMES, Names, PartKind
 from esb.message.typed_values import DeclaredText, plain_tree
 from esb.message.value_rules import (
     TRUTH_KEYS,
@@ -30,6 +31,11 @@ from esb.message.value_rules import (
 
 MAX_REMEMBERED_KEYS: Final = 4096
 """In format 1, two spellings of a key are noticed when no more keys than this lie between them."""
+_FIELDS_WITH_NAMES: Final[Mapping[str, PartKind]] = {
+    "message.route": "route",
+    "source.route": "route",
+    "source.target": "target",
+}
 
 
 class RespelledKey(str):
@@ -86,7 +92,7 @@ def value_or_null(program: Program, scope: Mapping[str, Any]) -> Any:
 class KeyTemplate:
     """A template as a key. In format 2 each placeholder is written by `key_of`."""
 
-    def __init__(self, template: TemplateProgram, format: ConfigFormat) -> None:
+    def __init__(self, template: TemplateProgram, format: ConfigFormat, names: Names = NO_NAMES) -> None:
         self.text: Final = template.text
         self.segments: Final = template.segments
         self.is_by_value: Final = format.applies("keys of messages")
@@ -95,6 +101,9 @@ class KeyTemplate:
         self._programs = [segment for segment in template.segments if not isinstance(segment, str)]
         self._is_single = len(template.segments) == 1 and template.constant is None
         self._spellings: dict[int, int] = {}
+        self._names = names
+        self._kinds = [_FIELDS_WITH_NAMES.get(program.text.strip()) for program in self._programs]
+        self._has_names = bool(names) and any(self._kinds)
 
     def fill(self, scope: Mapping[str, Any], *, required: bool = True) -> FilledKey:
         """Raises MessageError. In format 2 a `required` key needs a value in each placeholder that has no default;
@@ -129,7 +138,14 @@ class KeyTemplate:
         """For each placeholder, whether the payload tells its `1.1` from `1.10`. It does not for a header."""
         return [set(map(root_of, program.fields)) <= {"body", "parent"} for program in self._programs]
 
+    def _with_stored_names(self, values: Sequence[Any]) -> list[Any]:
+        """A key with `{message.route}` must stay the same when that route is renamed."""
+        pairs = zip(self._kinds, values, strict=True)
+        return [self._names.stored(kind, value) if kind and isinstance(value, str) else value for kind, value in pairs]
+
     def _fill_with(self, values: Sequence[Any], scope: Mapping[str, Any], *, required: bool) -> FilledKey:
+        if self._has_names:
+            values = self._with_stored_names(values)
         if self._is_single and _is_own_key(values[0]):
             written = key = str(values[0])
         else:
@@ -143,7 +159,7 @@ class KeyTemplate:
 
     def fill_text(self, scope: Mapping[str, Any], *, required: bool) -> str:
         """Like `fill`, as one text. A word or a whole number is its own key."""
-        if self._is_single:
+        if self._is_single and not self._has_names:
             try:
                 if _is_own_key(value := self._programs[0].evaluate(scope)):
                     return str(value)

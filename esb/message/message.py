@@ -18,6 +18,7 @@ from esb.message.exchange import Exchange
 from esb.message.guesses import note_guess
 from esb.message.header_texts import are_texts, header_text, header_texts
 from esb.message.item_scope import BodyScope
+from esb.message.part_names import NO_NAMES, Names
 from esb.message.tree import levels_of
 from esb.message.tree_path import TreePath
 from esb.message.tree_rules import TREE_RULES, TreeRules
@@ -388,10 +389,15 @@ def _marked_cells(lines: Any, message: Message) -> Any:
 class MessageScope(BodyScope):
     """The variables that an expression over one message can use. Rarely used ones are computed on first access."""
 
-    __slots__ = ("_format", "_message", "_zone")
+    __slots__ = ("_format", "_message", "_names", "_zone")
 
     def __init__(
-        self, message: Message, var: Mapping[str, Any], zone: ZoneInfo, format: ConfigFormat | None = None
+        self,
+        message: Message,
+        var: Mapping[str, Any],
+        zone: ZoneInfo,
+        format: ConfigFormat | None = None,
+        names: Names = NO_NAMES,
     ) -> None:
         self["body"] = message.body if message.tree is None else message.tree
         self["raw"] = message.raw
@@ -400,6 +406,7 @@ class MessageScope(BodyScope):
         self["parent"] = message.parent
         self["var"] = var
         self._message = message
+        self._names = names
         self._zone = zone
         self._format = format
 
@@ -445,7 +452,7 @@ class MessageScope(BodyScope):
         message = self._message
         value: Any
         if name == "source":
-            value = with_caseless_headers(source_fields(message.source))
+            value = with_caseless_headers(self._names.in_source(source_fields(message.source)))
             if message.key_mark:  # the store keeps `source` without types
                 value = {**value, **{key: _marked_cells(value[key], message) for key in _CELLS if key in value}}
         elif name == "local":
@@ -456,7 +463,7 @@ class MessageScope(BodyScope):
             value = self.today().isoformat()
         elif name == "message":
             accepted = datetime.fromtimestamp(message.accepted_at, UTC)
-            value = {"id": message.uid, "route": message.route, "accepted": accepted}
+            value = {"id": message.uid, "route": self._names.shown("route", message.route), "accepted": accepted}
         else:
             raise KeyError(name)
         self[name] = value
@@ -474,14 +481,16 @@ class RowScope(MessageScope):
     __slots__ = ("_own",)
 
     def __init__(self, shared: MessageScope, own: Callable[[], Message]) -> None:
-        super().__init__(shared._message, shared["var"], shared._zone, shared._format)
+        super().__init__(shared._message, shared["var"], shared._zone, shared._format, shared._names)
         self.update(shared)
         self._own = own
         for name in _OF_ONE_ROW:
             self.pop(name, None)
 
     def __missing__(self, name: str) -> Any:
-        return MessageScope(self._own(), {}, self._zone)[name] if name in _OF_ONE_ROW else super().__missing__(name)
+        if name in _OF_ONE_ROW:
+            return MessageScope(self._own(), {}, self._zone, names=self._names)[name]
+        return super().__missing__(name)
 
 
 class Delivery(Struct, frozen=True, kw_only=True):

@@ -9,15 +9,25 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from functools import cached_property
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 from msgspec import Struct
+
+from esb.message.source_names import SOURCE_KEY
 
 PartKind = Literal["route", "target"]
 
 _ROUTES_AS_TARGETS: Final = ("route", "keys")
 """`route:NAME` and `keys:NAME` stand for a route in the place of a target."""
-_NAME_IN_TEXT: Final = re.compile(r'(?:(?<![\w-])|(?<=--))([Rr]oute|[Tt]arget)( "|[ .:])(?!route:\w)([\w-]+)')
+_NAMES_IN_SOURCE: Final[tuple[tuple[PartKind, str], ...]] = (
+    ("target", "delivery"),
+    ("route", "delivery"),
+    ("route", "published"),
+)
+"""The fields with a name in a response, a dead letter and an event, each with a field that marks such a message."""
+_NAME_IN_TEXT: Final = re.compile(
+    r'(?:(?<![\w-])|(?<=--))([Rr]oute|[Tt]arget|sources reset)( "|[ .:])(?!route:\w)([\w-]+)'
+)
 
 
 class Names(Struct, frozen=True, dict=True):
@@ -72,14 +82,26 @@ class Names(Struct, frozen=True, dict=True):
         """The reverse of `shown_place`."""
         return self._inverse.shown_place(place)
 
+    def in_source(self, source: Mapping[str, Any]) -> Mapping[str, Any]:
+        """The `source` of a message, with written names in the fields that the bus has set."""
+        if not self:
+            return source
+        shown = dict(source)
+        for kind, beside in _NAMES_IN_SOURCE:
+            if beside in source and isinstance(source.get(kind), str):
+                shown[kind] = self.shown(kind, source[kind])
+        if isinstance(source.get(SOURCE_KEY), str):
+            shown[SOURCE_KEY] = self.shown_part(source[SOURCE_KEY])
+        return shown
+
     def in_text(self, text: str) -> str:
         """The text with the written name in `route X`, `route "X"`, `route.X`, `route:X` and `--route X`, and in the
-        same forms for a target."""
+        same forms for a target. `sources reset X` names a route too."""
         return _NAME_IN_TEXT.sub(self._show_found, text) if self else text
 
     def _show_found(self, found: re.Match[str]) -> str:
         word, separator, name = found.groups()
-        kind: PartKind = "route" if word.lower() == "route" else "target"
+        kind: PartKind = "target" if word.lower() == "target" else "route"
         return f"{word}{separator}{self.shown(kind, name)}"
 
 

@@ -56,7 +56,7 @@ is refused at load. (`bad` of a source belongs to the plugin: it is the file sou
 decides what happens to bad messages.)"""
 YIELDING_KEYS: Final[Mapping[str, frozenset[str]]] = {
     "source": frozenset({"limit", "quota", "deprecated", "sunset", "successor"}),
-    "target": frozenset({"dead_letters", "ask_first", "only_reads", "safe_to_repeat", "like"}),
+    "target": frozenset({"dead_letters", "ask_first", "only_reads", "safe_to_repeat", "like", "was"}),
 }
 """Keys that the bus reads unless the component has an option of that name."""
 

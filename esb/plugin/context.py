@@ -234,6 +234,8 @@ class Context(Struct, frozen=True, kw_only=True):
     """A target of the configuration has `pass_headers`."""
     named_columns: frozenset[str] = frozenset()
     """Steps that read rows: the columns that the configuration names, at this step and behind it."""
+    stored_names: Mapping[str, str] = {}
+    """The first name of each renamed target in the options. A hash of it makes the same choice after the rename."""
     is_traced: bool = False
     """The bus sends spans, so a trace context is worth reading."""
     stopping: StopFlag = field(default_factory=StopFlag)

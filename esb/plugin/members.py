@@ -195,6 +195,8 @@ class StepMembers(_Members, frozen=True, kw_only=True):
     """A split: whether a message goes on when so many of its parts, out of so many, would be quarantined."""
     key_ends: Callable[[], Mapping[str, float]] | None = None
     """The time at which each key of the step ends, by its name, for the alert `certificate`. It runs in a thread."""
+    request_names: Collection[str] = ()
+    """A SerialStep: each `Question.name` that stays when a target is renamed."""
 
     _rules: ClassVar[Mapping[str, Rule]] = {
         "blocking": _TRUTH,
@@ -207,6 +209,7 @@ class StepMembers(_Members, frozen=True, kw_only=True):
         "write_rows": _METHOD,
         "allows_bad": _METHOD,
         "key_ends": _METHOD,
+        "request_names": _NAMES,
         "apply_with_version": _METHOD,
         "add_reads": _METHOD,
         "tree_types": Rule("TreeTypes", lambda value: isinstance(value, TreeTypes)),

@@ -32,7 +32,8 @@ class AnyOf:
     """Decides the order in which the members are tried. The bus tries them, skips unavailable ones, and uses the same
     delivery id for all."""
 
-    def __init__(self, options: AnyOfOptions) -> None:
+    def __init__(self, options: AnyOfOptions, stored_names: Mapping[str, str] = {}) -> None:
+        self._seeds = {name: stored_names.get(name, name) for name in options.members}
         self.share_ids = options.share_ids
         self._members = options.members
         self._cycle = [name for name in options.members for _ in range(options.weights.get(name, 1))]
@@ -46,7 +47,9 @@ class AnyOf:
         if mode == "order":
             return self._members
         if mode == "sticky":
-            return sorted(self._members, key=lambda name: hashlib.sha256(f"{name} {key}".encode()).digest())
+            return sorted(
+                self._members, key=lambda name: hashlib.sha256(f"{self._seeds[name]} {key}".encode()).digest()
+            )
         if self._options.compare:
             return self.receiving_members
         if mode == "share":
@@ -102,7 +105,7 @@ def check_options(options: AnyOfOptions) -> None:
 
 
 def _open(options: AnyOfOptions, context: Context) -> AbstractAsyncContextManager[AnyOf]:
-    return nullcontext(AnyOf(options))
+    return nullcontext(AnyOf(options, context.stored_names))
 
 
 @hook

@@ -71,6 +71,7 @@ class Saga:
     def __init__(self, options: SagaOptions, into: TreePath | None, context: Context) -> None:
         self.targets = _all_targets(options)
         self.timeout = None if options.timeout is None else float(options.timeout)
+        self.request_names = [call.name for call in options.calls if call.name is not None]
         self._calls = options.calls
         self._contents = {call.called: _compile(call, context) for call in options.calls}
         self._undo_contents = {call.called: _compile(call.undo_request, context) for call in options.calls}

@@ -23,18 +23,19 @@ class TapOptions(Struct, frozen=True, forbid_unknown_fields=True):
 class Tap:
     """Returns the message, and a copy when it is in the sample."""
 
-    def __init__(self, options: TapOptions) -> None:
+    def __init__(self, options: TapOptions, context: Context) -> None:
+        self._seed = f"tap {context.stored_names.get(options.target, options.target)}"
         self._sample = options.sample
         self._copy = Copy(options.target, options.mask)
 
     def apply(self, message: Message) -> Sequence[Message]:
-        if not is_sampled(message, self._sample, f"tap {self._copy.target}"):
+        if not is_sampled(message, self._sample, self._seed):
             return (message,)
         return (message, message.with_(aside=self._copy))
 
 
 def _open(options: TapOptions, context: Context) -> AbstractAsyncContextManager[Tap]:
-    return nullcontext(Tap(options))
+    return nullcontext(Tap(options, context))
 
 
 @hook

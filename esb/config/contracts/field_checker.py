@@ -382,7 +382,8 @@ class FieldChecker:
 
     def _check_rules(self, message: Message) -> Iterator[Problem]:
         """The broken rules. A rule about one message holds for each message of the body."""
-        scope = MessageScope(message, {}, self._zone)  # type: ignore[arg-type]  # the time zone of a bus, or UTC
+        names = self._environment.names
+        scope = MessageScope(message, {}, self._zone, names=names)  # type: ignore[arg-type]  # a bus's zone, or UTC
         scope["codes"], scope[KEEPS_MISSING] = self._field_list.codes, True
         for rule in self._field_list.rules:
             for above, body in _bodies_of(rule, message):

@@ -1,6 +1,6 @@
 """Gives the routes and targets of a configuration their stored names, so that the engine sees no rename. Pure.
 
-Options, places, raw values, users and hashes stay as they are written.
+Options, places, raw values, users, tests and hashes stay as they are written.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from esb.config.model import (
     TargetSpec,
 )
 from esb.config.policies.alerts import Alert
+from esb.config.sections.tests import KEYS_BY_TARGET
 from esb.message.part_names import Names, PartKind
 
 V = TypeVar("V")
@@ -89,6 +90,7 @@ class _Binder:
             return source
         if source.name is not None:
             return replace(source, name=route)
+        assert source.component.main is not None
         timer = route + source.main_value.removeprefix(source.place[1])  # the IDs of its ticks have this name
         return replace(source, options=replace(source.options, **{source.component.main: timer}))
 
@@ -145,4 +147,5 @@ class _Binder:
 
     def _bind_probe(self, probe: ProbeSpec) -> ProbeSpec:
         to = {self._target(name): self._target(stand_in) for name, stand_in in probe.to.items()}
-        return replace(probe, route=self._route(probe.route), to=to)
+        by_target = {key: self._bind_keys("target", probe.expect[key]) for key in KEYS_BY_TARGET if key in probe.expect}
+        return replace(probe, route=self._route(probe.route), to=to, expect={**probe.expect, **by_target})

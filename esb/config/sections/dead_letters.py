@@ -51,6 +51,8 @@ def add_dead_letter_routes(merged: Mapping[str, Any], diagnostics: Diagnostics) 
         owner = target.get("owner") or default_owner or f"the owner of target {name}"
         about = f"Copies the dead letters of {name}"
         added[route] = {"from": {"route": True}, "to": _recipient_of(target), "about": about, "owner": owner}
+        if isinstance(target.get("was"), str):
+            added[route]["was"] = route_of_dead_letters(target["was"], target)
         for made in (("route", route), ("route", route, "to")):
             diagnostics.source_map.add(made, *diagnostics.source_map.require_location(place))
     return {**merged, "route": {**routes, **added}} if added else merged

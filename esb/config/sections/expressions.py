@@ -80,7 +80,15 @@ def environment_of(
     zone, holidays = bus_time_zone(config), holidays_in(config.holiday_files)
     secrets = secrets or Secrets(config.secrets, config.folder)
     return Environment(
-        functions, config.bus.budget, zone, variables, format=format, secrets=secrets, holidays=holidays, mask=mask
+        functions,
+        config.bus.budget,
+        zone,
+        variables,
+        format=format,
+        secrets=secrets,
+        holidays=holidays,
+        mask=mask,
+        names=config.names,
     )
 
 

@@ -17,7 +17,7 @@ from esb.plugin.component import Component
 from esb.plugin.option_types import decode_option
 
 KEY: Final = "like"
-NOT_INHERITED: Final = frozenset({"about", "off", "paused", "only_reads", "safe_to_repeat", "ask_first"})
+NOT_INHERITED: Final = frozenset({"was", "about", "off", "paused", "only_reads", "safe_to_repeat", "ask_first"})
 """The last three are promises about the requests of one target. For other requests they could lose or double a
 write."""
 

@@ -104,6 +104,7 @@ def read_route(context: ParseContext, name: str, value: Mapping[str, Any]) -> Ro
     route = RouteSpec(
         name=name,
         place=place,
+        was=section.text("was", None),
         about=section.text("about"),
         owner=_read_owner(context, section, place),
         contact=section.text("contact"),
@@ -208,7 +209,7 @@ def _read_sources(
             _check_route_source(context, item, here)
         else:
             timer_name = f"{place[1]}-{index + 1}" if index else str(place[1])
-            source = _read_source(context, context.components.with_implied_timer(item, timer_name), here)
+            source = _read_source(context, item, here, timer_name)
             result += [source] if source is not None else []
     if not items:
         hint = 'write from = { file = "in" }, or from = { route = true } for messages from other routes'
@@ -242,8 +243,9 @@ def _read_call_reply(context: ParseContext, value: Any, place: Place) -> ReplySp
     return ReplySpec()
 
 
-def _read_source(context: ParseContext, value: Mapping[str, Any], place: Place) -> SourceSpec | None:
+def _read_source(context: ParseContext, item: Mapping[str, Any], place: Place, timer_name: str) -> SourceSpec | None:
     """Reads one item of `from`. None when its component is invalid, which is reported."""
+    value = context.components.with_implied_timer(item, timer_name)
     found = context.components.read("source", value, place)
     section = SectionReader(value if found is None else found.common_keys, place, context.diagnostics)
     reply, auth = _read_reply(context, value, place), context.read_auth(section, place)
@@ -259,6 +261,7 @@ def _read_source(context: ParseContext, value: Mapping[str, Any], place: Place) 
             hint = f'write from = {{ {"cron" if " " in given else "every"} = "{given}" }}'
         context.diagnostics.add((*place, found.component.name), "E241", message, hint, key=True)
     name = section.text("name", None)
+    is_named_after_route = name is None if "subscription" in found.traits else value != item
     if "subscription" in found.traits:
         if name is not None:
             values.check_name(name, (*place, "name"), context.diagnostics)
@@ -268,6 +271,7 @@ def _read_source(context: ParseContext, value: Mapping[str, Any], place: Place) 
         context.diagnostics.add((*place, "name"), "E604", message, "remove name: only topic sources have one", key=True)
     spec = SourceSpec(
         name=name,
+        is_named_after_route=is_named_after_route,
         component=found.component,
         options=found.options,
         place=place,

@@ -60,6 +60,7 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
         place=place,
         folder=context.folder_of(place),
         name=name,
+        was=section.text("was", None),
         auth=auth,
         limit=None if rate is None else rate[0],
         burst=None if rate is None else rate[1],

@@ -33,7 +33,7 @@ _STATES: Final = (
     "gathered",
 )
 _ENDS: Final = ("delivered", "dead", "parked", "expired", "dropped", "superseded", "due")
-_KEYS_BY_TARGET: Final = ("delivered", "tries", "ends", "bodies", "holds")
+KEYS_BY_TARGET: Final = ("delivered", "tries", "ends", "bodies", "holds")
 
 
 def read_tests(
@@ -201,7 +201,7 @@ def _check_expect(scenario: ScenarioSpec) -> Iterator[Fault]:
     state = expect.get("state")
     if state is not None and state not in _STATES:
         yield ("expect", "state"), f'"{state}" is not a state of a message', suggest_word(str(state), _STATES)
-    for key in _KEYS_BY_TARGET:
+    for key in KEYS_BY_TARGET:
         if not isinstance(expect.get(key, {}), Mapping):
             yield ("expect", key), f"{key} needs a value for each target", f"write {key} = {{ NAME = ... }}"
     ends = expect.get("ends")
@@ -228,7 +228,7 @@ def _check_names(
     scenario: ScenarioSpec, route: RouteSpec, targets: Mapping[str, Any], diagnostics: Diagnostics
 ) -> None:
     named: list[tuple[str, ...]] = [("answers", name) for name in _scripted_answers(scenario)]
-    for key in _KEYS_BY_TARGET:
+    for key in KEYS_BY_TARGET:
         found = scenario.expect.get(key)
         named += [("expect", key, name) for name in found] if isinstance(found, Mapping) else []
     for path in named:

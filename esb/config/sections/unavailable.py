@@ -9,6 +9,7 @@ from esb.config.map_fields import Computed, Each, MapSpec
 from esb.config.model import Place, RouteSpec, StepSpec, TargetSpec
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.ways import AnyStep, links_of, steps_of, with_inner_steps
+from esb.message.part_names import NO_NAMES, Names
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.remote_steps import ROUTE_PREFIX
 
@@ -48,7 +49,7 @@ def _routes_into_stopped(routes: Mapping[str, RouteSpec], stopped: Mapping[str, 
 
 
 def required_places(
-    route: RouteSpec, targets: Mapping[str, TargetSpec | None], maps: Mapping[str, MapSpec]
+    route: RouteSpec, targets: Mapping[str, TargetSpec | None], maps: Mapping[str, MapSpec], names: Names = NO_NAMES
 ) -> Iterator[Place]:
     """Every section that planning a message of the route depends on. It goes on without its copies."""
     yield route.place
@@ -60,7 +61,7 @@ def required_places(
             yield from used_maps(name, maps, set())
     for _, name in links_of(route, targets, without=("copy",)):
         if not name.startswith((ROUTE_PREFIX, TOPIC_PREFIX)):
-            yield ("target", name)
+            yield ("target", names.shown("target", name))
 
 
 def protects_fields(step: AnyStep) -> bool:

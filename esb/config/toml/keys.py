@@ -55,7 +55,7 @@ TEMPLATE_KEYS: Final = frozenset({"template", "with"})
 """Keys of a route that is made from a template."""
 ROUTE: Final = TEMPLATE_KEYS | frozenset(
     {
-        "policy", "order_by", "when_stuck", "strict",
+        "policy", "order_by", "when_stuck", "strict", "was",
         "about", "owner", "contact", "runbook", "why", "review_by", "keys", "once", "once_for", "duplicate", "retain",
         "expires", "retry", "bad", "unmatched", "missing", "match", "from", "do", "cases", "to", "off", "paused",
     }
@@ -68,7 +68,7 @@ TARGET: Final = frozenset(
         "auth", "limit", "concurrency", "order_by", "when_stuck", "retry", "timeout", "owner", "about", "off", "paused",
         "open_after", "probe_every", "batch", "do", "id_header", "expires", "backlog", "partitions", "policy",
         "accepts", "window", "except", "acknowledged_within", "dead_letters", "ask_first", "only_reads", "like",
-        "safe_to_repeat",
+        "safe_to_repeat", "was",
     }
 )  # fmt: skip
 GIVEN: Final = frozenset({"file", "text", "header", "source", "before"})

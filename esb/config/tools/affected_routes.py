@@ -1,4 +1,6 @@
-"""Finds the routes and targets whose results can differ between two configurations. Pure."""
+"""Finds the routes and targets whose results can differ between two configurations. Pure.
+
+Names are the stored ones, and places are as they are written."""
 
 from __future__ import annotations
 
@@ -15,6 +17,7 @@ from esb.config.sections.waivers import GUESS_WARNING
 from esb.config.ways import receivers_of, steps_of, targets_of, with_inner_steps
 from esb.expressions.encoding_functions import SIGNING_PREFIX
 from esb.groups import group_pairs
+from esb.message.part_names import PartKind
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.option_types import Secret
 from esb.plugin.remote_steps import ROUTE_PREFIX
@@ -67,7 +70,7 @@ def places_of_route(config: Config, name: str) -> set[Place]:
 def routes_by_target(config: Config) -> dict[str, frozenset[str]]:
     """For each target the routes whose messages can reach it, also through other routes."""
     found = group_pairs(
-        (str(place[1]), name)
+        (config.names.stored("target", str(place[1])), name)
         for name in config.routes
         for place in _reachable_places(config, name)
         if place[0] == "target"
@@ -86,14 +89,19 @@ def changed_routes(before: Config, after: Config) -> set[str] | None:
     of_targets = [{name for known in senders for name in known.get(target, ())} for target in targets]
     tests = [[replace(item, place=()) for item in config.tests] for config in (before, after)]
     tested = {item.route for item in (*tests[0], *tests[1]) if (item in tests[0]) != (item in tests[1])}
+    tested = {after.names.stored("route", name) for name in tested}
     limits = _changed_keys(before.class_limits, after.class_limits)  # a class follows the messages to other routes
-    routes = _changed_keys(old.get("route", {}), new.get("route", {}))
+    routes = _changed_keys(_raw_sections(before, "route"), _raw_sections(after, "route"))
     return routes.union(affected_routes(before, after), tested, limits, *of_targets) if all(of_targets) else None
 
 
 def changed_targets(before: Config, after: Config) -> set[str]:
     """The targets whose sections differ."""
-    return _changed_keys(before.raw_values.get("target", {}), after.raw_values.get("target", {}))
+    return _changed_keys(_raw_sections(before, "target"), _raw_sections(after, "target"))
+
+
+def _raw_sections(config: Config, kind: PartKind) -> dict[str, Any]:
+    return {config.names.stored(kind, name): values for name, values in config.raw_values.get(kind, {}).items()}
 
 
 def _changed_keys(first: Mapping[str, Any], second: Mapping[str, Any]) -> set[str]:
@@ -104,7 +112,7 @@ def list_connections(config: Config, routes: Iterable[str]) -> set[tuple[str, st
     """Kind and name of each route, target and topic that these routes reach, and of each `subscription` of theirs."""
     found: set[tuple[str, str]] = set()
     for name in routes:
-        places = _reachable_places(config, name)
+        places = map(config.names.stored_place, _reachable_places(config, name))
         found |= {(str(place[0]), str(place[1])) for place in places if place[0] in ("route", "target", "topic")}
         subscriptions = [item for item in config.routes[name].sources if "subscription" in item.traits]
         found |= {("subscription", f"{item.options.bus} {item.main_value}") for item in subscriptions}
@@ -122,7 +130,7 @@ def _shared_settings(config: Config) -> Any:
 
 def _route_inputs(config: Config, name: str, files_changed: bool) -> Any:
     """Everything in the configuration that planning a message of this route uses."""
-    places = set(_reachable_places(config, name))
+    places = set(map(config.names.stored_place, _reachable_places(config, name)))
     inputs: dict[Place, Any] = {place: _spec_at(config, place) for place in places}
     routes = [config.routes[str(place[1])] for place in places if place[0] == "route" and place[1] in config.routes]
     steps = [step for route in routes for step in steps_of(route, config.targets)]
@@ -140,15 +148,15 @@ def _reachable_places(config: Config, name: str) -> Iterator[Place]:
     """The places that are used by a route and by the routes that it passes messages to.
 
     They end at a topic: a subscriber plans its own messages, and has its own rights."""
-    yield ("route", name)
+    yield config.names.shown_place(("route", name))
     for route in RouteGraph(config.routes, without=DETACHED_EDGES).reached([name]):
-        yield ("route", route.name)
+        yield route.place
         yield from used_places(config, route)
 
 
 def used_places(config: Config, route: RouteSpec) -> Iterator[Place]:
     """The places that a route itself uses, with those of the steps of its targets."""
-    yield from required_places(route, config.targets, config.maps)
+    yield from required_places(route, config.targets, config.maps, config.names)
     for name in receivers_of(config, [route]):
         if name.startswith(TOPIC_PREFIX):
             yield ("topic", name.removeprefix(TOPIC_PREFIX))
@@ -158,7 +166,7 @@ def used_places(config: Config, route: RouteSpec) -> Iterator[Place]:
 
 def _places_of_target(config: Config, name: str) -> Iterator[Place]:
     """A target, and the steps, lookups and maps that it uses."""
-    yield ("target", name)
+    yield config.names.shown_place(("target", name))
     target = config.targets.get(name)
     if target is None:
         return

@@ -51,7 +51,7 @@ def targets_to_open(before: Config, after: Config) -> list[TargetSpec]:
 
 
 def _lane_settings(spec: TargetSpec) -> TargetSpec:
-    return replace(spec, do=(), expires=None, about="", owner="", backlog=None, paused=None, retry="")
+    return replace(spec, do=(), expires=None, about="", owner="", backlog=None, paused=None, retry="", was=None)
 
 
 def same_source(before: Config, old: SourceSpec, after: Config, new: SourceSpec) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from msgspec import Struct
@@ -93,7 +93,7 @@ class TargetGroup:
         member.flow.record_success()
         self._forget(row)
         note = "" if receipt is None else receipt.note
-        return replace(receipt or Receipt(), note=f"at {member.name} {note}".rstrip())
+        return replace(receipt or Receipt(), note=f"at {self._as_written(name)} {note}".rstrip())
 
     def _not_attempted(self, row: StoredDelivery, reason: str, code: str) -> NotAttempted:
         """Forgets the tried members of a delivery, and returns the error that postpones it."""
@@ -110,7 +110,7 @@ class TargetGroup:
         A member that may have the delivery already is the only choice. Raises NotAttempted when there is no choice.
         """
         target: Any = self._connection.target
-        names: Sequence[str] = target.order(self._builder.build(row))
+        names = self._as_stored(target.order(self._builder.build(row)))
         for name in names:
             if name in self._lanes:
                 await self._lanes[name].connection.was_opened.wait()
@@ -121,7 +121,7 @@ class TargetGroup:
         if holder is not None:
             is_admitted = self._admit(holder)
             if not is_admitted:
-                reason = f"{holder} may have it already, and is not available now"
+                reason = f"{self._as_written(holder)} may have it already, and is not available now"
                 raise self._not_attempted(row, reason, MEMBER_HOLDS)
             self._attempts[row.row] = Attempt(holder, repeated=True)
             return holder
@@ -133,7 +133,8 @@ class TargetGroup:
             if is_admitted:
                 self._attempts[row.row] = Attempt(name)
                 return name
-        raise self._not_attempted(row, f"none of {', '.join(names)} is available now", NO_MEMBER)
+        listed = ", ".join(map(self._as_written, names))
+        raise self._not_attempted(row, f"none of {listed} is available now", NO_MEMBER)
 
     def _admit(self, name: str) -> bool:
         """Asks a member to admit a delivery, which may use up its probe. Returns whether it does."""
@@ -156,7 +157,7 @@ class TargetGroup:
         if len(holders) > 1 or holders - set(names):
             if row.is_released:
                 return None
-            raise NeedsAttention(f"outcome unknown: {' or '.join(sorted(holders))} may have it")
+            raise NeedsAttention(f"outcome unknown: {' or '.join(sorted(map(self._as_written, holders)))} may have it")
         return next(iter(holders), None)
 
     def parks_unknown(self, row: StoredDelivery) -> bool:
@@ -219,7 +220,14 @@ class TargetGroup:
     def _receiving_members(self) -> Sequence[str]:
         """Members that may take a delivery. A member that is only compared with the others never does."""
         named = self._connection.members.receiving_members
-        return self._settings.spec.members if named is None else tuple(named)
+        return self._settings.spec.members if named is None else self._as_stored(named)
+
+    def _as_stored(self, members: Iterable[str]) -> list[str]:
+        """The group's plugin names its members as they are written."""
+        return [self._settings.spec.names.stored("target", name) for name in members]
+
+    def _as_written(self, member: str) -> str:
+        return self._settings.spec.names.shown("target", member)
 
     def _has_untried(self, tried: set[str]) -> bool:
         """Whether a member is left that is open and not paused."""

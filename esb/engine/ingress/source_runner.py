@@ -400,7 +400,7 @@ class _SiblingOptions:
 
 async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, acceptor: ClosableAccept) -> None:
     """Builds the context of the source, opens it within OPEN_TIMEOUT_S, and runs it."""
-    place = (*state.route.place, "from")
+    place = ("route", state.route.name, "from")
     WORK.set(Work(runner.services.format.report, place, state.route.name))
     encoding = declared_encoding(runner.planner(state.route.name))
     accepted_format = RouteFormat(lambda: runner.planner(state.route.name), state.spec)

@@ -73,6 +73,7 @@ def encode_copy(config: Config, registry: Registry, routes: Collection[str]) -> 
         tests=(),
         compiled_schemas={},
         known_fields={},
+        unbound=None,  # it has the components of others
     )
     copy = ConfigCopy(config=for_planning, routes=routes, plugins=registry.plugins, functions=list(registry.functions))
     encoded = io.BytesIO()

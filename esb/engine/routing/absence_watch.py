@@ -84,7 +84,7 @@ class AbsenceWatch:
         self.points = {key: watch for key, watch in self.watches.items() if watch.is_awake}
         self._keys = group_pairs((point.place, key) for key, point in points.items())
         if route.streaming:  # see `Planner.work_on`
-            self._keys[route.steps[(route.split_index or 0) - 1].spec.place].append(CASES)
+            self._keys[route.steps[(route.split_index or 0) - 1].place].append(CASES)
         # An edit of a copy or a request must not hide a misspelt name in the route, or fail its message.
         edits = (text for step in all_steps(route, without=BY_STEPS) for text in step.effect.edits)
         self._edited = {name for text in edits for name in _SEPARATORS.split(text)}

@@ -12,6 +12,7 @@ from msgspec import Struct
 from esb.config.model import (
     CaseSpec,
     OutcomeSpec,
+    Place,
     RouteSpec,
     StepSpec,
     TargetSpec,
@@ -34,6 +35,7 @@ from esb.message.config_format import ConfigFormat
 from esb.message.delivery_marks import placeholder_key
 from esb.message.guesses import Guess
 from esb.message.masking import Mask
+from esb.message.part_names import Names
 from esb.plugin.component import ListKey, Trait
 from esb.plugin.effects import StepEffect
 from esb.plugin.members import CodecMembers, FoldMembers, StepMembers
@@ -81,6 +83,8 @@ class CompiledStep(Struct, frozen=True, kw_only=True):
     reads: tuple[Read, ...] = ()
     """The fields of the body that it reads."""
     spec: StepSpec
+    place: Place
+    """Its place with the stored name, as notices and doubts have it."""
 
 
 class Placeholder(Struct, frozen=True):
@@ -190,6 +194,9 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     """One route, ready for planning."""
 
     spec: RouteSpec
+    place: Place
+    """Its place with the stored name, as notices and doubts have it."""
+    names: Names
     steps: tuple[CompiledStep, ...]
     cases: tuple[CompiledCase, ...]
     always: tuple[RecipientItem, ...]
@@ -420,7 +427,7 @@ def iter_placeholders(options: Any, environment: Environment) -> Iterator[Placeh
         for segment in program.segments:
             if not isinstance(segment, str):
                 alone = TemplateProgram(f"{{{segment.text}}}", (segment,))
-                as_key = KeyTemplate(alone, environment.format) if quote == AS_KEY else None
+                as_key = KeyTemplate(alone, environment.format, environment.names) if quote == AS_KEY else None
                 yield Placeholder(
                     key=placeholder_key(segment.text, quote),
                     program=segment,

@@ -180,7 +180,7 @@ class ScopedText:
 
     @cached_property
     def _key(self) -> KeyTemplate:
-        return KeyTemplate(self._program, self._services.format)
+        return KeyTemplate(self._program, self._services.format, self._services.config.names)
 
 
 class ScopedMapping:
@@ -409,7 +409,7 @@ class BusServices(Services):
         last_message, scope = self._scope
         if last_message is message and scope is not None:
             return scope
-        scope = MessageScope(message, self.config.var, self.zone, self.format)
+        scope = MessageScope(message, self.config.var, self.zone, self.format, self.config.names)
         if self.config.namespaces:
             scope["namespaces"] = self.config.namespaces
         self._scope = (message, scope)
@@ -436,6 +436,7 @@ class BusServices(Services):
             shares_ports={listener.shared for listener in self.config.listeners.values()} == {True},
             passes_headers=self.config.passes_headers,
             named_columns=self.config.named_columns.get(spec.place_in(name), frozenset()),
+            stored_names={written: stored for stored, written in spec.names.targets.items()},
             mounts=self.make_mounts(name),
             is_traced=self.config.bus.tracing is not None,
         )

@@ -125,7 +125,7 @@ class DoubtReview:
             return bool(sent)
         if self._is_copy(doubt):
             return False
-        if not any(step.kind == "read" and step.spec.place == doubt.within for step in self._list_steps()):
+        if not any(step.kind == "read" and step.place == doubt.within for step in self._list_steps()):
             return True
         other = call_with_rows(doubt, plan_again, times=0)
         is_needed = other is None or other.state in HELD_STATES

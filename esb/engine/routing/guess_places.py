@@ -36,7 +36,7 @@ class MadeGuess(Struct, frozen=True):
     text: str
     """The whole expression that the place of the guess is a part of, or that place."""
     within: Place
-    """The step, target or source."""
+    """The step, target or source, with the stored name."""
     route: str
     uid: str
 
@@ -100,13 +100,14 @@ def locate_guess(notice: MadeGuess, config: Config, lines: Lines) -> GuessLines:
     Without such a line the shortest one that contains the text counts, and without that a section or the step."""
     guess = notice.guess
     own_sections = {place[:2] for place in places_of_route(config, notice.route)}
-    own_sections.add(notice.within[:2])
+    within = config.names.shown_place(notice.within)
+    own_sections.add(within[:2])
     part = notice.text[:-1] if notice.text.endswith("()") else notice.text  # `translate()` names any call
     matches = [(place, value) for place, value in lines if part and part in value]
     if not guess.difference:  # a difference is noted only once for equal lines of several routes
         in_route = [(place, value) for place, value in matches if place[:2] in own_sections]
         matches = in_route or matches
-        in_step = [(place, value) for place, value in matches if place[: len(notice.within)] == notice.within]
+        in_step = [(place, value) for place, value in matches if place[: len(within)] == within]
         matches = in_step or matches
     matches.sort(key=lambda line: (line[0][:2] not in own_sections, len(line[1])))
     equal = [(place, value) for place, value in matches if value.strip() == notice.text.strip()]
@@ -116,8 +117,8 @@ def locate_guess(notice: MadeGuess, config: Config, lines: Lines) -> GuessLines:
         if place[:2] in own_sections or place[0] != "route" or not notice.route
     ]
     matches = equal or near[:1]
-    places = [place for place, _ in matches] or [_find_section(notice, config)]
-    problem = _build_warning(guess, Mask(config.bus.hide))
+    places = [place for place, _ in matches] or [config.names.shown_place(_find_section(notice, config))]
+    problem = _build_warning(replace(guess, place=config.names.shown_part(guess.place)), Mask(config.bus.hide))
     problems = [config.locate(place, problem) for place in places[:MAX_NOTES]]
     return GuessLines(frozenset((place[:2], value) for place, value in matches), problems)
 
@@ -137,7 +138,7 @@ def _find_section(notice: MadeGuess, config: Config) -> Place:
     format."""
     path = tuple(notice.text.split("."))
     sections = config.raw_values.get(path[0])
-    if len(path) > 1 and isinstance(sections, Mapping) and path[1] in sections:
+    if len(path) > 1 and isinstance(sections, Mapping) and config.names.shown_place(path)[1] in sections:
         return path
     if notice.within and not notice.guess.difference:
         return notice.within

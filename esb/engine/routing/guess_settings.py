@@ -13,16 +13,19 @@ from esb.config.model import Config, Place
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.sections.option_values import leaves
 from esb.config.tools.affected_routes import routes_planning_for, used_places
+from esb.config.ways import steps_of_config
 from esb.engine.routing.guess_places import MadeGuess
 
 OPERATING_KEYS: Final = frozenset((
     "about", "owner", "contact", "runbook", "why", "review_by", "keys", "retain", "strict", "paused", "off",
     "retry", "timeout", "limit", "quota", "concurrency", "window", "except", "auth", "tls", "every", "once_for",
-    "open_after", "probe_every", "backlog", "dead_letters", "when_stuck", "node", "placement",
+    "open_after", "probe_every", "backlog", "dead_letters", "when_stuck", "node", "placement", "was",
 ))  # fmt: skip
 """Keys of routes, sources and targets that change no content."""
 _NAMED_IN_TEXTS: Final = ("steps", "decision", "lookup", "var", "namespaces")
 """The sections whose entries count if another setting has their name."""
+_KEYS_WITH_RECIPIENTS: Final = frozenset(("to", "target", "allow", "response", "reply", "from", "answer"))
+_RECIPIENT: Final = re.compile(r"(?:^|(?<=from:)|(?<=delivered:))(?:route:)?[\w-]+$")
 
 Settings = dict[Place, Any]
 
@@ -57,12 +60,27 @@ def _list_sections(notice: MadeGuess, config: Config) -> Iterator[Place]:
         names = set(config.routes)
     for name in config.routes.keys() & {*names, notice.route}:
         yield ("route", name)
-        yield from (place[:2] for place in used_places(config, config.routes[name]) if place[0] != "route")
+        places = map(config.names.stored_place, used_places(config, config.routes[name]))
+        yield from (place[:2] for place in places if place[0] != "route")
 
 
 def _read_section(config: Config, section: Place) -> Settings:
     kind, name = section
-    return dict(leaves(config.raw_values.get(str(kind), {}).get(name, {}), section))
+    settings = dict(leaves(config.raw_section(str(kind), name), section))
+    is_renamed = config.names and kind in ("route", "target", "steps")
+    return _with_stored_names(settings, config) if is_renamed else settings
+
+
+def _with_stored_names(settings: Settings, config: Config) -> Settings:
+    """A rename corrects nothing, so it must not change the hash."""
+    naming = {spec.component.name for spec in (*steps_of_config(config), *config.targets.values()) if spec.names}
+    result = dict(settings)
+    for place, value in settings.items():
+        keys = [key for key in place[2:] if isinstance(key, str)]
+        is_recipient = _KEYS_WITH_RECIPIENTS.intersection(keys[-1:]) or naming.intersection(keys)
+        if is_recipient and isinstance(value, str):
+            result[place] = _RECIPIENT.sub(lambda found: config.names.stored("target", found[0]), value)
+    return result
 
 
 def _choose_settings(notice: MadeGuess, section: Place, settings: Settings) -> Settings:

@@ -34,6 +34,7 @@ from esb.message.delivery_marks import MAY_MISS_KEY, REPEATABLE_KEY, REQUEST_ID_
 from esb.message.guesses import WORK, call_with, note_guess
 from esb.message.ids import derived_uid
 from esb.message.message import Message
+from esb.message.part_names import Names
 from esb.plugin.remote_steps import Answer, Question, RemoteStep, requested_route
 
 T = TypeVar("T")
@@ -69,6 +70,7 @@ class AnsweredStep:
     _answers: Mapping[str, Answer]
     _reads: Sequence[Path]
     _refused: Sequence[str]
+    _names: Names
 
     def apply(self, message: Message) -> Sequence[Message]:
         try:
@@ -99,7 +101,8 @@ class AnsweredStep:
 
     def explain_result(self, message: Message) -> str:
         """For `esb explain`: which targets replied, and why the others did not."""
-        texts = (f"{name} {'answered' if answer.found else answer.missing}" for name, answer in self._answers.items())
+        answers = {self._names.shown("target", name): answer for name, answer in self._answers.items()}
+        texts = (f"{name} {'answered' if answer.found else answer.missing}" for name, answer in answers.items())
         return ", ".join(texts)
 
 
@@ -157,7 +160,8 @@ def plan_request(
 def _may_miss(step: CompiledStep, target: str) -> bool:
     """Whether a request is a lookup whose step says what happens if nothing is found. A write is no lookup."""
     effect = step.effect
-    return effect.expects_misses and (effect.lookup == target or not step.request_targets[target].may_change)
+    is_lookup = effect.lookup == step.spec.names.shown("target", target)
+    return effect.expects_misses and (is_lookup or not step.request_targets[target].may_change)
 
 
 def _find_refused(step: CompiledStep, answers: Mapping[str, Answer]) -> Sequence[str]:
@@ -191,7 +195,8 @@ def apply_answers(
 def _with_answers(planner: Planner, stop: int, answers: Mapping[str, Answer]) -> CompiledStep:
     """A step that sends requests, together with its replies."""
     step = planner.route.steps[stop]
-    answered = AnsweredStep(step.step, answers, planner.route.indexed_reads.get(stop, ()), _find_refused(step, answers))
+    reads = planner.route.indexed_reads.get(stop, ())
+    answered = AnsweredStep(step.step, answers, reads, _find_refused(step, answers), step.spec.names)
     return replace(step, step=answered, members=replace(step.members, explain_result=answered.explain_result))
 
 

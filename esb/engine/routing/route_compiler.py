@@ -57,6 +57,7 @@ from esb.engine.routing.content_router import Router, build_router
 from esb.engine.routing.held_row_keys import compile_held_row_keys
 from esb.engine.routing.indexed_reads import Path, find_reads
 from esb.engine.routing.overwrite_key import compile_overwrite_key
+from esb.engine.routing.renamed_requests import with_stored_names
 from esb.engine.routing.topic_publisher import CompiledTopic
 from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import Environment
@@ -123,6 +124,8 @@ class RouteCompiler:
         row_keys = compile_held_row_keys(spec, self._config, self.environment)
         return CompiledRoute(
             spec=spec,
+            place=("route", spec.name),
+            names=self._config.names,
             steps=steps,
             cases=tuple(cases),
             always=always,
@@ -262,12 +265,13 @@ class RouteCompiler:
         """Compiles the items of a `to`. All recipients of one choice are one item."""
         items: list[RecipientItem] = []
         for choice, group in groupby(specs, key=lambda to: to.choice):
-            compiled = [(spec.name, await self._compile_recipient(spec, place)) for spec in group]
+            compiled = [await self._compile_recipient(spec, place) for spec in group]
             if choice is None:
-                items += [to for _, to in compiled]
+                items += compiled
             else:
                 names = self.environment.compile_template(choice.selector)
-                items.append(CompiledChoice(names=names, slip=choice.slip, allowed=dict(compiled)))
+                allowed = {self._config.names.shown("target", to.name): to for to in compiled}
+                items.append(CompiledChoice(names=names, slip=choice.slip, allowed=allowed))
         return tuple(items)
 
     async def _compile_recipient(self, spec: RecipientSpec, place: str) -> CompiledRecipients:
@@ -344,7 +348,7 @@ class RouteCompiler:
 
         def choose_shadows(values: Mapping[str, str]) -> Sequence[str]:
             filled = {path: fill_template(program, quote, values) for path, (program, quote) in programs.items()}
-            return choose(spec.options, filled)
+            return [spec.names.stored("target", name) for name in choose(spec.options, filled)]
 
         return choose_shadows
 
@@ -379,7 +383,7 @@ class RouteCompiler:
         return None if text is None else self._compile_key(text)
 
     def _compile_key(self, text: str) -> KeyTemplate:
-        return KeyTemplate(self.environment.compile_template(text), self.environment.format)
+        return KeyTemplate(self.environment.compile_template(text), self.environment.format, self._config.names)
 
     async def _compile_steps(
         self, specs: Sequence[StepSpec], place: str, to: Sequence[RecipientSpec] = (), cases: Sequence[CaseSpec] = ()
@@ -407,15 +411,16 @@ class RouteCompiler:
             text = f"step {spec.component.name} is declared as stateful, but lacks methods of esb.Fold"
             raise ConfigError([self._locate(spec, OptionError("", text, "see esb.Fold", code="E344"))])
         blocking = spec.component.blocking or members.blocking or "packed" in spec.codec_traits
-        asked = step.targets if kind == "remote" else ()
         is_serial = kind == "remote" and isinstance(step, SerialStep)
         if kind == "fold":
             step = with_new_names(step, Fold)
         elif kind == "remote":
-            step = with_new_names(step, RemoteStep)
+            step = with_stored_names(with_new_names(step, RemoteStep), self._config.names, members.request_names)
+        asked = step.targets if kind == "remote" else ()
         return CompiledStep(
             name=spec.component.name,
             spec=spec,
+            place=self._config.names.stored_place(spec.place),
             title=_title(spec),
             kind=kind,
             step=step,

@@ -52,7 +52,7 @@ class RouteReads:
         self._add(id(rest[0]) if rest else CASES, "keys", _reads_of(keys), bodies)
         bodies = self._follow(rest, bodies)
         reads = _reads_of(islice(route.router.programs, _MAX_CASES))
-        self._add(CASES, "cases", reads, bodies, place=route.spec.place, is_condition=bool(reads))
+        self._add(CASES, "cases", reads, bodies, place=route.place, is_condition=bool(reads))
         self._add_recipients(route.always, bodies)
         for case in route.cases[:_MAX_CASES]:
             self._add_recipients(case.to, self._follow(case.steps, bodies))
@@ -79,7 +79,7 @@ class RouteReads:
     def _follow(self, steps: Sequence[CompiledStep], bodies: Bodies) -> Bodies:
         """Adds the points of these steps, and returns the bodies that a message may have after them."""
         for step in steps:
-            place = step.spec.place
+            place = step.place
             if step.condition is not None:
                 self._add(
                     id(step.condition), step.name, _reads_of([step.condition]), bodies, place=place, is_condition=True

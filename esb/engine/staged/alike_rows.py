@@ -66,7 +66,7 @@ class AlikeRows:
             found = step.members.for_rows and step.members.for_rows(message, self._own_message)
             if not found or planner.is_watched(step):
                 return
-            self._steps.append((replace(work, place=step.spec.place), found[0]))
+            self._steps.append((replace(work, place=step.place), found[0]))
             message, self._write, self._write_rows = found[1], found[0], step.members.write_rows
         if self._finders:
             self._steps.append((work, self._find_order_keys))

@@ -1,0 +1,49 @@
+"""Checks `was` of routes and targets."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from esb.config.model import Config
+from esb.config.toml.diagnostics import Diagnostics
+from esb.config.toml.structs import check_name
+
+
+def check_former_names(config: Config, diagnostics: Diagnostics) -> None:
+    """Reports each `was` that cannot name the one owner of a memory."""
+    for name, template in config.templates.items():
+        if "was" in template.route:
+            message = f'template "{name}": was belongs to one route'
+            diagnostics.add(("template", name, "route", "was"), "E277", message, "write it in the renamed route")
+    made = {f"{name}-dead-letters": f"{target.was}-dead-letters" for name, target in config.targets.items()}
+    routes = {name: route.was for name, route in config.routes.items() if route.was != made.get(name)}
+    _check_kind("route", routes, diagnostics)
+    _check_kind("target", {name: target.was for name, target in config.targets.items()}, diagnostics)
+
+
+def _check_kind(kind: str, former: Mapping[str, str | None], diagnostics: Diagnostics) -> None:
+    stated = {name: was for name, was in former.items() if was is not None}
+    for name, was in stated.items():
+        place = (kind, name, "was")
+        check_name(was, place, diagnostics)
+        fault = _find_fault(name, stated)
+        if fault is not None:
+            message, hint = fault
+            diagnostics.add(place, "E277", f'{kind} "{name}": {message}', hint)
+
+
+def _find_fault(name: str, former: Mapping[str, str]) -> tuple[str, str] | None:
+    """The message and the hint for the `was` of this name; None if it is right."""
+    was = former[name]
+    if was == name:
+        return "was is its own name", "write the name before the rename, or leave it out"
+    first = next(other for other in former if former[other] == was)
+    if first != name:
+        return f'"{first}" also has was = "{was}"', "keep it only in the one that continues with the memory"
+    chain = [name]
+    while was in former and was not in chain:
+        chain.append(was)
+        was = former[was]
+    if was == name:
+        return f"was leads in a circle: {' -> '.join([*chain, name])}", "swap names in two changes, by a third name"
+    return None
