@@ -6,7 +6,7 @@ A feature implements them in its `__init__.py`. No hook is called for each messa
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
 from functools import cache
 from importlib import import_module
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from esb.config.model import Config
     from esb.config.rules import Rules
     from esb.engine.bus import Bus
+    from esb.engine.register.matching import Register
     from esb.engine.reload import Change, ChangeSteps
     from esb.engine.slots import Setup
 
@@ -37,6 +38,11 @@ _spec = pluggy.HookspecMarker("esb_features")
 @_spec
 def esb_check(config: Config) -> Rules | None:
     """Returns the rules that a configuration must pass in `esb check`, in each change, and at a start."""
+
+
+@_spec
+def esb_register(config: Config) -> Awaitable[Register] | None:
+    """Reads the register of the other nodes, before the bus is built. It is empty if they cannot be asked."""
 
 
 @_spec

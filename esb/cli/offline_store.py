@@ -22,13 +22,13 @@ from esb.admin.request_parsing import NotFound, SourceNotClosed
 from esb.admin.serializers import to_plain
 from esb.admin.store.backup import back_up
 from esb.admin.store.journal_offline import EARLIER_RELEASE, log_offline
-from esb.admin.store.source_positions import read_register
 from esb.admin.store_access import open_older_access, open_read_access, open_view_access, writable_access
 from esb.cli.cli_part import require_workers
 from esb.cli.terminal import current_user, print_line
 from esb.clock import SystemClock
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
+from esb.engine.register.naming import read_register
 from esb.engine.register.source_marks import match_config, with_numbers
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.opening import open_store

@@ -37,6 +37,7 @@ from esb.config.toml import syntax
 from esb.errors import ConfigError
 from esb.groups import first_of_each
 from esb.message.config_format import LATEST_FORMAT
+from esb.message.part_names import Names
 from esb.plugin.local_files import folder_files
 from esb.plugin.registry import Registry, is_unchanged
 
@@ -248,18 +249,19 @@ def _replace_folder(folder: Path, new: Path) -> None:
 
 
 class StoredConfig(Struct, frozen=True):
-    """A configuration as the store keeps it, under its hash: its texts by name, its companion files, and the
-    environment that it ran in."""
+    """A configuration as the store keeps it, under its hash: its texts by name, its companion files, the
+    environment that it ran in, and the stored names that its renamed parts had."""
 
     texts: dict[str, str]
     beside: dict[str, bytes]
     environment: str = ""
+    names: Names = Names()
 
 
 def encode_config(config: Config) -> bytes:
     """Encodes the configuration for the store. `restore_config` needs nothing else."""
     return msgspec.msgpack.encode(
-        StoredConfig(dict(config.file_texts), read_companion_files(config), config.environment)
+        StoredConfig(dict(config.file_texts), read_companion_files(config), config.environment, config.names)
     )
 
 
@@ -273,6 +275,17 @@ def read_companion_files(config: Config) -> dict[str, bytes]:
 def decode_companion_files(content: bytes) -> Mapping[str, bytes]:
     """The contracts, stylesheets and lookups of a stored configuration, by name."""
     return msgspec.msgpack.decode(content, type=StoredConfig).beside
+
+
+def decode_names(content: bytes) -> Names:
+    """The names with which a stored configuration has run last."""
+    return msgspec.msgpack.decode(content, type=StoredConfig).names
+
+
+def replace_names(content: bytes, names: Names) -> bytes:
+    """The stored configuration with other names."""
+    stored = msgspec.msgpack.decode(content, type=StoredConfig)
+    return msgspec.msgpack.encode(msgspec.structs.replace(stored, names=names))
 
 
 def lacks_included_companions(content: bytes, config: Config) -> bool:

@@ -13,8 +13,9 @@ from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.config.loader import load
-from esb.config.locations import restore_config
+from esb.config.locations import decode_names, restore_config
 from esb.config.model import Config, RouteSpec
+from esb.config.names.binding import bind
 from esb.config.route_graph import RouteGraph
 from esb.dry_run.replayed_requests import Output, RecordedReplies, output_of, replay_requests
 from esb.engine.routing.component_services import BusServices
@@ -419,7 +420,8 @@ def _with_entered_routes(config: Config, names: Collection[str]) -> dict[str, Ro
 
 
 def load_definition(file: Path, registry: Registry, definition: bytes, folder: Path) -> Config:
-    """Loads a configuration that the store has by its hash. Its other files are written into `folder`, which must exist
+    """Loads a stored configuration, bound as it has run. Its other files are written into `folder`, which must exist
     as long as the configuration is used. Raises ConfigError."""
     stored = restore_config(definition, folder)
-    return load(file, registry, text_overrides=stored.texts, snapshot_folder=stored.folder)
+    loaded = load(file, registry, text_overrides=stored.texts, snapshot_folder=stored.folder)
+    return bind(loaded, decode_names(definition))

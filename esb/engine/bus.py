@@ -45,6 +45,9 @@ from esb.engine.pauses import Pauses
 from esb.engine.planner_pool.processes import ProcessPool
 from esb.engine.pool_sizes import apply_pool_sizes
 from esb.engine.process_memory import release_free_memory
+from esb.engine.register.keeper import name_parts
+from esb.engine.register.matching import Register
+from esb.engine.register.naming import with_names
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import PlannerChoice, PlanRegistry
 from esb.engine.routing.reply_correlation import PendingReplies, Senders, decode_reply
@@ -65,7 +68,7 @@ from esb.engine.tasks import watched_tasks
 from esb.engine.unstored.open_writes import park_interrupted
 from esb.engine.unstored.responder import Responder
 from esb.errors import ConfigError
-from esb.hooks import enter_hook, esb_open, esb_slots
+from esb.hooks import call_hook, enter_hook, esb_open, esb_register, esb_slots
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 from esb.plugin.secret_readers import fetch_secrets
@@ -255,9 +258,10 @@ class Bus:
         has_trial = len(self.slots.planner_choice.planners(rows[0].route)) > 1
         return not has_trial and self.store.refusal is None and self.outbound.send_unsaved(rows)
 
-    def adapt_config(self, loaded: Config) -> Config:
-        """A configuration as this process would run it."""
-        return self.slots.add_targets(self.slots.adapt_config(loaded))
+    async def adapt_config(self, loaded: Config, origin: str = "") -> Config:
+        """A configuration as this process would run it. `origin` is the hash that a rollback goes to."""
+        bound = await self.inbound.register.bind(self.slots.adapt_config(loaded), origin)
+        return self.slots.add_targets(bound)
 
     @property
     def config(self) -> Config:
@@ -319,14 +323,14 @@ class Bus:
             self.cluster.node.add_lane(lane)
             self.outbound.add_lane(lane)
 
-    async def start(self) -> None:
+    async def start(self, register: Register) -> None:
         """Starts all parts: the targets first, then the work that an earlier run has left, then the sources."""
         start = self.tasks.start
         await self.planners.store_config(self.config)
         await self.notices.wrong_results.load()
         await self.pauses.restore()
         await self.pauses.check_clock()
-        moved = await self.store.query(read_moved_targets)
+        moved = {**register.displaced_targets, **await self.store.query(read_moved_targets)}
         self.outbound.moved_targets = {old: new for old, new in moved.items() if old not in self.config.targets}
         await self.cluster.node.recover_sent(self.config.absent_targets)
         await self.reading_requests.expire_interrupted(list(self.config.routes))
@@ -337,7 +341,9 @@ class Bus:
         is_clustered = self.cluster.node.is_clustered
         await self.cluster.membership.load(only_workers=not is_clustered)
         if not is_clustered:
-            await self._name_sources()  # before the lanes, which would deliver before a test has set up its doubles
+            await self._name_sources(
+                register
+            )  # before the lanes, which would deliver before a test has set up its doubles
         for lane in self.outbound.lanes.values():
             self.outbound.manager.start(lane)
         self.staged.start(self.tasks)
@@ -345,7 +351,7 @@ class Bus:
         self.report_stopped()
         await self.cluster.node.wait_until_unique()
         if is_clustered:
-            await self._name_sources()  # the broker has the names, and the lanes must not wait for it
+            await self._name_sources(register)  # the broker has the names, and the lanes must not wait for it
         start(self.maintenance.run(), name="maintenance")
         await self.subscriptions.apply(self.config)
         if self.cluster.remote_topics is not None:
@@ -354,9 +360,9 @@ class Bus:
             self.inbound.start_source(name, route, source, self.pauses.for_source(route))
         start(self.cluster.membership.run(), name="membership")
 
-    async def _name_sources(self) -> None:
+    async def _name_sources(self, register: Register) -> None:
         """Gives the sources their stored names, by which their pools know them too."""
-        await self.inbound.register.start()
+        await self.inbound.register.start(register)
         apply_pool_sizes(self.config, self.services.pools)
 
     async def start_features(self) -> None:
@@ -401,6 +407,11 @@ class Bus:
         return have_ended
 
 
+async def _read_group_register(config: Config) -> Register:
+    readers = call_hook(esb_register, config=config)
+    return await readers[0] if readers else Register()
+
+
 @asynccontextmanager
 async def open_bus(
     config: Config,
@@ -435,6 +446,8 @@ async def open_bus(
                 cipher=store_cipher(config),
             )
         )
+        register = await name_parts(config, partial(_read_group_register, config))
+        config = with_names(config, register)
         services = await stack.enter_async_context(
             BusServices(
                 config, registry, clock, checkpoint=store.sources.checkpoint, message_status=store.sources.sender_status
@@ -470,7 +483,7 @@ async def open_bus(
         stack.enter_context(bus.watchdog.watching())
         for server in bus.servers:
             await stack.enter_async_context(server)
-        await bus.start()
+        await bus.start(register)
         try:
             await bus.start_features()
             yield bus

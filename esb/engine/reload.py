@@ -24,6 +24,7 @@ from esb.engine.lane_manager import limit_backlogs
 from esb.engine.pauses import PauseState
 from esb.engine.pool_sizes import apply_pool_sizes
 from esb.engine.process_memory import building_config
+from esb.engine.register.naming import with_names
 from esb.engine.register.source_marks import with_numbers
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import RoutePlanners
@@ -88,17 +89,19 @@ async def switch_config(
     moved: Mapping[str, str] = {},
     *,
     is_from_files: bool = True,
+    origin: str = "",
     commit: Callable[[], Awaitable[None]] | None = None,
 ) -> asyncio.Task[None]:
     """Replaces the configuration. Raises ConfigError with all problems, or StoreError; then nothing has changed.
     `moved` says where the deliveries of removed targets go; without it they are parked. `Change` explains
     `is_from_files`. `commit` is awaited as the last step that can fail; it records that this configuration runs.
+    `origin` is the hash of the configuration that a rollback goes to.
 
     Returns a task that ends when changed and removed targets have finished their deliveries.
     """
     async with bus.change_lock:
-        register = await bus.inbound.register.match(config)
-        config = with_numbers(config, register)
+        register = await bus.inbound.register.match(config, origin)
+        config = with_numbers(with_names(config, register), register)
         with building_config():
             ready = await build_config(bus, config, registry, moved, is_from_files=is_from_files)
         await bus.planners.store_config(config)
@@ -174,14 +177,17 @@ def _swap(bus: Bus, ready: NewConfig, moved: Mapping[str, str]) -> Leftovers:
     bus.store.set_senders(Senders(bus.replies))
     apply_pool_sizes(config, ready.services.pools)
     limit_backlogs(bus.store, config)
-    bus.outbound.moved_targets = merge_moved_targets(bus.outbound.moved_targets, moved, config)
+    bus.outbound.moved_targets = merge_moved_targets(bus, moved, config)
     lanes = _swap_lanes(bus, ready)
     bus.staged.request_reply.cache.forget({lane.name for lane in lanes})
     return Leftovers(lanes, *sources)
 
 
-def merge_moved_targets(before: Mapping[str, str], moved: Mapping[str, str], config: Config) -> dict[str, str]:
+def merge_moved_targets(bus: Bus, moved: Mapping[str, str], config: Config) -> dict[str, str]:
     """Where deliveries of removed targets go. A destination may itself have been moved."""
+    before = bus.outbound.moved_targets
+    displaced = bus.inbound.register.current.displaced_targets
+    moved = {**{old: new for old, new in displaced.items() if old not in before}, **moved}
     known = {**{old: moved.get(new, new) for old, new in before.items()}, **moved}
     return {old: new for old, new in known.items() if old not in config.targets}
 

@@ -239,7 +239,8 @@ class Harness:
     ) -> Accepted:
         """Hands a message to the route as its source would. Raises the errors of `accept`."""
         data = body.encode() if isinstance(body, str) else body
-        return await self.bus.inbound.inject(route, Incoming(body=data, headers=headers or {}, **more))
+        stored = self.bus.config.names.stored("route", route)
+        return await self.bus.inbound.inject(stored, Incoming(body=data, headers=headers or {}, **more))
 
     async def apply_config(self, text: str | None = None, *, moved: Mapping[str, str] = {}) -> None:
         """Reloads the running bus with this text, or with the current content of its file. Raises ConfigError; then

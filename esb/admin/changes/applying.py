@@ -95,7 +95,7 @@ def _count_rows(config: Config, files: Mapping[str, bytes]) -> dict[str, int]:
         **{
             f"the routing table of {name}": sum(case.when is not None for case in one.cases)
             for name, one in config.routes.items()
-            if not isinstance(raw["route"][name].get("cases", []), list)
+            if not isinstance(raw["route"][one.place[1]].get("cases", []), list)
         },
     }
 
@@ -140,12 +140,12 @@ def _load(running: Config, registry: Registry, snapshot: ConfigSnapshot | None) 
     return load(running.file, registry, text_overrides=snapshot.texts, snapshot_folder=snapshot.folder), registry
 
 
-async def load_config(bus: Bus, snapshot: ConfigSnapshot | None = None) -> tuple[Config, Registry]:
+async def load_config(bus: Bus, snapshot: ConfigSnapshot | None = None, origin: str = "") -> tuple[Config, Registry]:
     """Loads the configuration in a thread and adapts it to this process. Raises ConfigError."""
     async with bus.parts[ChangeState].files_lock:
         with building_config():
             config, registry = await asyncio.to_thread(_load, bus.config, bus.registry, snapshot)
-    return bus.adapt_config(config), registry
+    return await bus.adapt_config(config, origin), registry
 
 
 def set_files_notice(bus: Bus, text: str) -> None:
@@ -316,9 +316,9 @@ async def roll_back(
     wanted, definition = await find_earlier(bus, name)
     # Its messages may be planned from files of their own at the same time.
     folder = bus.config.data_folder / "tables" / f"{wanted}-again"
-    stored, registry = await load_config(bus, await asyncio.to_thread(restore_config, definition, folder))
-    config, kept = await asyncio.to_thread(keep_access, running, stored, registry, restore)
-    config = bus.adapt_config(config) if kept else stored
+    stored, registry = await load_config(bus, await asyncio.to_thread(restore_config, definition, folder), wanted)
+    config, kept = await asyncio.to_thread(keep_access, running.written, stored.written, registry, restore)
+    config = await bus.adapt_config(config, wanted) if kept else stored
     earlier, config = config.bus, _for_rollback(running, config, wanted)
     if "bus.egress" in kept:
         await require_listed_hosts(config, registry)
@@ -401,10 +401,10 @@ async def apply_config(
         await bus.store.write(partial(config_history.save_intent, plan=plan, act=act))
         await asyncio.to_thread(save_last_good, config)
         await asyncio.to_thread(reject_files, config, notice)
-        await save_change(bus, plan, act, merge_moved_targets(bus.outbound.moved_targets, plan.moved, config))
+        await save_change(bus, plan, act, merge_moved_targets(bus, plan.moved, config))
 
     before = bus.config
-    await switch_config(bus, config, registry, plan.moved, is_from_files=not notice, commit=sealed)
+    await switch_config(bus, config, registry, plan.moved, is_from_files=not notice, origin=plan.origin, commit=sealed)
     log_leftovers(before, config)
     set_files_notice(bus, notice)
     if act.what != LOOKUP_CHANGE:

@@ -208,10 +208,10 @@ async def _compare(bus: Bus, wanted: str, definition: bytes) -> RollbackChanges:
     running = await bus.store.read(engine_queries.definition, bus.config.hash)
     with tempfile.TemporaryDirectory(prefix="esb-earlier-") as folder:
         snapshot = await asyncio.to_thread(restore_config, definition, Path(folder))
-        earlier, registry = await config_versions.load_config(bus, snapshot)
+        earlier, registry = await config_versions.load_config(bus, snapshot, wanted)
         try:
-            merged, kept = await asyncio.to_thread(keep_access, bus.config, earlier, registry)
-            earlier, warnings = bus.adapt_config(merged) if kept else earlier, []
+            merged, kept = await asyncio.to_thread(keep_access, bus.config.written, earlier.written, registry)
+            earlier, warnings = await bus.adapt_config(merged, wanted) if kept else earlier, []
         except AccessConflict as error:
             kept, warnings = error.names, [error.problems[0].message]
         warnings += await config_versions.list_rollback_warnings(bus, earlier, registry, kept)

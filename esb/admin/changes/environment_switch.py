@@ -12,12 +12,14 @@ from esb.config.file_paths import LAST_GOOD_FOLDER, current_environment, describ
 from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.dry_run.replan import load_definition
+from esb.engine.register.naming import bind_offline
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.reader import Reader, open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.staged.topic_events import read_subscriptions
 from esb.errors import ConfigError, Problem, StoreError, counted
+from esb.message.part_names import Names
 from esb.plugin.registry import Registry
 
 _LOGIN_OPTIONS: Final = frozenset({"password", "tls", "ca", "cert", "key", "host_key"})
@@ -28,13 +30,17 @@ def refuse_other_addresses(config: Config, registry: Registry) -> None:
     snapshot = config.data_folder / LAST_GOOD_FOLDER
     if snapshot.is_dir() and current_environment(snapshot) == config.environment:
         return
+    with suppress(StoreError):
+        config = bind_offline(config)
     for store in find_stores(config.data_folder).values():
         with suppress(StoreError), open_reader(store) as reader, TemporaryDirectory(prefix="esb-start-") as folder:
             history = reader.query(read_history, 1)
             if history and (definition := reader.query(engine_queries.definition, history[0].plan.after)):
                 moved = _list_moved_targets(config, registry, definition, Path(folder))
                 last = current_environment(Path(folder))
-                if last != config.environment and (waiting := ", ".join(_describe_waiting(reader, moved))):
+                if last != config.environment and (
+                    waiting := ", ".join(_describe_waiting(reader, moved, config.names))
+                ):
                     message = (
                         f"not started: {store} last ran with {describe_environment(last)}, and with "
                         f"{describe_environment(config.environment)} these may go to other addresses: {waiting}"
@@ -70,11 +76,11 @@ def _address(config: Config, target: str) -> list[object]:
     return [spec.component.name, texts, secrets, variables]
 
 
-def _describe_waiting(reader: Reader, targets: list[str]) -> Iterator[str]:
+def _describe_waiting(reader: Reader, targets: list[str], names: Names) -> Iterator[str]:
     """A staged message or an unread event has no deliveries yet, and may go to any target."""
     for name, (count, _) in reader.query(engine_queries.waiting_by_target).items():
         if count and name in targets:
-            yield f"{counted(count, 'delivery', 'deliveries')} for {name}"
+            yield f"{counted(count, 'delivery', 'deliveries')} for {names.shown('target', name)}"
     unfinished = reader.query(engine_queries.count_staged) + sum(item.lag for item in reader.query(read_subscriptions))
     if unfinished and targets:
         yield counted(unfinished, "unfinished message")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from esb.admin.changes.new_routes import RouteNote
-from esb.admin.store.source_positions import read_register
 from esb.config.model import Config, RouteSpec
 from esb.engine.register.matching import RouteSources
+from esb.engine.register.naming import read_register
 from esb.engine.register.source_marks import match_config
 from esb.message.source_names import source_name
 

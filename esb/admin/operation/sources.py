@@ -16,13 +16,13 @@ from esb.admin.request_types import ResetSourceRequest, Withholding
 from esb.admin.serializers import WithNext
 from esb.admin.store import source_positions
 from esb.admin.store.data_folder import read_worker_count
-from esb.admin.store.source_positions import read_shared_checkpoint
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config, SourceSpec
 from esb.engine.ingress.source_runner import sources_of
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox import positions
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.shared_checkpoints import read_shared_checkpoint
 from esb.engine.store.sqlite import cursor_table
 
 

@@ -2,4 +2,5 @@
 
 `matching.py` has the record and its pure rules, `source_marks.py` describes a source for them, and `keeper.py` reads
 and saves the record at a start and at a reload. `own_ids.py` makes the message ids of a source from its name.
+`name_matching.py` has the rules for renamed routes and targets, and `naming.py` applies them to a configuration.
 """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -23,6 +23,8 @@ from esb.engine.register.matching import (
     find_reassigned,
     merge,
 )
+from esb.engine.register.name_matching import Namings
+from esb.engine.register.naming import match_parts, read_known, with_names
 from esb.engine.register.source_marks import match_config, with_numbers
 from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.running_config import RunningConfig
@@ -36,6 +38,20 @@ from esb.message.ids import uid_of_source_id
 from esb.message.source_names import source_name
 
 log = logging.getLogger("esb.sources")
+config_log = logging.getLogger("esb.config")
+
+
+async def name_parts(config: Config, read_group: Callable[[], Awaitable[Register]], origin: str = "") -> Register:
+    """Returns the register with the routes and targets of a configuration, and saves nothing. Raises StoreError.
+
+    A node asks its group only when its own names change. So one with an old file does not undo a rename."""
+    known = await asyncio.to_thread(read_known, config)
+    named = await asyncio.to_thread(match_parts, known, config, origin)
+    if named == known:
+        return named
+    shared = merge(known, await read_group())
+    shared = replace(shared, sources=known.sources)
+    return named if shared == known else await asyncio.to_thread(match_parts, shared, config, origin)
 
 
 class RegisterKeeper:
@@ -51,10 +67,15 @@ class RegisterKeeper:
         self._is_retired = not 1 <= cluster.workers.number <= cluster.workers.count
         self._current = Register()
 
-    async def start(self) -> None:
-        """Gives the sources of the running configuration their numbers. Raises StoreError."""
+    @property
+    def current(self) -> Register:
+        """The register that was saved last."""
+        return self._current
+
+    async def start(self, named: Register) -> None:
+        """Gives the sources their numbers, and saves them with the result of `name_parts`. Raises StoreError."""
         running = self._running
-        register = await self.match(running.config)
+        register = await self._match_sources(running.config, named)
         running.config = running.services.config = with_numbers(running.config, register)
         try:
             await self.save(register)
@@ -64,10 +85,24 @@ class RegisterKeeper:
                 raise
             self._current = register
 
-    async def match(self, config: Config) -> Register:
+    async def bind(self, config: Config, origin: str = "") -> Config:
+        """Returns a configuration with its stored names, and saves nothing. `match_parts` explains `origin`."""
+        return with_names(config, await self._name(config, origin))
+
+    async def match(self, config: Config, origin: str = "") -> Register:
         """Returns the register for a configuration, and saves nothing."""
+        named = await self._name(config, origin)
+        return await self._match_sources(with_names(config, named), named)
+
+    async def _name(self, config: Config, origin: str) -> Register:
+        current = self._current
+        if not current.has_renames and match_parts(current, config) == current:
+            return current
+        return await name_parts(config, self._group.read, origin)
+
+    async def _match_sources(self, config: Config, named: Register) -> Register:
         if match_config(self._current, config) == self._current:
-            return self._current
+            return replace(named, sources=self._current.sources or named.sources)
         known = await self._read()
         if not known.sources:
             known = await self._derive_from_history(config)
@@ -77,7 +112,7 @@ class RegisterKeeper:
             if own != routes[route] and await self._would_cross(route, known, shared):
                 log.warning("S722 this node keeps other names than its group for the sources of route %s", route)
                 routes[route] = own
-        return Register(routes)
+        return replace(named, sources=routes)
 
     async def _would_cross(self, route: str, known: Register, shared: Register) -> bool:
         """Whether the group's numbers would give a source the position that another one has saved at this node."""
@@ -145,7 +180,16 @@ class RegisterKeeper:
         return Register({name: replace(item, had_common_ids=len(item.present) > 1) for name, item in routes.items()})
 
 
+def _log_renames(kind: str, before: Namings, after: Namings) -> None:
+    for stored, earlier in before.items():
+        name = after.get(stored, earlier).name
+        if name != earlier.name:
+            config_log.info("%s %s is now called %s", kind, earlier.name, name)
+
+
 def _log_changes(before: Register, after: Register) -> None:
+    _log_renames("route", before.routes, after.routes)
+    _log_renames("target", before.targets, after.targets)
     for route, earlier in before.sources.items():
         numbers = after.sources.get(route, earlier).numbers
         if numbers != earlier.numbers:

@@ -14,6 +14,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.engine.register.name_matching import Naming, merge_names
+
 REGISTER_OWNER: Final = "register"
 """The register is saved as the checkpoint of this name, so that workers share it and a backup has it."""
 
@@ -49,9 +51,20 @@ class RouteSources(Struct, frozen=True):
 
 
 class Register(Struct, frozen=True):
-    """`sources` is by route. A removed route stays in it, as its positions stay in the store."""
+    """All keys are stored names. A removed route stays in it, as its positions stay in the store."""
 
     sources: dict[str, RouteSources] = {}
+    routes: dict[str, Naming] = {}
+    targets: dict[str, Naming] = {}
+
+    @property
+    def has_renames(self) -> bool:
+        return any(naming.former for naming in (*self.routes.values(), *self.targets.values()))
+
+    @property
+    def displaced_targets(self) -> dict[str, str]:
+        """The targets that ran before a late `was`, each with the target that gets its deliveries."""
+        return {stored: naming.displaced_by for stored, naming in self.targets.items() if naming.is_displaced}
 
 
 def decode_register(saved: bytes | None) -> Register:
@@ -75,7 +88,7 @@ def merge(own: Register, group: Register) -> Register:
         is_rival = theirs.revision == ours.revision and _gives_other_numbers(theirs, ours)
         if theirs.revision > ours.revision or is_rival:
             routes[route] = theirs
-    return replace(own, sources=routes)
+    return Register(routes, merge_names(own.routes, group.routes), merge_names(own.targets, group.targets))
 
 
 def find_renumbered(own: Register, group: Register) -> set[str]:

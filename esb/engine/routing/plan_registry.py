@@ -16,8 +16,9 @@ from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.config.loader import load
-from esb.config.locations import encode_config, lacks_included_companions, restore_config
+from esb.config.locations import decode_names, encode_config, lacks_included_companions, replace_names, restore_config
 from esb.config.model import Config
+from esb.config.names.binding import bind
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import has_order
 from esb.engine.planner_pool.plan_pool import PlanPool
@@ -31,7 +32,7 @@ from esb.engine.routing.route_compiler import RouteCompiler
 from esb.engine.routing.short_read import with_short_read
 from esb.engine.routing.work_keeper import WorkKeeper
 from esb.engine.running_config import RunningConfig
-from esb.engine.store.config_changes import save_definition
+from esb.engine.store.config_changes import replace_definition, save_definition
 from esb.engine.store.kept_work import KeptWork
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.store import Store
@@ -140,6 +141,9 @@ class PlanRegistry:
         if stored is None or await asyncio.to_thread(lacks_included_companions, stored, config):
             body = await asyncio.to_thread(encode_config, config)
             await self._store.write(partial(save_definition, name=config.hash, kind="table", body=body))
+        elif decode_names(stored) != config.names:
+            body = replace_names(stored, config.names)
+            await self._store.write(partial(replace_definition, name=config.hash, body=body))
 
     def activate(self, config: Config, services: BusServices, planners: RoutePlanners) -> None:
         """Makes this the running configuration, which accepts new messages."""
@@ -222,7 +226,7 @@ class PlanRegistry:
             log.error(_NOT_LOADED, config_hash[:12], error)
             return None
         # With today's plugins the hash may differ, but the messages refer to the old one.
-        return replace(loaded, hash=config_hash)
+        return bind(replace(loaded, hash=config_hash), decode_names(stored))
 
 
 class PlannerChoice:

@@ -97,6 +97,12 @@ def save_definition(transaction: Transaction, name: str, kind: str, body: bytes)
     transaction.db.execute(query, (name, kind, body, transaction.now))
 
 
+def replace_definition(transaction: Transaction, name: str, body: bytes) -> None:
+    """Replaces a saved configuration that now runs with other stored names."""
+    delete_configs(transaction, [name])
+    save_definition(transaction, name, "table", body)
+
+
 def plan_hash(running: str, wanted: str, moved: Mapping[str, str]) -> str:
     """SHA-256 (hex) over the hashes of the running and the wanted configuration, and the moves of deliveries from
     removed targets. It differs as soon as one of them does."""

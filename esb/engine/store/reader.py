@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, TypeVar
@@ -14,7 +14,7 @@ import aiosqlite
 
 from esb.engine.store.encryption.key_records import check_keys, read_keys
 from esb.engine.store.encryption.sealing import cipher_of
-from esb.engine.store.sqlite import migrations
+from esb.engine.store.sqlite import migrations, uid_index
 from esb.engine.store.sqlite.connection import open_read_only, run_in_thread
 from esb.engine.store.sqlite.open_checks import (
     DATABASE_NAME,
@@ -89,6 +89,17 @@ def query_store(folder: Path, call: Callable[..., T], /, *arguments: Any, **opti
     """Opens a store for one query. Raises as `open_reader`."""
     with open_reader(folder) as reader:
         return reader.query(call, *arguments, **options)
+
+
+def query_each(folders: Iterable[Path], query: Callable[[sqlite3.Connection], T]) -> list[T]:
+    """The results of the stores in these folders, without those that are just being created."""
+    results: list[T] = []
+    for folder in folders:
+        with open_database(folder) as db:
+            if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'cursor'").fetchone():
+                uid_index.add_stand_ins(db)
+                results.append(query(db))
+    return results
 
 
 @contextmanager

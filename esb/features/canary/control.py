@@ -138,10 +138,10 @@ async def load_candidate(bus: Bus, config: Config, spec: Canary, registry: Regis
     if config_hash or spec.is_config_hash:
         own = tried = await _load_version(bus, config, config_hash or spec.candidate, registry)
         if not config_hash:  # its promotion is a rollback
-            tried, _ = await asyncio.to_thread(keep_access, config, own, registry)
+            tried, _ = await asyncio.to_thread(keep_access, config.written, own, registry)
     else:
         own, tried = await asyncio.to_thread(_load_file, config, spec, registry)
-    tried = bus.adapt_config(tried)
+    tried = await bus.adapt_config(tried)
     problems = [own.locate(place, problem) for place, problem in _find_forbidden_changes(config, tried)]
     if problems:
         raise ConfigError(problems)

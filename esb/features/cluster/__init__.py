@@ -6,7 +6,7 @@ keys, which remain from a time with one.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -21,13 +21,23 @@ if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
     from esb.admin.monitoring.status_part import StatusPart
     from esb.cli.cli_part import CliPart, DoctorChecks
-    from esb.config.model import TargetSpec
+    from esb.config.model import Config, TargetSpec
     from esb.engine.bus import Bus
     from esb.engine.cluster import Cluster, ClusterContext
     from esb.engine.delivery.lane_context import LaneSource
     from esb.engine.delivery.sender import Sender
+    from esb.engine.register.matching import Register
     from esb.engine.reload import Change, ChangeSteps
     from esb.engine.slots import Setup
+
+
+@hook
+def esb_register(config: Config) -> Awaitable[Register] | None:
+    if config.bus.broker == "embedded":
+        return None
+    from esb.features.cluster.nodes.shared_register import read_before_start
+
+    return read_before_start(config)
 
 
 @hook

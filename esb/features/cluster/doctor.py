@@ -9,13 +9,12 @@ from esb.admin.serializers import NodeJson, NodeList
 from esb.cli.cli_part import DoctorChecks, Finding
 from esb.cli.client import call_http
 from esb.cli.doctor import make_finding
-from esb.clock import SystemClock
 from esb.config.model import Config
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, EsbError, SecretMissing
 from esb.features.cluster.rabbitmq.connect import Server, check_host, parse_server
 from esb.network.addresses import is_loopback
-from esb.plugin.registry import Registry
+from esb.redaction import Secrets
 
 
 def _check_broker(config: Config) -> list[Finding]:
@@ -23,7 +22,7 @@ def _check_broker(config: Config) -> list[Finding]:
     if config.bus.broker == "embedded":
         return []
     try:
-        server = parse_server(config.bus, BusServices(config, Registry(components={}), SystemClock()), config.folder)
+        server = parse_server(config.bus, Secrets(config.secrets, config.folder), config.folder)
     except (SecretMissing, ConfigError) as error:
         return [make_finding("broker", False, str(error))]
     return asyncio.run(_check_broker_hosts(server))
@@ -58,7 +57,7 @@ def _find_plain_broker(config: Config, services: BusServices) -> list[str]:
     if not config.bus.broker.startswith("amqp://"):
         return []
     try:
-        hosts = [host for host, _ in parse_server(config.bus, services, config.folder).hosts]
+        hosts = [host for host, _ in parse_server(config.bus, services.secrets, config.folder).hosts]
     except EsbError:
         hosts = [""]  # the check of the broker says why
     return [] if all(map(is_loopback, hosts)) else ["[bus] broker"]

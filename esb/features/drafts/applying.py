@@ -54,7 +54,7 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
         raise DraftOutdated("the submission was rejected; its author can send it again")
     action, moved = _parse_action(request), request.get("moved", {})
     checked = await check_draft(bus, draft)
-    config = bus.adapt_config(checked.require_config())
+    config = await bus.adapt_config(checked.require_config())
     plan = requested_plan(bus.config, config, moved)
     if len(request["plan"]) < 8 or not plan.hash.startswith(request["plan"]):
         raise PlanOutdated("the draft or the configuration has changed since this plan; look at the new one")

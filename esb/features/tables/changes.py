@@ -96,7 +96,7 @@ async def load_changed(bus: Bus, name: str, content: bytes, folder: Path) -> tup
         return load_with_warnings(running.file, registry, texts, folder)
 
     config, problems = await asyncio.to_thread(load, await read_definition(bus, running.hash))
-    return with_open_admin(running, bus.adapt_config(config)), problems
+    return with_open_admin(running, await bus.adapt_config(config)), problems
 
 
 async def require_rules(bus: Bus, name: str, config: Config) -> list[Problem]:

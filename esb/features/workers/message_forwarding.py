@@ -16,11 +16,12 @@ from uuid import uuid4
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.store.source_positions import query_each, read_highest_positions
+from esb.admin.store.source_positions import read_highest_positions
 from esb.engine.ingress.forwarding import KnownOutcome, Repeats
 from esb.engine.ingress.reading_requests import CHECK_INTERVAL_S
 from esb.engine.store.outbox import positions
 from esb.engine.store.outbox.idempotency import has_other_body, key_scope, stored_payload
+from esb.engine.store.reader import query_each
 from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance, NewBody, Stored
 from esb.engine.store.sqlite.body_file import StoredBody
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES

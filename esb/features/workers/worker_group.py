@@ -14,11 +14,11 @@ from uuid import uuid4
 from msgspec import Raw
 
 from esb.admin.store.data_folder import worker_folder
-from esb.admin.store.source_positions import read_shared_checkpoint, shared_file
 from esb.config.durable_write import fsync_file, fsync_folder, open_descriptor, try_lock
 from esb.config.sealed_files import seal_for
 from esb.engine.register.matching import REGISTER_OWNER
 from esb.engine.register.owners import key_owner, source_message_owner
+from esb.engine.store.shared_checkpoints import read_shared_checkpoint, shared_file
 from esb.engine.store.sqlite.locations import find_stores
 from esb.features.workers.rpc import WorkerClient, serve
 from esb.plugin.sources import Share

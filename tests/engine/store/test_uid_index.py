@@ -14,13 +14,12 @@ from support.store_builders import NOW, accept, check_books, message, opened, ro
 
 import esb
 from esb.admin.store.journal_offline import open_as_migrated
-from esb.admin.store.source_positions import query_each
 from esb.clock import VirtualClock
 from esb.engine.store import maintenance
 from esb.engine.store.claim_check import ClaimCheckReader, make_reference
 from esb.engine.store.outbox.positions import find_stored
 from esb.engine.store.outbox.rows import Draft, add_messages
-from esb.engine.store.reader import open_reader
+from esb.engine.store.reader import open_reader, query_each
 from esb.engine.store.records import Stored
 from esb.engine.store.sqlite import migrations, uid_filter, uid_index
 from esb.engine.store.sqlite.open_checks import create_database

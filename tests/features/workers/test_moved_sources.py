@@ -12,7 +12,7 @@ from support.bus_process import ESB, BusProcess, Peer, typed
 from support.releases import unpack_source
 from support.waiting import until
 
-from esb.admin.store.source_positions import read_register
+from esb.engine.register.naming import read_register
 
 pytestmark = pytest.mark.slow
 

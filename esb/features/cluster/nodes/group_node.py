@@ -162,7 +162,7 @@ class GroupNode:
         self.queues = {queue: spec.name for spec in config.targets.values() for queue in self._queue_names(spec)}
         self.node = store.node
         queues = [*self.queues, *self.topology.key_queues.names, self.topology.receipt_queue(self.node)]
-        self.server = server = parse_server(config.bus, services, config.folder)
+        self.server = server = parse_server(config.bus, services.secrets, config.folder)
         self.broker = RabbitMQBroker(server, self.topology, self.node, queues, services.health)
         self.frames = FrameCipher(store.cipher, services.health)
         self.control_channel = RabbitMQControlChannel(server, config.bus.name, self.node, services.health, self.frames)
@@ -191,7 +191,7 @@ class GroupNode:
         self.mark = StoreMark(store, self.broker, self.lost_keys.announce_restore)
         self.broker.check_mark, self.broker.write_mark = self._check_connection, self.mark.write
         self.positions: dict[str, SharedPosition] = {}
-        self.register = SharedRegister(self.broker)
+        self.register = SharedRegister(self.broker, services.health)
         self.position_of = partial(SharedPosition, store, services, self.broker, self.register)
         peers.message_handlers["keys"] = self.idempotency_keys.on_decision
         self.on_config: list[Callable[[], None]] = []

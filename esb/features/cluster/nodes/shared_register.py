@@ -1,23 +1,32 @@
-"""Keeps the register at the broker, so that a new node gives each source the name that it has in the group."""
+"""Keeps the register at the broker, so that a new node gives each part the stored name that it has in the group."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from contextlib import suppress
 
 import msgspec
 
+from esb.config.model import Config
 from esb.engine.cluster import GroupRegister
 from esb.engine.peers import Disconnected
 from esb.engine.register.matching import REGISTER_OWNER, Register, decode_register, find_renumbered, merge
+from esb.engine.register.name_matching import find_misnamed
 from esb.errors import EsbError
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
+from esb.features.cluster.rabbitmq.connect import parse_server
 from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.mark_queue import read_mark
+from esb.features.cluster.rabbitmq.topology import Topology
+from esb.redaction import Secrets
 
 log = logging.getLogger("esb.cluster")
 
 RETRY_DELAY_S = 5.0
+START_TIMEOUT_S = 3.0
+"""Seconds that a start with new names waits for each host of the broker."""
 
 
 class Misnamed(EsbError):
@@ -26,13 +35,34 @@ class Misnamed(EsbError):
     code = "S722"
 
 
+async def read_before_start(config: Config) -> Register:
+    """The record at the broker, by a connection of its own; an empty one if no host responds."""
+    server = parse_server(config.bus, Secrets(config.secrets, config.folder), config.folder)
+    queue = Topology(config.bus.name).mark_queue(REGISTER_OWNER)
+    for host in range(len(server.hosts)):
+        with suppress(MarkUnavailable, TimeoutError):
+            async with asyncio.timeout(START_TIMEOUT_S):
+                return _decode(await read_mark(server, host, queue, may_declare=False))
+    return Register()
+
+
+def _decode(mark: bytes | None) -> Register:
+    try:
+        return decode_register(mark)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        log.warning("S722 the names of the sources at the broker are damaged, so this node uses its own")
+        return Register()
+
+
 class SharedRegister(GroupRegister):
     """The record has only names and digests. It is not sealed, so that it outlasts a change of keys."""
 
-    def __init__(self, broker: RabbitMQBroker) -> None:
+    def __init__(self, broker: RabbitMQBroker, health: Callable[[str, str, str], None]) -> None:
         self.has_reached_broker = False
         """Is set while the first connection opens. Without it, a start does not wait for the broker a second time."""
         self._broker = broker
+        self._health = health
+        self._has_misnamed = False
         self._own = Register()
         self._found: Register | None = None
         """The record at the broker, if the last `read` has got it."""
@@ -48,7 +78,7 @@ class SharedRegister(GroupRegister):
 
     def publish(self, register: Register) -> None:
         self._own = register
-        if register != self._found:
+        if register != self._found or self._has_misnamed:
             self._has_news.set()
 
     async def confirm(self, route: str) -> None:
@@ -56,6 +86,8 @@ class SharedRegister(GroupRegister):
         differ if this node has chosen them without the broker. Raises MarkUnavailable too."""
         if self._found is None:
             self._found = await self._read_broker()
+        if route in find_misnamed(self._own.routes, self._found.routes):
+            raise Misnamed(f"the group has another stored name for route {route}")
         if route in find_renumbered(self._own, self._found):
             raise Misnamed(f"the group has other names for the sources of route {route}; restart this node")
 
@@ -73,13 +105,19 @@ class SharedRegister(GroupRegister):
 
     async def _send(self) -> None:
         found = await self._read_broker()
+        self._report_misnamed(found)
         merged = merge(self._own, found)
         if merged != found:
             await self._broker.publish_position(REGISTER_OWNER, msgspec.json.encode(merged))
 
+    def _report_misnamed(self, group: Register) -> None:
+        parts = [f"route {name}" for name in find_misnamed(self._own.routes, group.routes)]
+        parts += [f"target {name}" for name in find_misnamed(self._own.targets, group.targets)]
+        if parts:
+            self._health("names", "degraded", f"S722 this node has missed the rename of {', '.join(parts)}")
+        elif self._has_misnamed:
+            self._health("names", "up", "")
+        self._has_misnamed = bool(parts)
+
     async def _read_broker(self) -> Register:
-        try:
-            return decode_register(await self._broker.read_mark(REGISTER_OWNER))
-        except (msgspec.DecodeError, UnicodeDecodeError):
-            log.warning("S722 the names of the sources at the broker are damaged, so this node uses its own")
-            return Register()
+        return _decode(await self._broker.read_mark(REGISTER_OWNER))

@@ -22,12 +22,12 @@ from aio_pika.abc import AbstractChannel, AbstractConnection
 from msgspec import Struct
 
 from esb.config.model import BusSettings
-from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, Problem, Unavailable, describe
 from esb.features.cluster.rabbitmq.closures import BrokerConnection
 from esb.message.masking.secret_search import search_for
 from esb.network.egress import check_egress
 from esb.network.tls import client_context
+from esb.redaction import Secrets
 
 CLOSE_TIMEOUT_S = 2.0
 HEARTBEAT_S = 10
@@ -46,7 +46,7 @@ CONNECTION_ERRORS = (
 """The exceptions that aio-pika raises when a connection or a channel is gone."""
 
 
-def parse_server(bus: BusSettings, services: BusServices, folder: Path) -> Server:
+def parse_server(bus: BusSettings, secrets: Secrets, folder: Path) -> Server:
     """Reads `amqp[s]://[USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]...][/VHOST][?heartbeat=SECONDS]` and the other broker
     settings of the configuration. Raises ConfigError, SecretMissing."""
     scheme, _, rest = bus.broker.partition("://")
@@ -62,7 +62,7 @@ def parse_server(bus: BusSettings, services: BusServices, folder: Path) -> Serve
     except ValueError as error:
         problem = Problem("E151", f"[bus] broker is not an address: {error}", 'write "amqp://HOST:5672/VHOST"')
         raise ConfigError([problem]) from error
-    password = unquote(password) if bus.broker_password is None else services.secrets.read(bus.broker_password)
+    password = unquote(password) if bus.broker_password is None else secrets.read(bus.broker_password)
     return Server(
         hosts=hosts,
         vhost=unquote(vhost) or "/",
