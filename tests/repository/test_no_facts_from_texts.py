@@ -45,7 +45,7 @@ EXCEPTIONS = {
     "the editor opens at the row and the cell that the error names": "find_bad_row _find_column find_wrong_value",
     "a check of plugins, or their documentation": "_check_example _names_with_reason",
     "the text is a heading of the manual": "_find_names",
-    "no words are read": "_of_problems _parse_reply_text is_simple_delivered _encoding_error _source_box",
+    "no words are read": "_of_problems _parse_reply_text is_simple_delivered decoding_error _source_box",
 }
 
 

@@ -8,17 +8,23 @@ import os
 import pickle
 import pkgutil
 import resource
+import select
 import signal
 import socket
 import sys
+import time
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from esb.engine.planner_pool.code_version import EXIT_OTHER_CODE, CodeCheck
 from esb.engine.process_memory import release_large_blocks_at_once, tune_gc
 from esb.plugin.child_process import LENGTH_BYTES, frame
+
+MAX_TOGETHER: Final = 16
+MAX_DELAY_S: Final = 0.08
+"""After this time a response waits for no further one."""
 
 
 class Setups:
@@ -44,23 +50,63 @@ class Setups:
         return self._handlers[key](question)
 
 
-async def _respond(setups: Setups, request: bytes) -> bytes:
+class Line:
+    """The socket to the bus. While further questions wait, several responses go out together: the bus then saves and
+    delivers their messages together too, which costs it much less."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        self._socket = connection
+        self._unsent: list[bytes] = []
+        self._send_at = 0.0
+
+    def receive(self) -> bytes:
+        """The next request. It is empty when the bus has ended."""
+        if not self._may_collect_more():
+            self.flush()
+        length = int.from_bytes(self._read(LENGTH_BYTES))
+        return self._read(length)
+
+    def add_response(self, response: bytes) -> None:
+        if not self._unsent:
+            self._send_at = time.monotonic() + MAX_DELAY_S
+        self._unsent.append(frame(response))
+
+    def flush(self) -> None:
+        self._socket.sendall(b"".join(self._unsent))
+        self._unsent.clear()
+
+    def _read(self, size: int) -> bytes:
+        """Reads without a buffer, which would hide the next request from `select`. A signal can end a read early."""
+        received = b""
+        while piece := self._socket.recv(size - len(received), socket.MSG_WAITALL):
+            received += piece
+        return received
+
+    def _may_collect_more(self) -> bool:
+        if len(self._unsent) >= MAX_TOGETHER or time.monotonic() >= self._send_at:
+            return False
+        readable, _, _ = select.select([self._socket], [], [], 0)
+        return bool(readable)
+
+
+async def _respond(setups: Setups, request: bytes, line: Line) -> bytes:
     """A failure and a result. The text of an error stays here, because it may quote a body or a secret."""
     try:
         verb, *arguments = pickle.loads(request)
+        if verb != "ask":
+            line.flush()  # loading takes longer than a question may wait
         return pickle.dumps(("", await getattr(setups, verb)(*arguments)))
     except Exception as error:
         return pickle.dumps((f"a process failed with {type(error).__name__}", None))
 
 
-async def _serve(line: socket.socket, code: CodeCheck) -> None:
+async def _serve(line: Line, code: CodeCheck) -> None:
     setups = Setups()
-    with line.makefile("rb") as requests:
-        while length := requests.read(LENGTH_BYTES):
-            response = await _respond(setups, requests.read(int.from_bytes(length)))
-            if code.has_other_code():
-                os._exit(EXIT_OTHER_CODE)
-            line.sendall(frame(response))
+    while request := line.receive():
+        response = await _respond(setups, request, line)
+        if code.has_other_code():
+            os._exit(EXIT_OTHER_CODE)
+        line.add_response(response)
 
 
 def _forbid_core_dumps() -> None:
@@ -79,7 +125,7 @@ def main() -> None:
     _forbid_core_dumps()
     release_large_blocks_at_once()
     code = CodeCheck(*map(int, sys.argv[1:]))
-    asyncio.run(_serve(socket.socket(fileno=os.dup(0)), code))
+    asyncio.run(_serve(Line(socket.socket(fileno=os.dup(0))), code))
 
 
 if __name__ == "__main__":

@@ -61,6 +61,18 @@ async def test_each_question_gets_its_own_answer_also_behind_failed_and_cancelle
     assert answers[4:] == [large, "first"]
 
 
+async def test_an_answer_does_not_wait_for_the_loading_of_a_setup(pool):
+    pid = await start(pool)
+    [line] = pool._processes
+    os.kill(pid, signal.SIGSTOP)  # so that it finds both requests at once
+    asked = asyncio.create_task(pool.ask("a", None))
+    pool.add_setup("endless", PROGRAM, lambda: signal.pause)
+    pool.start("endless")
+    await until(lambda: len(line.waiting) == 2)
+    os.kill(pid, signal.SIGCONT)
+    assert await asked == "first"
+
+
 async def test_a_process_survives_a_reload_and_is_gone_while_the_bus_is_idle(pool, monkeypatch):
     pid = await start(pool)
     pool.drop_setup("a")
