@@ -19,6 +19,7 @@ from esb.admin.monitoring.concurrency_limits import ConcurrencyLimits
 from esb.admin.monitoring.lag_meter import SourceLags
 from esb.admin.monitoring.scheduled_probes import ProbeResults, run_probes
 from esb.admin.monitoring.system_view import DiskSampler
+from esb.admin.repair.overtaken_retries import OvertakenRetries
 from esb.engine.bus import Bus
 
 
@@ -36,6 +37,8 @@ async def open_parts(bus: Bus) -> AsyncIterator[None]:
     bus.maintenance.add("the load of targets", limits.sample)
     bus.maintenance.add("the lag of sources", lags.ask_due)
     bus.delivery_doubts.find_stored = OlderFileDoubts(bus).find
+    if workers.own_folder is not None:
+        bus.delivery_doubts.find_overtaken = OvertakenRetries(bus).find
     if not bus.is_test:
         bus.on_start.append(partial(begin, bus))
         bus.background["probes"] = partial(run_probes, bus)

@@ -70,6 +70,7 @@ class Cause(Enum):
 
     # Later messages
     OVERTAKEN = "a later message with the same {} is already at {}, or on its way"
+    MAYBE_OVERTAKEN = "another worker or node may have sent a later message with the same {} to {}"
     OUTDATED = "the target has a newer value"
     PARTLY_OUTDATED = "the target has a newer value for some of its rows"
     MAYBE_OUTDATED = "it may overwrite a newer value: {}"

@@ -5,42 +5,30 @@ A key need not name one record, so only `strict` holds them back. The guard judg
 
 from __future__ import annotations
 
-import json
 import sqlite3
-import time
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
 
 from msgspec.structs import replace
 
 from esb.admin.repair.commands import Command
 from esb.admin.repair.comparison import Compared, Difference
 from esb.admin.repair.families import Family
+from esb.admin.repair.key_order import Key, KeyOrder
 from esb.admin.repair.kinds import Cause
 from esb.config.model import Config
-from esb.engine.store.encryption.statements import any_form
 from esb.engine.store.outbox.ages import Age, age_reader
-from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
-from esb.engine.store.outbox.newer_values import HOME_MOVED, NewerValues, Outdated, Planned, read_departures
+from esb.engine.store.outbox.home_records import read_claims
+from esb.engine.store.outbox.newer_values import NewerValues, Outdated, Planned
+from esb.engine.store.outbox.other_stores import OtherStore, find_age, list_other_stores, read_time
 from esb.engine.store.outbox.rows import keyed_rows
-from esb.engine.store.outbox.value_index import has_later_message
-from esb.groups import group_pairs
+from esb.errors import StoreError
 from esb.message.joined_rows import ANY_KEY
 from esb.message.topic_names import TOPIC_PREFIX
 
-CACHE_S: Final = 10.0
-"""Many findings share a key, and order keys have no index. So a result is used for this time."""
-MAX_AGES: Final = 100
-"""The newest message of a key is among this many of its last rows."""
-
-_IS_AHEAD: Final = f"d.target = ? AND d.{IS_TO_RECIPIENT} AND +d.state IN ('delivered', 'due', 'forwarded')"
-_ORDER_KEYS: Final = f"""SELECT d.order_key, d.message FROM delivery d
-WHERE d.message > ? AND {_IS_AHEAD} AND d.order_key IS NOT NULL ORDER BY d.message DESC"""
-_KEYED: Final = f"""SELECT k.message FROM keyed k WHERE k.value IN {any_form("?")} AND k.name = ? AND EXISTS (
-WITH RECURSIVE made (id) AS (SELECT k.message UNION ALL SELECT c.id FROM made JOIN message c ON c.parent = made.id)
-SELECT 1 FROM made CROSS JOIN delivery d ON d.message = made.id WHERE {_IS_AHEAD})
-ORDER BY k.message DESC LIMIT {MAX_AGES}"""
-_DELIVERIES: Final = "SELECT target, message FROM delivery WHERE id IN (SELECT value FROM json_each(?))"
+SelectRows = Callable[[sqlite3.Connection], Sequence[int]]
 
 
 class LaterMessages:
@@ -49,24 +37,23 @@ class LaterMessages:
     def __init__(self, config: Config, request: Mapping[str, Any], command: Command) -> None:
         self._config = config
         self._command = command
-        self.guard = None if request.get("overwrite") or request.get("keep_newer") is False else NewerValues(config)
-        self._guarded = set(NewerValues(config).exact_targets)
-        self._expires = 0.0
-        self._newest: dict[tuple[str, ...], list[int]] = {}
-        self._lines: dict[str, tuple[int, dict[str, list[int]]]] = {}
-        """For each target, a row and the messages behind it by their order keys."""
-        self._repeated: set[tuple[str, Age]] = set()
+        self._values = NewerValues(config)
+        self.guard = None if request.get("overwrite") or request.get("keep_newer") is False else self._values
+        self._guarded = set(self._values.exact_targets)
+        self._order = KeyOrder()
+        self._other_orders: dict[OtherStore, KeyOrder] | None = None
 
-    def add_repeated(self, db: sqlite3.Connection, rows: Sequence[int]) -> None:
-        """Notes the deliveries that the run repeats in their order, so that none of them is in the way of another."""
-        age_of = age_reader(db)
-        for target, message in db.execute(_DELIVERIES, (json.dumps(rows),)).fetchall():
-            age = age_of(message)
-            self._repeated.update((target, age[: depth + 1]) for depth in range(len(age)))
+    def add_repeated(self, db: sqlite3.Connection, rows: Sequence[int], select: SelectRows) -> None:
+        """Notes the deliveries that the run repeats: these ones, and those that `select` finds in other stores."""
+        self._order.add_repeated(db, rows)
+        for store, order in self._find_other_orders(db).items():
+            with suppress(StoreError), store.reading() as other:  # `_find_later` reports it
+                order.add_repeated(other, select(other))
 
-    def _without_repeated(self, db: sqlite3.Connection, target: str, messages: Sequence[int]) -> Iterator[int]:
-        age_of = age_reader(db)
-        return (row for row in messages if (target, age_of(row)) not in self._repeated)
+    def _find_other_orders(self, db: sqlite3.Connection) -> Mapping[OtherStore, KeyOrder]:
+        if self._other_orders is None:
+            self._other_orders = {store: KeyOrder() for store in list_other_stores(db, self._config)}
+        return self._other_orders
 
     def mark_outdated(self, db: sqlite3.Connection, compared: Compared) -> Compared:
         """Marks the findings that would overwrite a newer value."""
@@ -97,10 +84,6 @@ class LaterMessages:
 
     def mark_overtaken(self, db: sqlite3.Connection, compared: Compared) -> Compared:
         """Marks the findings that would follow a later message of their key."""
-        if time.monotonic() > self._expires:
-            self._newest.clear()
-            self._lines.clear()
-            self._expires = time.monotonic() + CACHE_S
         marked = [self._judge_order(db, compared.family, item) for item in compared.differences]
         skipped = [new for old, new in zip(compared.differences, marked, strict=True) if old.kind != new.kind]
         return Compared(compared.family, _skip_dependents(marked, skipped, compared.family) if skipped else marked)
@@ -108,43 +91,75 @@ class LaterMessages:
     def _judge_order(self, db: sqlite3.Connection, family: Family, item: Difference) -> Difference:
         if not _goes_last(item) or item.cause is Cause.MAYBE_OUTDATED:
             return item
-        start = item.wanted.start if item.wanted else None
-        reach = start.reach if start and item.target not in self._config.targets else {item.target}
-        for target in sorted(reach - self._guarded):
-            key = self._find_key(db, family, item, target)
-            if key:
-                item = item.because(Cause.OVERTAKEN, key, target)
-                if self.guard is not None and any(map(self._config.is_strict, item.routes)):
-                    return replace(item, kind="outdated")
-                return replace(item, is_overtaken=True)
+        keys = _list_business_keys(family, item)
+        order_key = _order_key_of(item)
+        if order_key is not None and order_key != ANY_KEY:
+            keys.append(Key(order_key))
+        if not keys:
+            return item
+        for target in self._list_unguarded(item):
+            found = self._find_later(db, item, keys, target)
+            if found:
+                return replace(found, kind="outdated") if self._holds(item) else replace(found, is_overtaken=True)
         return item
 
-    def _find_key(self, db: sqlite3.Connection, family: Family, item: Difference, target: str) -> str:
-        """Names a key that a later message at this target shares, if there is one."""
-        age_of = age_reader(db)
-        row = item.member.message.row
-        age = age_of(row)
-        head = [] if row == family.head.message.row else [family.head]  # a part has the keys of all its rows
-        for member in (item.member, *head, *family.origins):
-            for value, name, _ in keyed_rows(member.keys, row):
-                key = (value, name, target)
-                if key not in self._newest:
-                    rows = [other for (other,) in db.execute(_KEYED, key).fetchall()]
-                    self._newest[key] = sorted(self._without_repeated(db, target, rows), key=age_of)[-1:]
-                if value and has_later_message(db, self._newest[key], age):
-                    return f"key {name}"
-        order_key = item.wanted.line_key if item.wanted else item.sent.delivery.order_key if item.sent else None
-        if order_key is None or order_key == ANY_KEY:
-            return ""
-        line = self._read_lines(db, target, after=age[0]).get(order_key, [])
-        return "order key" if has_later_message(db, self._without_repeated(db, target, line[:MAX_AGES]), age) else ""
+    def list_ordering_keys(self, compared: Compared) -> set[str]:
+        """The values of the keys by which the deliveries of a message must come before those of later ones."""
+        values = set()
+        for item in filter(_goes_last, compared.differences):
+            order_key = _order_key_of(item)
+            if order_key is not None:
+                values.add(order_key)
+            if self._holds(item) and self._list_unguarded(item):
+                values.update(key.value for key in _list_business_keys(compared.family, item))
+        return values
 
-    def _read_lines(self, db: sqlite3.Connection, target: str, after: int) -> dict[str, list[int]]:
-        start, lines = self._lines.get(target, (None, {}))
-        if start is None or after < start:
-            lines = group_pairs(db.execute(_ORDER_KEYS, (after, target)))
-            self._lines[target] = (after, lines)
-        return lines
+    def _holds(self, item: Difference) -> bool:
+        return self.guard is not None and any(map(self._config.is_strict, item.routes))
+
+    def _list_unguarded(self, item: Difference) -> list[str]:
+        start = item.wanted.start if item.wanted else None
+        reach = start.reach if start and item.target not in self._config.targets else {item.target}
+        return sorted(reach - self._guarded)
+
+    def _find_later(
+        self, db: sqlite3.Connection, item: Difference, keys: Sequence[Key], target: str
+    ) -> Difference | None:
+        """Returns the finding with its cause, if a later message at this target has one of these keys, or may have."""
+        age = age_reader(db)(item.member.message.row)
+        doubted = item.because(Cause.MAYBE_OVERTAKEN, keys[0].label, target)
+        try:
+            key = self._order.find_shared(db, keys, target, age) or self._ask_other_stores(db, keys, target, age)
+        except StoreError:
+            return doubted
+        if key:
+            return item.because(Cause.OVERTAKEN, key.label, target)
+        resources = [f"target {target}", *(f"route {route}" for route in item.routes)]
+        find_doubt = partial(self._values.others.find_home_doubt, read_claims(db), row=age[0])
+        return doubted if any(map(find_doubt, resources)) else None
+
+    def _ask_other_stores(self, db: sqlite3.Connection, keys: Sequence[Key], target: str, age: Age) -> Key | None:
+        for store, order in self._find_other_orders(db).items():
+            at = read_time(db, age[0])
+            with store.reading() as other:
+                age_there = find_age(other, at)
+                key = None if age_there is None else order.find_shared(other, keys, target, age_there)
+            if key:
+                return key
+        return None
+
+
+def _list_business_keys(family: Family, item: Difference) -> list[Key]:
+    row = item.member.message.row
+    head = [] if row == family.head.message.row else [family.head]  # a part has the keys of all its rows
+    members = (item.member, *head, *family.origins)
+    return [Key(value, name) for member in members for value, name, _ in keyed_rows(member.keys, row) if value]
+
+
+def _order_key_of(item: Difference) -> str | None:
+    if item.wanted:
+        return item.wanted.line_key
+    return item.sent.delivery.order_key if item.sent else None
 
 
 def _goes_last(item: Difference) -> bool:
@@ -185,8 +200,4 @@ def find_newer(
     db: sqlite3.Connection, guard: NewerValues, row: int, planned: Planned, part: int | None = None
 ) -> Outdated | None:
     """The newer value that a planned delivery of the message in this row would overwrite."""
-    found = next(iter(guard.find_planned(db, {row: ("", [planned])}, part=part)), None)
-    last_at_home = read_departures(db).get(f"target {planned.target}")
-    if found is None and last_at_home and age_reader(db)(row)[0] <= last_at_home:
-        return Outdated(id="", newer="", doubt=HOME_MOVED)
-    return found
+    return next(iter(guard.find_planned(db, {row: ("", [planned])}, part=part)), None)

@@ -1,4 +1,4 @@
-"""Parks a delivery of a route with `strict` for a doubt that only its lane or its target can see."""
+"""Parks a delivery for a doubt that only its lane or its target can see. Most doubts need a route with `strict`."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from esb.errors import Rejected
 from esb.message.delivery_marks import INSISTED_KEY
 from esb.message.guesses import WORK, Guess, Listener, call_with, ignore_guess
 
+HeldRows = list[tuple[StoredDelivery, Exception]]
 FindStoredDoubts = Callable[[Sequence[StoredDelivery]], Awaitable[Sequence[tuple[StoredDelivery, Doubt]]]]
 
 
@@ -29,6 +30,8 @@ class DeliveryDoubts:
         self._warnings = DoubtWarnings(running.config, running.services.zone)
         self.find_stored: FindStoredDoubts | None = None
         """Finds the doubts that come from earlier deliveries."""
+        self.find_overtaken: Callable[[Sequence[StoredDelivery]], Awaitable[HeldRows]] | None = None
+        """Finds the deliveries for which another worker has a newer value, also without `strict`."""
 
     def hold_of(self, row: StoredDelivery) -> Listener | None:
         """Returns the listener to which an adapter reports its guesses before it sends (`Exchange.hold`).
@@ -54,18 +57,20 @@ class DeliveryDoubts:
         if INSISTED_KEY not in row.values:
             note_if_stale(row, sent_at)
 
-    async def find_held(self, rows: Sequence[StoredDelivery]) -> list[tuple[StoredDelivery, Rejected]]:
-        """Returns the deliveries to park for a doubt of `find_stored`, with their errors.
+    async def find_held(self, rows: Sequence[StoredDelivery]) -> HeldRows:
+        """Returns the deliveries to park for a doubt of `find_overtaken` or `find_stored`, with their errors.
 
         A batch that was tried keeps its members.
         """
+        held = await self.find_overtaken(rows) if self.find_overtaken else []
         untried = (row for row in rows if not row.batch and INSISTED_KEY not in row.values)
         strict_rows = [row for row in untried if self.is_strict(row.route)]
         if not strict_rows or self.find_stored is None:
-            return []
+            return held
         doubts = await self.find_stored(strict_rows)
-        errors = [(row, self._find_error(doubt, row.route)) for row, doubt in doubts]
-        return [(row, error) for row, error in errors if error is not None]
+        overtaken = {row.id for row, _ in held}
+        errors = [(row, self._find_error(doubt, row.route)) for row, doubt in doubts if row.id not in overtaken]
+        return held + [(row, error) for row, error in errors if error is not None]
 
     def is_strict(self, route: str) -> bool:
         config = self._running.config

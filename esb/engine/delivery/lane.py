@@ -30,7 +30,7 @@ from esb.engine.delivery.sender import Result, SendWrapper
 from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
-from esb.errors import DeliveryError, MaybeSent, Rejected, StoreError, Unauthorized, Unavailable, cause_code, describe
+from esb.errors import DeliveryError, MaybeSent, StoreError, Unauthorized, Unavailable, cause_code, describe
 from esb.message.delivery_marks import STALE_KEY, UNREADABLE_KEY
 from esb.message.guesses import WORK
 from esb.message.joined_rows import DeliveryRows
@@ -261,7 +261,7 @@ class Lane:
                 await asyncio.sleep(0)
 
     async def _without_doubted(self, batch: Batch) -> Batch:
-        """Parks the deliveries that `strict` keeps from overwriting a value. Returns the others."""
+        """Parks the deliveries that a doubt keeps from overwriting a value. Returns the others."""
         try:
             held = await self._context.doubts.find_held(batch.rows)
         except BaseException:
@@ -274,7 +274,7 @@ class Lane:
         parked = {row.id for row, _ in held}
         return self._grouping.regroup([row for row in batch.rows if row.id not in parked])
 
-    def _park_doubted(self, row: StoredDelivery, error: Rejected) -> None:
+    def _park_doubted(self, row: StoredDelivery, error: Exception) -> None:
         """Parks a delivery for a doubt.
 
         A part with many rows is taken apart instead, so that only its doubtful rows are parked.

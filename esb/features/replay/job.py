@@ -42,6 +42,7 @@ from esb.features.replay import records
 from esb.features.replay.defaults import describe_unsure
 from esb.features.replay.records import Phase, Setback
 from esb.features.replay.trials import RepeatFilter, count_marks, parse_through, targets_of
+from esb.features.replay.turns import Turns
 from esb.groups import batched, group_by
 
 log = logging.getLogger("esb.admin")
@@ -91,6 +92,7 @@ class ReplayJob(ABC):
         self._request = request
         self._name: str = request["name"]
         self._wait_s: float
+        self._turns = Turns(control, self._name)
         self._dropped: list[str] = []
         self._configuration = self._bus.config.stable_hash
         self._outdated: set[tuple[str, str]] = set()
@@ -137,7 +139,7 @@ class ReplayJob(ABC):
             while groups:
                 await self._wait_for_turn(next_step)
                 began, step = self._bus.clock.now(), _take(groups, size)
-                sent = await self._send_step(step)
+                sent = await self._send_in_turns(step)
                 if sent:
                     next_step = began + max(1.0, sent / per_second)
                     size = max(1, min(size * 2, math.floor(per_second)))
@@ -154,6 +156,20 @@ class ReplayJob(ABC):
             if clock.now() >= moment:
                 return
         await clock.sleep(moment - clock.now())
+
+    async def _send_in_turns(self, groups: Groups) -> int:
+        """Sends each item after the older ones of its key in other stores. Returns how many were sent."""
+        sent = 0
+        while groups:
+            items = list(chain(*groups))
+            count = await self._turns.count_free(items, self._wait_s)
+            if count:
+                sent += await self._send_step(_take(groups, count))
+            else:
+                await self._check_running()
+                await self._wait_for_turn(self._bus.clock.now() + POLL_S)
+            await self._turns.finish(items[:count])
+        return sent
 
     async def _send_step(self, groups: Groups) -> int:
         """Sends the items and counts their outcomes. Returns how many were sent."""

@@ -33,6 +33,7 @@ MAX_RECORDED_IDS: Final = 50
 """Ids of a selection that the record of a replay keeps: as many as can be ticked on a page."""
 
 _OWNER = "replays"
+_OWNER_OF_NEXT = "next items of replays"
 _STATE = f"SELECT d.state, NOT {IS_LAST_ROUND} FROM delivery d WHERE d.id = ?"
 
 
@@ -126,6 +127,27 @@ class ReplayRun(Struct, frozen=True, kw_only=True):
         return OperatorAction(what="replay", actor=self.actor, why=self.why or f"through {self.through}")
 
 
+class Turn(Struct, frozen=True, array_like=True):
+    """The time of an item, and the digests of its keys. Without any it may have all keys."""
+
+    at: float
+    keys: frozenset[int]
+
+    def is_before(self, other: Turn) -> bool:
+        return self.at < other.at and not (self.keys and other.keys and self.keys.isdisjoint(other.keys))
+
+
+class NextItems(Struct, frozen=True):
+    """The items that a store has yet to send, for the other workers. The list is complete up to the time `until`."""
+
+    saved_at: float
+    turns: tuple[Turn, ...] = ()
+    until: float = 0.0
+
+    def is_before(self, other: Turn) -> bool:
+        return self.until < other.at or any(turn.is_before(other) for turn in self.turns)
+
+
 _decode = msgspec.msgpack.Decoder(ReplayRun).decode
 
 
@@ -146,6 +168,15 @@ def read_runs(db: sqlite3.Connection) -> list[ReplayRun]:
     return sorted(runs, key=lambda run: -run.started)
 
 
+def read_next(db: sqlite3.Connection, name: str) -> NextItems | None:
+    found = cursor_table.read(db, _OWNER_OF_NEXT, name)
+    return None if found is None else msgspec.msgpack.decode(found, type=NextItems)
+
+
+def save_next(transaction: Transaction, name: str, listed: NextItems) -> None:
+    cursor_table.save(transaction.db, _OWNER_OF_NEXT, name, msgspec.msgpack.encode(listed))
+
+
 def begin_run(transaction: Transaction, run: ReplayRun) -> bool:
     """Records a new replay in place of the interrupted ones that it covers, and forgets the oldest that have ended.
 
@@ -156,6 +187,7 @@ def begin_run(transaction: Transaction, run: ReplayRun) -> bool:
     covered = [old for old in read_runs(transaction.db) if old.is_interrupted(run.bus_started) and run.covers(old)]
     for old in covered:
         _save(transaction, replace(old, is_owed=False))
+        cursor_table.delete(transaction.db, _OWNER_OF_NEXT, old.name)
     if not run.selected and "process_again" not in run.selection:  # that one counts its items later
         return False
     for old in read_runs(transaction.db)[MAX_RECORDS - 1 :]:
@@ -209,6 +241,7 @@ def count_outcomes(
 
 def end_run(transaction: Transaction, name: str, phase: Phase, note: str = "") -> None:
     """Ends a replay, unless it has ended before."""
+    cursor_table.delete(transaction.db, _OWNER_OF_NEXT, name)
     run = read_running(transaction.db, name)
     if run is not None:
         _save(transaction, replace(run, phase=phase, note=note))
@@ -221,6 +254,7 @@ def stop_run(transaction: Transaction, name: str, act: OperatorAction) -> bool:
         return False
     phase = run.phase if run.failed or run.open else "stopped"
     _save(transaction, replace(run, phase=phase, is_owed=False, note=f"stopped by {act.actor}" if act.actor else ""))
+    cursor_table.delete(transaction.db, _OWNER_OF_NEXT, name)
     log_action(transaction, act, f"replay {name}")
     return True
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, TypedDict
 
+from esb.admin.held.dead_letter_commands import MAX_ROWS
 from esb.admin.held.failed_deliveries import DeliveryTrial
 from esb.admin.held.outdated_items import MAX_NAMED, read_outdated
 from esb.admin.repair.commands import CHANGED, KEEPING_EDITS, command_of
@@ -58,6 +59,10 @@ def select_items(db: sqlite3.Connection, request: Mapping[str, Any], limit: int)
     letters = dead_letter_queries.read_dead_letters(db, parse_kind(request), selection, limit=limit)
     unique = {(item.accepted_at, item.row, item.kind == "message") for item in letters}
     return [Selected(row, is_message, accepted_at) for accepted_at, row, is_message in sorted(unique)]
+
+
+def _select_rows(db: sqlite3.Connection, request: Mapping[str, Any]) -> list[int]:
+    return [item.row for item in select_items(db, request, MAX_ROWS)]
 
 
 def count_unstored(db: sqlite3.Connection, request: Mapping[str, Any]) -> int:
@@ -114,8 +119,8 @@ class RepeatFilter:
         self, db: sqlite3.Connection, config: Config, request: Mapping[str, Any], items: Sequence[Selected] = ()
     ) -> None:
         self._later = LaterMessages(config, request, command_of(request))
-        if request["kind"] == "delivered" and not request.get("changed"):
-            self._later.add_repeated(db, [item.row for item in items])
+        if items and request["kind"] == "delivered" and not request.get("changed"):
+            self._later.add_repeated(db, [item.row for item in items], partial(_select_rows, request=request))
 
     def check(self, db: sqlite3.Connection, trials: Sequence[DeliveryTrial]) -> list[DeliveryTrial]:
         return self.check_order(db, self.check_values(db, trials))
@@ -182,6 +187,6 @@ class Remarks:
 def _describe_mark(row: Difference) -> str:
     if row.is_overtaken:
         return f"arrives out of order: {row.note}"
-    if row.cause is Cause.OVERTAKEN:
+    if row.cause in (Cause.OVERTAKEN, Cause.MAYBE_OVERTAKEN):
         return f"is left out, because {row.note}; --overwrite sends it"
     return "has an outdated value: left out" if row.replaced else "may overwrite a newer value: left out"

@@ -12,6 +12,7 @@ from typing import Any
 import aiohttp
 import pytest
 from support.command_bus import CommandBus
+from support.encryption import encrypting
 from support.http_peer import answer, peer
 from support.waiting import until
 
@@ -98,3 +99,29 @@ async def test_a_failure_in_one_worker_ends_the_replay_in_all(tmp_path: Path) ->
             run = await call("GET", "/replays/{name}", name="slow")
     assert (run["phase"], len(run["failed"])) == ("failed", 1)
     assert run["left"] >= 2
+
+
+async def test_filling_a_new_target_gives_each_order_its_newest_state(tmp_path: Path) -> None:
+    async with peer() as erp, peer() as portal:
+        before = encrypting(CONFIG.format(erp=erp.url()) + 'do = [{ read = "json" }]\n', tmp_path)
+        added = f'[target.portal]\nhttp = "PUT {portal.url("/orders")}/{{body.id}}"\n'
+        bus = CommandBus(tmp_path, before)
+        workers = WorkersClient({str(n): worker_folder(tmp_path / "var", n) / "admin.sock" for n in (1, 2)})
+
+        async def send(worker: str, order: int, state: str) -> None:
+            body = base64.b64encode(json.dumps({"id": order, "state": state}).encode()).decode()
+            request = json.dumps({"route": "orders", "body": body}).encode()
+            assert (await workers.request_worker(worker, "POST", "/inject", request))[0] == 200
+
+        async with bus.running_beside("--workers", "2"):
+            for order, worker in enumerate("1212"):
+                await send(worker, order, "open")
+            await send("1", 3, "shipped")
+            (tmp_path / "routes.toml").write_text(before.replace('["erp"]', '["erp", "portal"]') + added)
+            await asyncio.to_thread(bus.json, "apply", "--yes")
+            for order in (0, 1):
+                await send("1", order, "cancelled")
+            await until(lambda: len(portal.seen) == 2)
+            await asyncio.to_thread(bus.json, "messages", "replay", "--target", "portal", "--process-again")
+    bodies = sorted((json.loads(item.body) for item in portal.seen), key=lambda body: body["id"])
+    assert [body["state"] for body in bodies] == ["cancelled", "cancelled", "open", "open", "shipped"]

@@ -33,6 +33,10 @@ class Claim(Struct, frozen=True):
     """The `node` of the configuration that this node has seen fulfilled. Only another value moves the home, so a node
     with old files does not take it back."""
     departure: Departure | None = None
+    is_elsewhere: bool = False
+    """Another machine is the home."""
+    arrival: int | None = None
+    """This node's last message row when the home came here from another machine."""
 
     @property
     def home(self) -> str | None:

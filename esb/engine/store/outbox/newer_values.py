@@ -26,6 +26,7 @@ from esb.engine.store.outbox.ages import Age, age_reader, original_of, read_orig
 from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_TO_RECIPIENT, is_request
 from esb.engine.store.outbox.home_records import read_claims
 from esb.engine.store.outbox.missed_corrections import MissedCorrections
+from esb.engine.store.outbox.other_values import HOME_MOVED, OtherValues, add_others
 from esb.engine.store.outbox.outdated_marks import has_mark, was_overwritten
 from esb.engine.store.outbox.record_keys import RecordKeys, Write
 from esb.engine.store.outbox.rows import HELD_STATES, unpack_values
@@ -38,7 +39,6 @@ from esb.message.delivery_marks import UNATTENDED_KEY
 from esb.message.guesses import Guess, Listener, ignore_guess
 from esb.message.joined_rows import ANY_KEY
 
-HOME_MOVED: Final = "the home of its route has moved to another node"
 HOME_CUT_OFF: Final = "its home has accepted other messages while it waited at the broker"
 UNCORRECTED: Final = "its caller was corrected later"
 ANY_ORDER: Final = 'the target has order_by = "none"'
@@ -110,6 +110,7 @@ class NewerValues:
         self._report = report
         self.records = RecordKeys(config)
         self.index = ValueIndex(self.records, depth)
+        self.others = OtherValues(self.records, depth)
         self.targets = list(self.records.targets)
         """The targets that overwrite."""
         self.exact_targets = [name for name, records in self.records.targets.items() if records.replaces]
@@ -131,7 +132,8 @@ class NewerValues:
         self, db: sqlite3.Connection, name: str, writes: Sequence[Write], is_held: bool = True
     ) -> Outdated | None:
         """Returns the finding for the item `name`, if one of its writes may overwrite a newer value."""
-        return _sum_up(name, self.index.judge(db, writes), is_held=is_held)
+        verdicts = add_others(writes, self.index.judge(db, writes), self.others.judge(db, writes))
+        return _sum_up(name, verdicts, is_held=is_held)
 
     def find(
         self,
@@ -165,6 +167,11 @@ class NewerValues:
                 if [it.content for it in before] != [it.content for it in writes[stored.row]]:
                     with_other_content.add(stored.row)
         self.index.load(db, chain.from_iterable(writes.values()))
+        for row, own in writes.items():
+            delivery = deliveries[row]
+            if delivery.state != "delivered" and not is_request(delivery.nr):
+                writes[row] = self.records.targets[delivery.target].widen(own)
+        others = self.others.judge(db, chain.from_iterable(writes.values()))
         # New deliveries are judged in their order: a newer value behind them in the line is no obstacle.
         behind = set(writes)
         originals_of = cache(partial(read_originals, db))
@@ -172,16 +179,15 @@ class NewerValues:
         for row, own in writes.items():
             delivery = deliveries[row]
             original = original_of(originals_of(delivery.parent), delivery.part) if delivery.part else None
-            if delivery.state != "delivered" and not is_request(delivery.nr):
-                own = self.records.targets[delivery.target].widen(own)
             verdicts = self.index.judge_loaded(db, own, ignored=behind if are_new else _unless_delivered(delivery))
+            verdicts = add_others(own, verdicts, others)
             if delivery.state == "delivered" and row in with_other_content:
                 verdicts = _as_correction(verdicts)
             if _are_equal(verdicts):
                 behind.remove(row)
                 continue
-            if delivery.line is not None and not are_new:  # only a request or another line can have passed it
-                verdicts = [verdict if verdict.has_arrived else NEWER for verdict in verdicts]
+            if delivery.line is not None and not are_new:  # only a request, another line or store can have passed it
+                verdicts = add_others(own, [it if it.has_arrived else NEWER for it in verdicts], others)
             finding = _sum_up(_name(delivery), verdicts, is_held=delivery.state != "delivered")
             trusts_mark = not are_new and row not in with_other_keys and (finding is None or finding.doubt)
             if trusts_mark and has_mark(db, row, is_message=False):
@@ -279,7 +285,7 @@ class NewerValues:
 
         Only the new home knows the later values.
         """
-        ends = read_departures(db)
+        ends = _read_departures(db)
         if not ends:
             return {}
         age_of = age_reader(db)
@@ -333,9 +339,10 @@ class NewerValues:
                 else:
                     with_others.add(uid)
         self.index.load(db, chain.from_iterable(writes.values()))
+        others = self.others.judge(db, chain.from_iterable(writes.values()))
         findings = []
         for row, (uid, _) in plans.items():
-            verdicts = self.index.judge_loaded(db, writes[uid], ignored=())
+            verdicts = add_others(writes[uid], self.index.judge_loaded(db, writes[uid], ignored=()), others)
             if not select_value(db, _IS_UNSENT, (row,)):
                 verdicts = _as_correction(verdicts)
             finding = _sum_up(uid, verdicts, is_held=uid not in with_others)
@@ -442,6 +449,6 @@ def _name(delivery: Any) -> str:
     return delivery_id(delivery.uid, delivery.target, delivery.nr, delivery.round)
 
 
-def read_departures(db: sqlite3.Connection) -> dict[str, int]:
+def _read_departures(db: sqlite3.Connection) -> dict[str, int]:
     """Returns the row of the last message that was here when a home moved away, by its resource."""
     return {resource: claim.departure.last_message for resource, claim in read_claims(db).items() if claim.departure}

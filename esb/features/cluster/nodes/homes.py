@@ -22,7 +22,8 @@ from esb.engine.peers import Disconnected
 from esb.engine.slots import Setup
 from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.home_records import Claim, Departure, read_claims, read_key_nodes, save_homes
-from esb.engine.store.outbox.newer_values import HOME_MOVED, NewerValues
+from esb.engine.store.outbox.newer_values import NewerValues
+from esb.engine.store.outbox.other_values import HOME_MOVED
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.selects import select_value
@@ -234,19 +235,28 @@ class Homes:
     async def _save(self, claims: dict[str, Claim]) -> None:
         """Commits changed claims, and then lets them take effect."""
         key_nodes = sorted(self._members.members) if self.groups else []
+        claims = {resource: replace(it, is_elsewhere=self._is_elsewhere(it)) for resource, it in claims.items()}
         if claims.items() <= self._claims.items() and key_nodes == self._key_nodes:
             return
         left = [resource for resource, claim in claims.items() if self._has_left(resource, claim)]
+        arrived = [resource for resource, claim in claims.items() if self._has_arrived(resource, claim)]
 
         def save(transaction: Transaction) -> dict[str, Claim]:
             departure = Departure(transaction.now, last_message_row(transaction.db))
             saved = self._claims | claims | {it: replace(claims[it], departure=departure) for it in left}
+            saved |= {it: replace(saved[it], arrival=departure.last_message) for it in arrived}
             save_homes(transaction.db, saved, key_nodes)
             return saved
 
         self._claims, self._key_nodes = await self._store.write(save), key_nodes
         for home in {claim.home for claim in claims.values() if claim.home} - self._own_stores:
             self._members.add_missing(home)
+
+    def _is_elsewhere(self, claim: Claim) -> bool:
+        return claim.home is not None and not self._is_own(claim.home)
+
+    def _has_arrived(self, resource: str, claim: Claim) -> bool:
+        return self._is_elsewhere(self._claims.get(resource, Claim())) and not claim.is_elsewhere
 
     def _has_left(self, resource: str, claim: Claim) -> bool:
         """Whether another machine has been the home since this one, also if the home has come back."""

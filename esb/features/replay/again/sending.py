@@ -73,12 +73,21 @@ class ProcessingAgain(ReplayJob):
         async with self._open_change() as change, open_choice(self._control, self._request) as self._choice:
             self._search = Search(self._control, self._request, change)
             groups: Groups = deque()
+            await self._turns.begin()
             async for found, _ in self._search.scan():
                 batch = await self._choice.narrow(found)
-                groups += [[Selected(one.family.head.message.row, is_message=True)] for one in batch if one.is_ready]
+                groups += [[self._enlist(one)] for one in batch if one.is_ready]
                 await self._check_running()
+                await self._turns.renew()
+            await self._turns.complete()
             await self._control.access.commit(partial(records.add_counts, name=self._name, selected=len(groups)))
             yield groups
+
+    def _enlist(self, compared: Compared) -> Selected:
+        head = compared.family.head.message
+        item = Selected(head.row, is_message=True)
+        self._turns.add(item, head.accepted_at, self._search.later.list_ordering_keys(compared))
+        return item
 
     def _describe_end(self) -> str:
         return f"{len(self._missed)} have changed during the run: process them again" if self._missed else ""

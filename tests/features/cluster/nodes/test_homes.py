@@ -223,3 +223,21 @@ async def test_the_home_gathers_all_keys_while_the_other_node_is_down(group: Gro
     await until(lambda: len(group.targets["erp"].bodies) == 16)
     assert all(body.count(b'"id"') == 2 for body in group.targets["erp"].bodies)
     assert a.bus.services.healths["keys"].state == "up"
+
+
+async def test_only_the_home_says_that_a_target_has_nothing_newer(group: Group) -> None:
+    def with_shop(node: str) -> str:
+        return prices(node).replace('["shop"]', '["erp", "shop"]')
+
+    a, b = await group.start_both(file(route("prices", "erp")))
+    await send_price(b, 10)
+    await group.apply(with_shop("a"), a, b)
+    await until(lambda: home(a) == home(b) == "a")
+    await send_price(a, 14)
+    await until(group.prices)
+    for name in "ab":
+        await group.apply(with_shop(name), a, b)
+        await until(lambda: home(a) == home(b) == name)  # noqa: B023
+        said = (await b.type("messages", "replay", "--target", "shop", "--process-again")).output
+        assert "another node may have later values" in said
+    assert group.prices() == [14]

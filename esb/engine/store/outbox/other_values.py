@@ -1,0 +1,129 @@
+"""Judges writes by the values that their own store cannot have: those of other workers, and of a home elsewhere."""
+
+from __future__ import annotations
+
+import sqlite3
+import sys
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cache, cached_property, partial
+from typing import Final
+
+from esb.config.route_groups import find_home_groups
+from esb.engine.store.outbox.accounting import PRUNED_PREFIX, hour_of
+from esb.engine.store.outbox.home_records import Claim, read_claims
+from esb.engine.store.outbox.other_stores import OtherStore, find_age, list_other_stores, read_time
+from esb.engine.store.outbox.record_keys import RecordKeys, Write
+from esb.engine.store.outbox.value_index import NEWER, ValueIndex, Verdict, keys_of
+from esb.engine.store.sqlite.selects import select_value
+from esb.errors import StoreError
+
+HOME_MOVED: Final = "the home of its route has moved to another node"
+HOME_ELSEWHERE: Final = "another node may have later values, as the home of its target"
+UNREADABLE: Final = "the store of another worker cannot be read"
+PRUNED: Final = "another worker has sent later values, which are pruned"
+
+_PRUNED_SINCE: Final = f"""SELECT 1 FROM account WHERE book = 'deliveries' AND name = :target
+AND (hour >= :hour OR hour = :hour / 24 * 24) AND entry = '{PRUNED_PREFIX}delivered' LIMIT 1"""
+"""Old entries are merged into the first hour of their day."""
+
+Findings = Iterable[tuple[Write, Verdict]]
+
+
+class OtherValues:
+    """Serves one repair. It reads all stores of the machine, because a repair may have sent a value from any of them.
+
+    Another node cannot be read, so the verdict on its values is "unknown".
+    """
+
+    def __init__(self, records: RecordKeys, depth: int = sys.maxsize) -> None:
+        self._records = records
+        self._depth = depth
+        self._indexes: dict[OtherStore, ValueIndex] | None = None
+
+    def judge(self, db: sqlite3.Connection, writes: Iterable[Write]) -> dict[Write, Verdict]:
+        """Returns the verdicts other than "newer"."""
+        keyed = list(filter(keys_of, writes))
+        if not keyed:
+            return {}
+        found: dict[Write, Verdict] = {}
+        for write, verdict in (*self._ask_homes(db, keyed), *self._ask_stores(db, keyed)):
+            found[write] = _choose_graver(found.get(write, NEWER), verdict)
+        return found
+
+    def find_home_doubt(self, claims: Mapping[str, Claim], resource: str, row: int) -> str:
+        """Says why another node may have later messages for a resource than the one in this row; "" if none has."""
+        claim = claims.get(resource)
+        if claim is None:
+            return ""
+        if claim.departure and row <= claim.departure.last_message:
+            return HOME_MOVED
+        is_before_arrival = claim.arrival is not None and row <= claim.arrival
+        return HOME_ELSEWHERE if is_before_arrival or (claim.is_elsewhere and resource in self._with_home) else ""
+
+    @cached_property
+    def _with_home(self) -> set[str]:
+        """A claim outlasts the need for it, and the group."""
+        return {resource for group in find_home_groups(self._records.config).values() for resource in group.resources}
+
+    def _ask_homes(self, db: sqlite3.Connection, writes: Sequence[Write]) -> Findings:
+        claims = read_claims(db)
+        for write in writes:
+            doubt = self.find_home_doubt(claims, f"target {write.target}", write.age[0])
+            if doubt:
+                yield write, Verdict("unknown", doubt=doubt)
+
+    def _ask_stores(self, db: sqlite3.Connection, writes: Sequence[Write]) -> Findings:
+        if self._indexes is None:
+            stores = list_other_stores(db, self._records.config)
+            self._indexes = {store: ValueIndex(self._records, self._depth) for store in stores}
+        time_of = cache(partial(read_time, db))
+        for store, index in self._indexes.items():
+            times = {write: time_of(write.age[0]) for write in writes}
+            try:
+                with store.reading() as other:
+                    found = [*_find_later(other, index, times), *_find_pruned(other, times)]
+            except StoreError:
+                found = [(write, Verdict("unknown", doubt=UNREADABLE)) for write in writes]
+            for write, verdict in found:
+                yield write, _doubt_without_time(db, write, verdict)
+
+
+def add_others(writes: Sequence[Write], own: Sequence[Verdict], others: Mapping[Write, Verdict]) -> list[Verdict]:
+    """Returns the verdicts on these writes, from those of their own store and those of `OtherValues`."""
+    if not others:
+        return list(own)
+    return [_choose_graver(verdict, others.get(write, NEWER)) for write, verdict in zip(writes, own, strict=True)]
+
+
+def _choose_graver(*verdicts: Verdict) -> Verdict:
+    return max(verdicts, key=lambda it: (it.kind != "newer", not it.is_equal, it.kind == "outdated", not it.is_weak))
+
+
+def _find_later(other: sqlite3.Connection, index: ValueIndex, times: Mapping[Write, float]) -> Findings:
+    ages = {at: find_age(other, at) for at in set(times.values())}
+    asked = {}
+    for write, at in times.items():
+        age = ages[at]
+        if age is not None:
+            asked[write] = write._replace(age=age)
+    verdicts = index.judge(other, list(asked.values()))
+    return [(write, verdict) for write, verdict in zip(asked, verdicts, strict=True) if verdict is not NEWER]
+
+
+def _find_pruned(other: sqlite3.Connection, times: Mapping[Write, float]) -> Findings:
+    """A store keeps the keys of pruned values only for its own older items."""
+
+    @cache
+    def has_pruned(target: str, hour: int) -> bool:
+        return bool(select_value(other, _PRUNED_SINCE, {"target": target, "hour": hour}))
+
+    for write, at in times.items():
+        if has_pruned(write.target, hour_of(at)):
+            yield write, Verdict("unknown", doubt=PRUNED)
+
+
+def _doubt_without_time(db: sqlite3.Connection, write: Write, verdict: Verdict) -> Verdict:
+    """A write may have the age of a pruned message, whose time is only estimated."""
+    if verdict.kind != "outdated" or select_value(db, "SELECT 1 FROM message WHERE id = ?", write.age[:1]):
+        return verdict
+    return verdict._replace(kind="unknown", doubt=f"{verdict.newer} may have come later")
