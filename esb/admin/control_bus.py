@@ -19,6 +19,7 @@ from esb.config.model import Config
 from esb.engine.bus import Bus
 from esb.engine.routing.content_router import Router
 from esb.engine.store.journal_chain import OperatorAction, log_action
+from esb.message.part_names import Names
 
 T = TypeVar("T")
 
@@ -41,6 +42,11 @@ class ControlBus:
     def config(self) -> Config:
         """The running configuration, or the one on disk for a stopped bus."""
         return self._offline_config if self.bus is None else self.bus.config
+
+    @property
+    def names(self) -> Names:
+        """The written names of renamed routes and targets, for sentences and commands."""
+        return self.config.names
 
     @property
     def current_time(self) -> float:
@@ -78,10 +84,10 @@ class ControlBus:
             return
         if kind == "route":
             stored = {item.route for item in await self.query(message_queries.routes)}
-            check_name(kind, name, {*self.config.routes, *stored})
+            check_name(kind, name, {*self.config.routes, *stored}, self.names)
         else:
             stored = {item.target for item in await self.query(message_queries.targets)}
-            check_name(kind, name, {*self.config.targets, *self.config.absent_targets, *stored})
+            check_name(kind, name, {*self.config.targets, *self.config.absent_targets, *stored}, self.names)
 
     @property
     def past_configs(self) -> PastConfigs:

@@ -8,7 +8,8 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final, cast
 
-from esb.admin.request_types import Action, ActionWithReason, Continued, Limited, SelectingAll
+from esb.admin.api.name_fields import show_scoped, translate_names
+from esb.admin.request_types import Action, ActionWithReason, Continued, Limited, Selecting, SelectingAll
 from esb.admin.request_values import BadRequest as BadRequest
 from esb.admin.request_values import check_unicode as check_unicode
 from esb.admin.request_values import parse_time as parse_time
@@ -18,6 +19,7 @@ from esb.clock import SystemClock
 from esb.config.toml.diagnostics import suggest_word
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
+from esb.message.part_names import NO_NAMES, Names
 from esb.plugin.option_types import Duration
 
 KINDS: tuple[HeldQueue, ...] = tuple(QUEUE_STATES)
@@ -92,10 +94,11 @@ def parse_kind(request: Mapping[str, Any]) -> HeldKind:
     return cast(HeldKind, request["kind"])
 
 
-def check_name(kind: str, name: Any, known: Iterable[str]) -> str:
-    """Returns the name. Raises UnknownName, with the most similar known name."""
+def check_name(kind: str, name: Any, known: Iterable[str], renamed: Names = NO_NAMES) -> str:
+    """Returns the name. Raises UnknownName, with the most similar known name as it is written."""
     names = list(known)
     if name not in names:
+        name, *names = (show_scoped(renamed, item, kind) for item in (name, *names))
         raise UnknownName(
             f"there is no {kind} {name!r:.60}; {suggest_word(name, names) if names else 'none is defined'}"
         )
@@ -182,6 +185,11 @@ def parse_cursor(request: Continued, node: str) -> tuple[int, int] | None:
 def format_cursor(node: str, rows: tuple[int, int]) -> str:
     """The cursor for the next page of this node."""
     return f"{node}:{rows[0]}-{rows[1]}"
+
+
+def show_selection(request: Mapping[str, Any], names: Names) -> dict[str, Any]:
+    """A selection with the written names, for a command."""
+    return dict(translate_names(request, Selecting, names))
 
 
 def selection_command(request: Mapping[str, Any], verb: str) -> str:

@@ -4,6 +4,7 @@ derived from these types. A mapping in `Annotated` adds to the field's JSON Sche
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from typing import Annotated, Literal, NotRequired, Required, TypedDict
 
+from esb.admin.api.name_fields import GroupName, ScopedName, SourceName, TargetName
 from esb.admin.store.message_queries import HeldKind
 from esb.message.delivery_marks import RepeatChoice
 
@@ -19,6 +20,10 @@ class NoParameters(TypedDict):
 
 class Named(TypedDict):
     name: str
+
+
+class NamedSource(TypedDict):
+    name: SourceName
 
 
 class Limited(TypedDict, total=False):
@@ -92,7 +97,7 @@ class VerifyRequest(TypedDict, total=False):
 
 class ActivityRequest(TypedDict):
     scope: Scope
-    name: str
+    name: ScopedName
 
 
 class LogRequest(Limited, total=False):
@@ -170,7 +175,7 @@ class TryRequest(Named):
     body: Base64
     given: str
     expect: str
-    to: NotRequired[dict[str, str]]
+    to: NotRequired[dict[TargetName, TargetName]]
 
 
 # Held items
@@ -182,7 +187,7 @@ class Held(TypedDict):
 
 class Selecting(TypedDict, total=False):
     ids: list[str]
-    group: str
+    group: GroupName
     since: str
     until: str
     route: str
@@ -327,12 +332,12 @@ class UpdateWaitingRequest(OutdatedRequest, Action):
     pass
 
 
-class ResetSourceRequest(Named, Action, total=False):
+class ResetSourceRequest(NamedSource, Action, total=False):
     values: dict[str, str]
     id: str
 
 
-class SeekSourceRequest(Named, Action, total=False):
+class SeekSourceRequest(NamedSource, Action, total=False):
     """Has either `offset` (a number, "earliest" or "latest") or the time `at`."""
 
     partition: str
@@ -341,6 +346,8 @@ class SeekSourceRequest(Named, Action, total=False):
 
 
 class ReleaseSourceRequest(Named):
+    """Has the stored name, which all nodes share."""
+
     partitions: list[str]
 
 
@@ -350,13 +357,13 @@ class ReplayEventsRequest(Named, Action):
 
 class PauseRequest(ActionWithReason, total=False):
     scope: Required[Literal[Scope, "connection"]]
-    name: str
+    name: ScopedName
     until: str
 
 
 class ResumeRequest(Action, total=False):
     scope: Required[Literal[Scope, "connection", "clock", "bus", "notice"]]
-    name: str
+    name: ScopedName
 
 
 class BackupRequest(Action, total=False):

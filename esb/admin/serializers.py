@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Annotated, Any, NotRequired, Protocol, TypedDict
 
 from esb.admin.api.merge_rules import Earliest, Identity, Latest, Listed
+from esb.admin.api.name_fields import GroupName, PartName, TargetName
 from esb.admin.plain_values import BodyJson as BodyJson
 from esb.admin.plain_values import body_bytes as body_bytes
 from esb.admin.plain_values import format_time as format_time
@@ -140,7 +141,7 @@ class ProblemJson(TypedDict):
     messages: NotRequired[list[str]]
     """The IDs of the first messages with a wrong result, of `message_count`."""
     message_count: NotRequired[int]
-    awaited: NotRequired[list[str]]
+    awaited: NotRequired[list[TargetName]]
     """The targets whose next answers end the problem."""
 
 
@@ -171,7 +172,7 @@ class HoldJson(TypedDict, total=False):
 
 class GroupJson(Contacts, HoldJson):
     count: int
-    group: Identity[str]
+    group: Identity[GroupName]
     route: Identity[str]
     target: Identity[str]
     reason: str
@@ -195,7 +196,7 @@ class HeldItemJson(Contacts, HoldJson):
     accepted: str
     ended: str | None
     size: int
-    group: str
+    group: GroupName
     answer: NotRequired[str]
     rows: NotRequired[str]  # an older node gives none
     outdated: NotRequired[bool]
@@ -223,7 +224,16 @@ class MessageJson(TypedDict):
 
 AttemptJson = TypedDict(
     "AttemptJson",
-    {"n": int, "at": str, "class": str, "code": str, "place": str, "ms": float, "node": str, "said": dict[str, str]},
+    {
+        "n": int,
+        "at": str,
+        "class": str,
+        "code": str,
+        "place": PartName,
+        "ms": float,
+        "node": str,
+        "said": dict[str, str],
+    },
 )
 
 

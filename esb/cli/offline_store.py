@@ -28,8 +28,7 @@ from esb.cli.terminal import current_user, print_line
 from esb.clock import SystemClock
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
-from esb.engine.register.naming import read_register
-from esb.engine.register.source_marks import match_config, with_numbers
+from esb.engine.register.naming import bind_offline
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.opening import open_store
 from esb.engine.store.pause_table import read_pauses
@@ -43,8 +42,6 @@ from esb.hooks import call_hook, esb_cli
 
 LOOKING_PATHS = ("/replan", "/try", "/subject/find", "/subject/export")
 """Requests that are posted, and change nothing."""
-_PATHS_WITH_SOURCES = ("/sources", "/status", "/quality", "/report")
-"""Requests that use the names of sources."""
 
 
 async def call_stores(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
@@ -56,9 +53,8 @@ async def call_stores(config: Config, method: str, path: str, request: Mapping[s
         backed_up = await require_workers().back_up(config.data_folder, request)
         record_offline(config, "backup", backed_up["backup"], request.get("reason", ""))
         return backed_up
-    if path.startswith(_PATHS_WITH_SOURCES):
-        with suppress(StoreError):  # the request itself reports a store that cannot be read
-            config = with_numbers(config, match_config(read_register(config.data_folder), config))
+    with suppress(StoreError):  # the request itself reports a store that cannot be read
+        config = bind_offline(config)
     stores = [replace(config, bus=replace(config.bus, data=str(data.absolute()))) for data in folders.values()]
     if path == SEEK_PATH:
         return await _seek_source(config, stores, request)
@@ -118,19 +114,19 @@ async def _call_store(config: Config, method: str, path: str, request: Mapping[s
     request = _parse_request(endpoint, request)
     if method == "GET" and not request.get("unmask"):  # each view of hidden values is recorded
         with open_read_access(config.data_folder) as access:
-            return await endpoint.handler(ControlBus(config, access, None), request)
+            return await endpoint.run(ControlBus(config, access, None), request)
     try:
         if path == "/backup" and _is_older(config.data_folder):
             return await _back_up_unchanged(config.data_folder, request)
         if _only_reads(endpoint, request) and not _is_older(config.data_folder):
             with open_view_access(config.data_folder, SystemClock().now()) as access:
-                return await endpoint.handler(ControlBus(config, access, None), request)
+                return await endpoint.run(ControlBus(config, access, None), request)
         if _only_reads(endpoint, request) and not request.get("unmask"):
             with open_older_access(config.data_folder, partial(_warn_unrecorded, EARLIER_RELEASE)) as access:
-                return await endpoint.handler(ControlBus(config, access, None), request)
+                return await endpoint.run(ControlBus(config, access, None), request)
         async with open_store(config.data_folder, clock=SystemClock()) as store:
             await _keep_clock_unconfirmed(config, store)
-            return await endpoint.handler(ControlBus(config, writable_access(store), None), request)
+            return await endpoint.run(ControlBus(config, writable_access(store), None), request)
     except StoreLocked as error:
         raise ConnectionError(str(error)) from error
 

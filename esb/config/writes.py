@@ -58,9 +58,12 @@ def describe_changes(config: Config, step: StepSpec) -> list[str]:
     found: list[str] = []
     for callee in (name for name in step.callees if may_change(config, step, name)):
         if (route := requested_route(callee)) is None:
-            found.append(callee)
+            found.append(config.names.shown("target", callee))
             continue
-        found += [f"{name} through route {route}" for name in _changed_through(config, route)] or [f"route {route}"]
+        way = f"route {config.names.shown('route', route)}"
+        found += [
+            f"{config.names.shown('target', name)} through {way}" for name in _changed_through(config, route)
+        ] or [way]
     return list(dict.fromkeys(found))
 
 

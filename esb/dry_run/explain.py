@@ -30,6 +30,7 @@ from esb.message.ids import new_uid
 from esb.message.joined_rows import name_part
 from esb.message.masking import Mask
 from esb.message.message import Message, MessageScope
+from esb.message.part_names import NO_NAMES, Names
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.redaction import one_line
 
@@ -82,9 +83,11 @@ async def explain(
     clear: bool = False,
     hide: Iterable[str] = (),
     outputs: PlanListener | None = None,
+    names: Names | None = None,
 ) -> Explanation:
     """Plans a message and explains each decision; `clear` shows hidden values too, and `hide` names more hidden
-    fields. `outputs` also gets the steps and deliveries that are explained. Nothing is stored, sent or logged.
+    fields. `outputs` also gets the steps and deliveries that are explained. `names` are those of today, for an
+    earlier configuration. Nothing is stored, sent or logged.
 
     Raises KeyError for an unknown route, and Closing for a route that this machine cannot run, and for a copy or an
     event, which were not routed themselves."""
@@ -94,21 +97,22 @@ async def explain(
         raise Closing("it is an event of another message: explain that message (esb trace shows its ID)")
     if row.route in replanner.config.stopped_routes:
         raise Closing(f"route {row.route} is stopped: {replanner.config.stopped_routes[row.route]}")
-    return await asyncio.to_thread(_explain, replanner, row, clear, hide, outputs or PlanListener())
+    names = replanner.config.names if names is None else names
+    return await asyncio.to_thread(_explain, replanner, row, clear, hide, outputs or PlanListener(), names)
 
 
 def _explain(
-    replanner: Replanner, row: OpenMessage, clear: bool, hide: Iterable[str], outputs: PlanListener
+    replanner: Replanner, row: OpenMessage, clear: bool, hide: Iterable[str], outputs: PlanListener, names: Names
 ) -> Explanation:
     config, route = replanner.config, replanner.planners[row.route].route
     mask = Mask() if clear else _build_mask(replanner, row, hide)
-    writer = ExplainWriter(config, mask)
-    outcomes = PartOutcomes()
+    writer = ExplainWriter(config, mask, names)
+    outcomes = PartOutcomes(names)
     listener = FirstPartListener(writer, outputs, FieldFindings(route))
     with previewing(), planning_with(shows_hidden=clear):
         result = replanner.plan(row, listener, outcomes.add)
     listener.add_findings()
-    writer.lines += [_made_line(result, handed) for handed in result.inner]
+    writer.lines += [_made_line(result, handed, names) for handed in result.inner]
     writer.lines += outcomes.lines()
     writer.lines += _changing_steps(config, route)
     writer.lines += _guess_lines(config, result.guesses, mask)
@@ -120,7 +124,7 @@ def _explain(
         result.state,
         parts_made + writer.value("", result.reason),
         None if result.key is None else writer.value(route.spec.once or "", result.key),
-        tuple((name, retry_policy_text(config, row.route, name)) for name in sorted(targets)),
+        tuple((names.shown("target", name), retry_policy_text(config, row.route, name)) for name in sorted(targets)),
         result.code,
         config.hash,
         duplicate=route.spec.duplicate,
@@ -147,7 +151,8 @@ def _changing_steps(config: Config, route: CompiledRoute) -> Iterator[ExplainLin
         if changed := describe_changes(config, step.spec):
             condition = "" if step.condition is None else ", under its if"
             yield ExplainLine("writes", f"step {route.step_name(at)}", ", ".join(changed) + condition)
-    for name, changed in describe_handovers(config, route.spec).items():
+    written = config.names.shown("route", route.spec.name)
+    for name, changed in describe_handovers(config.written, config.written.routes[written]).items():
         if changed:
             yield ExplainLine("writes", f"route {name}", ", ".join(changed))
 
@@ -183,22 +188,23 @@ class FailedItemListener(PlanListener):
             self.found[None if before.part is None else before.part["index"]] = writer.list_items(after)
 
 
-def _made_line(result: ReplanResult, inner: ReplanResult) -> ExplainLine:
+def _made_line(result: ReplanResult, inner: ReplanResult, names: Names) -> ExplainLine:
     """A line for a message that was made of this one: a copy, an event, a message for another route, or the aggregated
     message."""
     if inner.tapped:
-        return ExplainLine("tap", "a copy", outcome_text(inner), True)
+        return ExplainLine("tap", "a copy", outcome_text(inner, names), True)
     if inner.route.startswith(TOPIC_PREFIX):
         return ExplainLine("topic", inner.route.removeprefix(TOPIC_PREFIX), inner.reason, True)
     if inner.route != result.route:
-        return ExplainLine("route", inner.route, outcome_text(inner), True)
+        return ExplainLine("route", names.shown("route", inner.route), outcome_text(inner, names), True)
     alone = "if no other comes, " if result.state == "gathered" else ""
-    return ExplainLine("step", "gathered", f"{alone}{outcome_text(inner)}", True)
+    return ExplainLine("step", "gathered", f"{alone}{outcome_text(inner, names)}", True)
 
 
 class PartOutcomes(Struct, eq=False):
     """Counts the parts of a split message by their outcome, and remembers the first part of each."""
 
+    names: Names = NO_NAMES
     targets: set[str] = set()
     count: int = 0
     outcomes: Counter[str] = field(default_factory=Counter)
@@ -207,7 +213,7 @@ class PartOutcomes(Struct, eq=False):
     def add(self, part: ReplanResult) -> bool:
         """Counts one part. Returns whether more parts should be planned."""
         self.count += 1
-        fate = outcome_text(part)
+        fate = outcome_text(part, self.names)
         self.outcomes[fate] += 1
         self.first[fate] = self.first.get(fate) or name_part(self.count, part.trace)
         self.targets.update(*(_targets(item) for item in part.with_inner()))
@@ -222,11 +228,12 @@ def _targets(result: ReplanResult) -> set[str]:
     return {delivery.target for delivery in result.deliveries}
 
 
-def outcome_text(result: ReplanResult) -> str:
+def outcome_text(result: ReplanResult, names: Names = NO_NAMES) -> str:
     """A message's cases and destinations, or its final state with the reason."""
     cases = result.decision.cases
     case = f"case {', '.join(cases)}: " if cases else ""
-    to = sorted(_targets(result) | {_destination(item.route) for item in result.inner if not item.tapped})
+    targets = {names.shown("target", name) for name in _targets(result)}
+    to = sorted(targets | {_destination(names.shown("route", item.route)) for item in result.inner if not item.tapped})
     if to and result.state in ("open", "done"):
         return f"{case}to {', '.join(to)}"
     return f"{case}{result.state}{': ' + result.reason if result.reason else ''}"
@@ -318,7 +325,8 @@ def retry_policy_text(config: Config, route: str, target: str) -> str:
         else f"{counted(policy.attempts, 'attempt')} or {policy.max_age}"
     )
     text = f"retry after {policy.first}, each further delay times {policy.factor:g} up to {policy.cap}"
-    return f"{text}; ends after {end}{_question_text(config.targets[target])}"
+    written = config.written.targets[config.names.shown("target", target)]
+    return f"{text}; ends after {end}{_question_text(written)}"
 
 
 def _question_text(target: TargetSpec) -> str:

@@ -23,6 +23,7 @@ from esb.message.element_text import element_text
 from esb.message.guesses import without_guesses
 from esb.message.masking import Mask
 from esb.message.message import Message, MessageScope
+from esb.message.part_names import NO_NAMES, Names
 from esb.message.shapes.walks import declared_fields
 from esb.plugin.members import CodecMembers
 from esb.plugin.option_types import Duration
@@ -53,7 +54,8 @@ class ExplainLine(Struct, frozen=True):
 class ExplainWriter(PlanListener):
     """A listener that writes one or more lines for each event."""
 
-    def __init__(self, config: Config, mask: Mask) -> None:
+    def __init__(self, config: Config, mask: Mask, names: Names = NO_NAMES) -> None:
+        self._names = names
         self.lines: list[ExplainLine] = []
         self._config = config
         self._mask = mask
@@ -209,13 +211,14 @@ class ExplainWriter(PlanListener):
         values = "".join(
             f", {key} = {self.value(key, value)}" for key, value in planned_values(delivery.values).items()
         )
-        among = f", to one of {', '.join(spec.members)}" if spec.members else ""
+        target, *members = (self._names.shown("target", name) for name in (delivery.target, *spec.members))
+        among = f", to one of {', '.join(members)}" if members else ""
         among = f", in a batch of up to {spec.batch.count}" if spec.batch is not None else among
         if RESPONSE_ROUTE_KEY in delivery.values:
-            among += f", its response to route {delivery.values[RESPONSE_ROUTE_KEY]}"
+            among += f", its response to route {self._names.shown('route', delivery.values[RESPONSE_ROUTE_KEY])}"
         wait = delivery.due - message.accepted_at
         delay = f", after {Duration(wait)}" if wait > 0 else ""
-        self.lines.append(ExplainLine("delivery", delivery.target, f"{size}{order}{values}{among}{delay}", True))
+        self.lines.append(ExplainLine("delivery", target, f"{size}{order}{values}{among}{delay}", True))
 
     def value(self, written: object, text: str) -> str:
         """A text that was computed by the expression `written`, masked when that names a hidden field."""

@@ -43,7 +43,7 @@ class Names(Struct, frozen=True, dict=True):
         return hash((frozenset(self.routes.items()), frozenset(self.targets.items())))
 
     @cached_property
-    def _inverse(self) -> Names:
+    def inverse(self) -> Names:
         routes = {written: stored for stored, written in self.routes.items()}
         targets = {written: stored for stored, written in self.targets.items()}
         return Names(routes, targets)
@@ -59,7 +59,7 @@ class Names(Struct, frozen=True, dict=True):
 
     def stored(self, kind: PartKind, written: str) -> str:
         """The reverse of `shown`."""
-        return self._inverse.shown(kind, written)
+        return self.inverse.shown(kind, written)
 
     def shown_part(self, part: str) -> str:
         """`route.orders`, `route.orders.1` or `target.erp.do` with the written name."""
@@ -67,7 +67,7 @@ class Names(Struct, frozen=True, dict=True):
 
     def stored_part(self, part: str) -> str:
         """The reverse of `shown_part`."""
-        return self._inverse.shown_part(part)
+        return self.inverse.shown_part(part)
 
     def shown_place(self, place: tuple[str | int, ...]) -> tuple[str | int, ...]:
         """A place such as `("route", "orders", "do", 0)` with the written name."""
@@ -80,7 +80,7 @@ class Names(Struct, frozen=True, dict=True):
 
     def stored_place(self, place: tuple[str | int, ...]) -> tuple[str | int, ...]:
         """The reverse of `shown_place`."""
-        return self._inverse.shown_place(place)
+        return self.inverse.shown_place(place)
 
     def in_source(self, source: Mapping[str, Any]) -> Mapping[str, Any]:
         """The `source` of a message, with written names in the fields that the bus has set."""

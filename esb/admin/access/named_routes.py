@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Collection, Iterable
 from typing import Any
 
-from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit
+from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit, read_limit
 from esb.admin.changes import applying as config_versions
 from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.messages.message_trace import trace_message
@@ -27,20 +27,20 @@ from esb.plugin.registry import is_unchanged
 
 def _check_route(limit: Limit, name: str) -> set[str]:
     if name not in limit.routes and limit.patterns != ALL_ROUTES:
-        raise limit.refuse(f"the route {name!r:.60}")
+        raise limit.refuse(f"the route {limit.names.shown('route', name)!r:.60}")
     return {name}
 
 
 def _check_own_target(limit: Limit, name: str) -> Collection[str]:
     routes = limit.senders.get(name, frozenset())
     if not (limit.shows_target(name) and limit.covers(routes)):
-        raise limit.refuse(f"every route that sends to the target {name!r:.60}")
+        raise limit.refuse(f"every route that sends to the target {limit.names.shown('target', name)!r:.60}")
     return routes
 
 
 def _check_shown_target(limit: Limit, name: str) -> None:
     if not limit.shows_target(name):
-        raise limit.refuse(f"a route that sends to the target {name!r:.60}")
+        raise limit.refuse(f"a route that sends to the target {limit.names.shown('target', name)!r:.60}")
 
 
 async def read_routes(limit: Limit, ids: Iterable[str]) -> dict[str, str]:
@@ -100,7 +100,9 @@ async def has_other_backlog(limit: Limit, target: str) -> bool:
 async def of_own_backlog(limit: Limit, request: Fields) -> Collection[str]:
     routes = _check_own_target(limit, name := request["target"])
     if await has_other_backlog(limit, name):
-        raise limit.refuse(f"every route whose deliveries wait for the target {name!r:.60}")
+        raise limit.refuse(
+            f"every route whose deliveries wait for the target {limit.names.shown('target', name)!r:.60}"
+        )
     return routes
 
 
@@ -152,14 +154,20 @@ async def of_change(limit: Limit, request: Fields) -> Collection[str]:
     if bus.config.bus.canary is not None:
         raise Forbidden("each change restarts the canary from its file; this needs the role admin")
     config = await _load_change(bus, request)
-    routes = await asyncio.to_thread(changed_routes, bus.config, config)
+    if config.names != bus.config.names:  # a rename hands the messages of a route to the users of its new name
+        raise Forbidden(
+            "the change on disk renames a route or a target, or takes a former name; it needs the role admin"
+        )
+    before = bus.config.written
+    after = config.written
+    routes = await asyncio.to_thread(changed_routes, before, after)
     if routes is None or await _differs_in_files(bus, config):
         raise Forbidden("the change on disk concerns more than routes and their targets; it needs the role admin")
     if not limit.covers(routes):
         raise limit.refuse("every route that the change on disk affects")
-    if await asyncio.to_thread(_connects_to_others, limit, bus.config, config):
+    if await asyncio.to_thread(_connects_to_others, limit, before, after):
         raise Forbidden("the change on disk connects to another route, its target or a topic; it needs the role admin")
-    await _check_changed_targets(limit, changed_targets(bus.config, config))
+    await _check_changed_targets(limit, changed_targets(before, after))
     try:
         if config.hash != bus.config.hash:
             await require_no_new_breach(bus, config)
@@ -183,11 +191,15 @@ def _connects_to_others(limit: Limit, before: Config, after: Config) -> bool:
 
 async def _check_changed_targets(limit: Limit, targets: Collection[str]) -> None:
     """Waiting and held deliveries go to the new address of their target, whichever route has made them."""
+    limit = await read_limit(limit.control, limit.right, limit.patterns, is_written=False)
     held = await limit.control.query(dead_letter_queries.count_held_deliveries)
     mixed = {target for route, target, _, count in held if count and route not in limit.routes}
-    for name in targets:
+    for written in targets:
+        name = limit.names.stored("target", written)
         if name in mixed or await has_other_backlog(limit, name):
-            raise limit.refuse(f"every route that has deliveries for the target {name!r:.60}")
+            raise limit.refuse(
+                f"every route that has deliveries for the target {limit.names.shown('target', name)!r:.60}"
+            )
 
 
 async def _load_change(bus: Bus, request: Fields) -> Config:

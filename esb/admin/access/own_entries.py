@@ -146,11 +146,12 @@ async def in_graph(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 
 async def in_summary(limit: Limit, request: Fields, response: Fields) -> Fields:
+    stored = {limit.control.names.stored("route", name) for name in limit.routes}
     held: Counter[str] = Counter(dict.fromkeys(response["held"], 0))
     for route, _, state, count in await limit.control.query(dead_letter_queries.count_held_deliveries):
-        held[state] += count if route in limit.routes else 0
+        held[state] += count if route in stored else 0
     for route, counts in (await limit.control.query(dead_letter_queries.count_held_messages)).items():
-        held.update(counts if route in limit.routes else {})
+        held.update(counts if route in stored else {})
     named = {
         "routes": [name for name in response["named"]["routes"] if name in limit.routes],
         "targets": [name for name in response["named"]["targets"] if limit.shows_target(name)],

@@ -250,7 +250,7 @@ class Redactor:
 
     def redact_source(self, source: Mapping[str, Any]) -> Any:
         """Redacts the fields that a source has recorded for a message. Its stored variables are never shown."""
-        fields = source_fields(source)
+        fields = source_fields(self._config.names.in_source(source))
         return fields if self.unmasked else self._mask.source(to_plain(fields))
 
     def redact_position(self, values: Mapping[str, str], *, by_name: bool) -> dict[str, str]:

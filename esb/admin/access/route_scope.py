@@ -16,6 +16,7 @@ from esb.admin.serializers import to_plain
 from esb.admin.store import message_queries
 from esb.config.model import Right
 from esb.config.tools.affected_routes import routes_by_target
+from esb.message.part_names import NO_NAMES, Names
 
 WITHIN: Final = "within"
 """The parameter with the patterns of the routes that a request is limited to, with commas between them."""
@@ -28,16 +29,17 @@ Fields = Mapping[str, Any]
 
 class Limit(Struct, frozen=True):
     """The routes for which a caller has a right, also removed ones that the store knows. `senders` has the routes that
-    reach each target."""
+    reach each target. Patterns match only written names, which `names` gives for these."""
 
     control: ControlBus
     right: Right
     patterns: str
     routes: frozenset[str]
     senders: Mapping[str, frozenset[str]]
+    names: Names
 
     def covers(self, routes: Iterable[str]) -> bool:
-        return _match_all(routes, self.patterns)
+        return _match_all(routes, self.patterns, self.names)
 
     def shows_target(self, name: str) -> bool:
         return self.patterns == ALL_ROUTES or not self.routes.isdisjoint(self.senders.get(name, ()))
@@ -70,17 +72,20 @@ class RouteScope(Struct, frozen=True):
         handler: Callable[[ControlBus, Any], Awaitable[Fields]],
         request: Fields,
         payloads: str,
+        *,
+        is_written: bool = False,
     ) -> Fields:
         """The response of a handler, within the routes of the request. Payloads are shown when the caller may see those
-        of all these routes. Raises Forbidden."""
-        limit = await _read_limit(control, self.rights[0], request[WITHIN])
+        of all these routes. With `is_written` the request and the response have written names. Raises Forbidden."""
+        limit = await read_limit(control, self.rights[0], request[WITHIN], is_written=is_written)
         named = await self.find(limit, request)
         routes = limit.routes if named is None else named
-        shows = bool(routes) and not self.is_mixed and _match_all(routes, request.get(PAYLOADS_WITHIN, ""))
+        shows = bool(routes) and not self.is_mixed and _match_all(routes, request.get(PAYLOADS_WITHIN, ""), limit.names)
         if routes and not shows and (payloads == "always" or "unmask" in request):
             raise Forbidden('this needs the right "payloads" for each route of the request')
         is_unlimited = named is None and limit.patterns == ALL_ROUTES and not shows
-        limited = {**request} if is_unlimited else {**request, ONLY_ROUTES: sorted(routes)}
+        stored = [control.names.stored("route", name) for name in routes] if is_written else routes
+        limited = {**request} if is_unlimited else {**request, ONLY_ROUTES: sorted(stored)}
         if not shows:
             limited["withhold"] = "1"
             limited.pop("unmask", None)
@@ -93,21 +98,26 @@ def matches(route: str, patterns: Iterable[str]) -> bool:
     return any(fnmatchcase(route, pattern) for pattern in patterns)
 
 
-def _match_all(routes: Iterable[str], patterns: str) -> bool:
+def _match_all(routes: Iterable[str], patterns: str, names: Names) -> bool:
     listed = [pattern for pattern in patterns.split(",") if pattern]
-    return all(matches(route, listed) for route in routes)
+    return all(matches(names.shown("route", route), listed) for route in routes)
 
 
-async def read_senders(control: ControlBus) -> Mapping[str, frozenset[str]]:
+async def read_senders(control: ControlBus, *, is_written: bool) -> Mapping[str, frozenset[str]]:
     """The routes that reach each target."""
 
     async def find() -> Mapping[str, frozenset[str]]:
-        return routes_by_target(control.config)
+        return routes_by_target(control.config.written if is_written else control.config)
 
-    return await control.remember("routes by target", find)
+    return await control.remember("written routes by target" if is_written else "routes by target", find)
 
 
-async def _read_limit(control: ControlBus, right: Right, patterns: str) -> Limit:
+async def read_limit(control: ControlBus, right: Right, patterns: str, *, is_written: bool) -> Limit:
+    """The limit with stored names, or with written ones."""
     known = {*control.config.routes, *(item.route for item in await control.query(message_queries.routes))}
-    routes = frozenset(name for name in known if _match_all([name], patterns))
-    return Limit(control, right, patterns, routes, await read_senders(control))
+    names = control.names
+    if is_written:
+        known = {names.shown("route", name) for name in known}
+        names = NO_NAMES
+    routes = frozenset(name for name in known if _match_all([name], patterns, names))
+    return Limit(control, right, patterns, routes, await read_senders(control, is_written=is_written), names)

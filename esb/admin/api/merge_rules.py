@@ -27,6 +27,8 @@ from typing import (
 
 from msgspec import Struct
 
+from esb.admin.api.name_fields import NameMark
+
 T = TypeVar("T")
 _IDENTITY: Final = "identity"
 
@@ -67,7 +69,7 @@ class _Shape(Struct, frozen=True):
 def _shape_of(kind: object) -> _Shape:
     origin, inner = get_origin(kind), get_args(kind)
     if origin is Annotated:
-        return _Shape(mark=inner[1])
+        return _Shape(mark=next((mark for mark in inner[1:] if not isinstance(mark, NameMark)), None))
     if origin in (Required, NotRequired):
         return _shape_of(inner[0])
     if origin in (Union, UnionType):

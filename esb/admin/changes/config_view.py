@@ -253,14 +253,15 @@ def mask_value(key: str, value: Any, mask: Mask) -> Any:
 async def show_route(control: ControlBus, request: Named) -> RouteConfig:
     """The sources, steps, cases, recipients and settings of a route."""
     bus = control.require_bus()
-    route, mask = bus.config.routes[check_name("route", request["name"], bus.config.routes)], mask_of(bus)
-    retain = retention_by_name(bus.config)[route.name]
+    config = bus.config.written
+    route, mask = config.routes[check_name("route", request["name"], config.routes)], mask_of(bus)
+    retain = retention_by_name(config)[route.name]
     return {
         "why": route.why,
         "sources": [_describe_component(source, mask) for source in route.sources],
         # A subscription is among the sources.
-        "from_routes": RouteGraph(bus.config.routes, without=("topic",)).preceding()[route.name],
-        "steps": [_with_writes(_describe_step(step, mask), describe_changes(bus.config, step)) for step in route.do],
+        "from_routes": RouteGraph(config.routes, without=("topic",)).preceding()[route.name],
+        "steps": [_with_writes(_describe_step(step, mask), describe_changes(config, step)) for step in route.do],
         "cases": [
             {
                 "name": case.name,
@@ -270,7 +271,7 @@ async def show_route(control: ControlBus, request: Named) -> RouteConfig:
                 "to": [_describe_recipient(item, mask) for item in case.to],
                 "ends": "" if case.outcome is None else describe.describe_value(case.outcome),
             }
-            for case in hide_rows(bus.config, route).cases
+            for case in hide_rows(config, route).cases
         ],
         "to": [_describe_recipient(item, mask) for item in route.to],
         "settings": {
@@ -285,8 +286,9 @@ async def show_target(control: ControlBus, request: Named) -> TargetConfig:
     """The address of a target, the routes that send to it, and its settings. `senders` also has the routes that reach
     it through other routes or by steps."""
     bus = control.require_bus()
-    target, mask = bus.config.targets[check_name("target", request["name"], bus.config.targets)], mask_of(bus)
-    groups = [name for name, other in bus.config.targets.items() if target.name in other.members]
+    config = bus.config.written
+    target, mask = config.targets[check_name("target", request["name"], config.targets)], mask_of(bus)
+    groups = [name for name, other in config.targets.items() if target.name in other.members]
     names = {target.name, *groups}
     return {
         **_describe_component(target, mask),
@@ -295,10 +297,10 @@ async def show_target(control: ControlBus, request: Named) -> TargetConfig:
         "groups": groups,
         "routes": [
             name
-            for name, route in bus.config.routes.items()
-            if names.intersection(receivers_of(bus.config, [route], without=BY_TARGETS))
+            for name, route in config.routes.items()
+            if names.intersection(receivers_of(config, [route], without=BY_TARGETS))
         ],
-        "senders": sorted((await read_senders(control)).get(target.name, ())),
+        "senders": sorted((await read_senders(control, is_written=True)).get(target.name, ())),
         "steps": [_describe_step(step, mask) for step in target.do],
         "settings": _describe_settings(target, _TARGET_SETTINGS, mask),
     }

@@ -80,7 +80,7 @@ async def diagnose_target(
         return True, detail
     return (
         is_proof,
-        f"{detail}; a waiting delivery failed with {last_code} {last_error}; esb now {spec.name} retries it",
+        f"{detail}; a waiting delivery failed with {last_code} {last_error}; esb now {spec.place[1]} retries it",
     )
 
 

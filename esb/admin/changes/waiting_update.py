@@ -97,7 +97,7 @@ async def update_all(
 async def _process(
     control: ControlBus, request: OutdatedRequest, action: OperatorAction | None, routes: Routes
 ) -> UpdateReport:
-    bus, target = control.require_bus(), check_name("target", request["target"], control.config.targets)
+    bus, target = control.require_bus(), check_name("target", request["target"], control.config.targets, control.names)
     cursor, pause = parse_cursor(request, control.access.node), _find_pause(bus, target)
     findings, last = ({}, None) if cursor is None else await _scan(control, target, cursor[0], action, routes)
     found = [(item, finding) for item, own in findings.items() for finding in _reported(bus, item, own, routes)]

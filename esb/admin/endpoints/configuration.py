@@ -22,6 +22,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="GET",
         path="/config",
+        has_written_names=True,
         about="The running configuration: its hash, its files, and the rules for changing it",
         handler=show_config,
         scope=scopes.SEE_CONFIG,
@@ -30,6 +31,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="GET",
         path="/config/text",
+        has_written_names=True,
         role="admin",
         about="The running configuration with all defaults and the origin of each value, masked",
         handler=show_config_text,
@@ -39,6 +41,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="GET",
         path="/config/route",
+        has_written_names=True,
         about="Sources, steps, cases and settings of a running route",
         handler=show_route,
         scope=scopes.SEE_ROUTE,
@@ -48,6 +51,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="GET",
         path="/config/target",
+        has_written_names=True,
         about="Address, steps, routes and settings of a running target",
         handler=show_target,
         scope=scopes.SEE_TARGET,
@@ -57,6 +61,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="GET",
         path="/config/earlier",
+        has_written_names=True,
         role="admin",
         about="What a rollback to the configuration with this hash would change",
         handler=compare_earlier,
@@ -66,6 +71,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="GET",
         path="/plan",
+        has_written_names=True,
         role="admin",
         payloads="partly",
         payload_field="details",
@@ -87,6 +93,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="GET",
         path="/history",
+        has_written_names=True,
         about="The configurations that have run: who applied them, when and why",
         handler=list_versions,
         scope=scopes.SEE_HISTORY,
@@ -96,6 +103,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/apply",
+        has_written_names=True,
         role="admin",
         about="Applies the configuration on disk to the running bus, if it is the one that was planned",
         handler=apply_plan,
@@ -107,6 +115,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/approve",
+        has_written_names=True,
         role="admin",
         about="Signs a plan with a key of [bus] approvers",
         handler=approve_plan,
@@ -117,6 +126,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/reload",
+        has_written_names=True,
         role="admin",
         about='Applies the configuration on disk without a plan, where [bus] reload = "watch"',
         handler=reload_config,
@@ -126,6 +136,7 @@ CONFIGURATION_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/rollback",
+        has_written_names=True,
         role="admin",
         about="Goes back to a previous configuration",
         handler=roll_back_config,

@@ -11,6 +11,7 @@ from msgspec.structs import force_setattr
 
 from esb.admin.access.route_scope import PAYLOADS_WITHIN, WITHIN, RouteScope
 from esb.admin.api.merge_rules import MemberResponse
+from esb.admin.api.name_fields import NameMark, translate_names
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound, check_unicode
 from esb.admin.request_types import NoParameters
@@ -92,10 +93,19 @@ class Endpoint(Struct, frozen=True, kw_only=True):
         return self.role or ("viewer" if self.method == "GET" else "operator")
 
     async def run(self, control: ControlBus, request: Mapping[str, Any]) -> Mapping[str, object]:
-        """The response of this store, within the routes that the request is limited to."""
+        """The response of this store, within the routes that the request is limited to. The request and the
+        response have the written names of renamed parts."""
+        names = control.names
+        if self.has_written_names or not names:
+            return await self._run_within_routes(control, request)
+        response = await self._run_within_routes(control, translate_names(request, self.request, names.inverse))
+        shown: Mapping[str, object] = translate_names(response, self.response, names)
+        return shown
+
+    async def _run_within_routes(self, control: ControlBus, request: Mapping[str, Any]) -> Mapping[str, object]:
         if self.scope is None or WITHIN not in request:
             return await self.handler(control, request)
-        return await self.scope.run(control, self.handler, request, self.payloads)
+        return await self.scope.run(control, self.handler, request, self.payloads, is_written=self.has_written_names)
 
     def parse(self, places: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
         """The parameters of a request by name, from path, query and body. Raises BadRequest for a value that does not
@@ -121,7 +131,7 @@ def _schema_of(kind: Any) -> dict[str, Any]:
     if origin in (Required, NotRequired):
         return _schema_of(inner[0])
     if origin is Annotated:
-        return {**_schema_of(inner[0]), **inner[1]}
+        return _schema_of(inner[0]) if isinstance(inner[1], NameMark) else {**_schema_of(inner[0]), **inner[1]}
     if origin is Literal:
         return {"type": "string", "enum": list(inner)}
     if origin is list:

@@ -80,6 +80,7 @@ MONITORING_ENDPOINTS: Final = (
         path="/summary",
         about="The names of routes, targets, tables and open incidents, and the numbers of held items",
         handler=read_summary,
+        has_written_names=True,
         scope=scopes.SEE_SUMMARY,
     ),
     Endpoint(
@@ -87,6 +88,7 @@ MONITORING_ENDPOINTS: Final = (
         path="/graph",
         about="Which systems the routes connect",
         handler=read_graph,
+        has_written_names=True,
         ask="one",
         scope=scopes.SEE_GRAPH,
     ),

@@ -15,6 +15,7 @@ from msgspec.structs import astuple, replace
 
 from esb.admin.access.redactor import masking_redactor
 from esb.admin.api.merge_rules import Cursors, NewestFirst, OldestFirst, SortedBy
+from esb.admin.api.name_fields import translate_names
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.actions import OVERWRITING_HOLDS
 from esb.admin.held.body_editing import apply_edit, fingerprint
@@ -22,7 +23,7 @@ from esb.admin.held.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails,
 from esb.admin.held.failing_step import replay_to_failure
 from esb.admin.held.key_conflicts import describe_conflict
 from esb.admin.held.outdated_items import LIST_DEPTH, find_outdated
-from esb.admin.held.release_preview import WriteJson, find_objection, preview_releases
+from esb.admin.held.release_preview import ReleasePreview, WriteJson, find_objection, preview_releases
 from esb.admin.held.resent_files import find_resent, warn_of_repeats
 from esb.admin.held.row_editing import read_csv_form
 from esb.admin.held.running_release import RunningRelease, Setbacks, Undecided, in_batches
@@ -36,6 +37,7 @@ from esb.admin.request_parsing import (
     parse_limit,
     parse_required_selection,
     parse_selection,
+    show_selection,
 )
 from esb.admin.request_types import (
     DeliveriesRequest,
@@ -154,7 +156,7 @@ async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
         "groups": [],
         "deliveries": [],
         "messages": [],
-        "next": next_list_command(request, [item.id for item in rows]),
+        "next": next_list_command(show_selection(request, control.names), [item.id for item in rows]),
     }
     for group in groups:
         shown = group_json(group, redactor)
@@ -219,7 +221,7 @@ async def show_held(control: ControlBus, request: HeldDetailsRequest) -> HeldPag
         if preview["changed"]:
             details["waivable"] = ""  # a waiver cannot make the choice
     for details in items:
-        details["next"] = describe_next_step(details)
+        details["next"] = describe_next_step(translate_names(details, HeldDetails, control.names))
     is_last = selection.ids or len(rows) < limit
     cursor = None if is_last else format_cursor(node, dead_letter_queries.last_rows(rows, after))
     return {"letters": items, "after": cursor, "next": items[0]["next"] if items else "esb held list"}
@@ -269,7 +271,7 @@ async def _release_messages(
     undecided, keeping = set(), {}
     for message, preview in await preview_releases(release.control, rows):
         changed = {item["id"] for item in preview["changed"]}
-        if reason := find_objection(preview, choice):
+        if reason := find_objection(translate_names(preview, ReleasePreview, release.control.names), choice):
             undecided.add(message.row)
             response.setdefault("undecided", []).append({"id": message.uid, "reason": reason})
             continue

@@ -217,7 +217,7 @@ class DeadLetterDetails(Struct, frozen=True):
             "step": record.step or ("deliver" if letter.kind == "delivery" else ""),
             "class": error_class_of(record),
             "code": record.code,
-            "place": record.place,
+            "place": self.config.names.shown_part(record.place) if record.attempts else record.place,
             "errors": [
                 {**redactor.redact_decisions(error), "rule": rule}
                 for error, rule in zip(record.errors, rules, strict=True)

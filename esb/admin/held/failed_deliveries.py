@@ -333,7 +333,9 @@ def _moved_trial(
     positions = [one.position for one in own]
     added = [make_output(sent, dict(zip(positions, rows, strict=True))) for rows in zip(*ways, strict=True)]
     names = {new.target for new in added}
-    details = [f"to {', '.join(sorted(names))}, not to {trial.target}" if names else f"no longer to {trial.target}"]
+    before = config.names.shown("target", trial.target)
+    now = ", ".join(sorted(config.names.shown("target", name) for name in names))
+    details = [f"to {now}, not to {before}" if names else f"no longer to {before}"]
     lacking = tuple(name for name in trial.missing if name not in names)
     if lacking:
         details.append("it goes through another route now: esb messages replay --process-again")

@@ -8,13 +8,14 @@ from collections.abc import Iterator, Sequence
 from esb.admin.store.dead_letter_queries import DeadLetter
 from esb.engine.store.staged.final_answers import read_earlier_requests
 from esb.engine.store.staged.passed_work import has_joined_group, has_unfinished_successor
+from esb.message.part_names import Names
 
 
-def warn_of_passed_work(db: sqlite3.Connection, letters: Sequence[DeadLetter]) -> list[str]:
+def warn_of_passed_work(db: sqlite3.Connection, letters: Sequence[DeadLetter], names: Names) -> list[str]:
     corrected = [item for item in letters if item.edited and not item.target]
     return [
-        f"the correction of {item.id} does not reach what {target} has split, gathered or handed over; "
-        f"correct those messages too: esb trace {item.id}"
+        f"the correction of {item.id} does not reach what {names.shown('target', target)} has split, gathered or "
+        f"handed over; correct those messages too: esb trace {item.id}"
         for item in corrected
         for target in dict.fromkeys(_list_passing_routes(db, item.row))
     ]

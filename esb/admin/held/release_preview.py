@@ -180,7 +180,9 @@ class _Walk(Struct, frozen=True):
                 with suppress(StopIteration):
                     unmatched.remove(next(item for item in unmatched if item.about == answer.about))
             progress = turn.progress
-        if names := sorted({item.target for item in progress.deliveries} | {item.route for item in progress.made}):
+        shown = self.replanner.config.names.shown
+        targets = {shown("target", item.target) for item in progress.deliveries}
+        if names := sorted(targets | {shown("route", item.route) for item in progress.made}):
             self.preview["sends"].append(f"the message to {', '.join(names)}")
 
     def _pass_changes(
@@ -223,8 +225,9 @@ class _Walk(Struct, frozen=True):
         for (name, about), delivery in zip(turn.requests.items(), turn.progress.deliveries, strict=False):
             new = next((item for item in turn.progress.made if item.route == requested_route(delivery.target)), None)
             call = None if new is None else turn.calls.get(new.uid)
+            target = self.replanner.config.names.shown("target", delivery.target)
             if turn.labels[name] == READ_LABEL:
-                self.preview["sends"].append(f"{delivery.target} again, which only reads")
+                self.preview["sends"].append(f"{target} again, which only reads")
                 others = (step[name] for step in stored.message.answers.values() if name in step)
                 if (last := stored.message.recorded.get(about) or next(others, None)) is not None and last.done:
                     reads[name] = replace(last, about=about)
@@ -233,9 +236,7 @@ class _Walk(Struct, frozen=True):
                 changed = replace(called.message, body=new.body.data, size=new.body.size, body_file=None)
                 self.follow(replace(called, message=changed) if call.is_changed else called)
             else:
-                self.preview["sends"].append(
-                    f"{delivery.target}{' again, under the same ID' if delivery.maybe_sent else ''}"
-                )
+                self.preview["sends"].append(f"{target}{' again, under the same ID' if delivery.maybe_sent else ''}")
         return reads
 
 

@@ -140,7 +140,7 @@ async def warn_of_repeats(control: ControlBus, letters: Sequence[DeadLetter]) ->
     duplicates = sum(item.cause == "duplicate" for item in letters)
     if duplicates:
         warnings.append(f"items that were held as duplicates, and arrive twice: {duplicates}")
-    return warnings + await control.query(warn_of_passed_work, letters)
+    return warnings + await control.query(warn_of_passed_work, letters, control.names)
 
 
 def _name_wholes(db: sqlite3.Connection, held: Sequence[int]) -> dict[int, str]:

@@ -44,7 +44,8 @@ class UnguardedWays:
         self._reasons: dict[str, str] = {}
 
     def list_warnings(self) -> list[str]:
-        return [f"a released message may overwrite a newer value at {to}: {why}" for to, why in self._reasons.items()]
+        reasons = {self._config.names.shown("target", to): why for to, why in self._reasons.items()}
+        return [f"a released message may overwrite a newer value at {to}: {why}" for to, why in reasons.items()]
 
     def add_messages(self, db: sqlite3.Connection, rows: Sequence[int]) -> None:
         """Adds the messages in these rows."""

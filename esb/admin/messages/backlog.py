@@ -11,6 +11,8 @@ from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor, masking_redactor
 from esb.admin.api.merge_rules import Earliest, Identity, NewestFirst, OldestFirst
+from esb.admin.api.name_fields import RouteAndMore
+from esb.admin.messages.next_steps import with_written_names
 from esb.admin.messages.waiting_reasons import (
     Halt,
     WaitJson,
@@ -72,7 +74,7 @@ class TargetBacklog(WaitingRows):
 
 
 class OpenGroups(TypedDict):
-    name: Identity[str]
+    name: Identity[RouteAndMore]
     route: str
     step: str
     open: int
@@ -233,7 +235,7 @@ class Backlog:
                 order_by = None if spec is None else spec.order_by  # only its fields tell whether the key is hidden
                 row = replace(row, order_key=order_by and redactor.redact_order_key(order_by, row.order_key))
         waits = explain_delivery(
-            row,
+            with_written_names(row, self._config.names),
             halts.get(row.target) or self._removed_halt(row.target),
             spec,
             None if ahead is None or ahead[0] == row.id else ahead,

@@ -8,12 +8,13 @@ from decimal import Decimal
 from typing import Any, TypedDict
 
 from esb.admin.access.redactor import masking_redactor
+from esb.admin.api.name_fields import TargetName, translate_names
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, check_name
 from esb.admin.request_types import InjectRequest, TryRequest
 from esb.admin.serializers import BodyJson, WithNext, body_json
 from esb.config.model import ScenarioSpec
-from esb.config.sections.tests import stand_in_conflicts
+from esb.config.sections.tests import KEYS_BY_TARGET, stand_in_conflicts
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError, MessageError, describe
 from esb.plugin.sources import Incoming
@@ -36,13 +37,16 @@ async def run_test(control: ControlBus, request: TryRequest) -> TestResult:
     from esb.admin.messages.live_tests import run_live_test
 
     bus = control.require_bus()
-    route, stand_ins = check_name("route", request["route"], bus.config.routes), dict(request.get("to") or {})
+    route = check_name("route", request["route"], bus.config.routes, control.names)
+    stand_ins = dict(request.get("to") or {})
     for name, to in stand_ins.items():
         for known in (name, to):
-            check_name("target", known, bus.config.targets)
+            check_name("target", known, bus.config.targets, control.names)
         for problem, hint in stand_in_conflicts(name, to, stand_ins, bus.config.targets):
             raise InvalidStandIn(f"{problem}; {hint}")
     given, expect = _parse_object(request["given"]), _parse_object(request["expect"])
+    for key in expect.keys() & KEYS_BY_TARGET:
+        expect[key] = translate_names(expect[key], dict[TargetName, object], control.names.inverse)
     test = ScenarioSpec(name=request["name"], place=(), route=route, given=given, expect=expect)
     try:
         found = await run_live_test(bus, test, base64.b64decode(request["body"]), stand_ins)
@@ -75,7 +79,7 @@ class Injected(WithNext):
 
 async def inject_message(control: ControlBus, request: InjectRequest) -> Injected:
     """Hands a message to a route as its source would. With an `actor` it is recorded, and the reply is masked."""
-    bus, route = control.require_bus(), check_name("route", request["route"], control.config.routes)
+    bus, route = control.require_bus(), check_name("route", request["route"], control.config.routes, control.names)
     bus.pauses.refuse_after_restore(route)
     headers = dict(request.get("headers", {}))
     body = base64.b64decode(request["body"])

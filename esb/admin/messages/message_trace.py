@@ -34,6 +34,7 @@ from esb.engine.store.staged import topic_events
 from esb.engine.store.staged.key_owners import forwarded_ids
 from esb.engine.store.staged.open_messages import messages_with_answers
 from esb.message.ids import uid_of_source_id
+from esb.message.part_names import Names
 from esb.plugin.registry import Registry
 
 MAX_PARTS = 10
@@ -229,18 +230,20 @@ async def _explain(
 ) -> Explanation | ExplanationJson:
     [row] = await control.access.query(messages_with_answers, [journey.message.row], control.access.bodies.file)
     if (row.body is None and row.body_file is None) or isinstance(redactor, WithholdingRedactor):
-        return _explain_without_body(journey, await control.past_configs.recall_cases(journey))
+        return _explain_without_body(journey, await control.past_configs.recall_cases(journey), control.names)
     async with control.past_configs.open_rerun(config, row.route, registry) as rerun:
         if not steps:
-            return await explain(rerun, row, clear=redactor.unmasked, hide=redactor.hidden_fields)
+            return await explain(rerun, row, clear=redactor.unmasked, hide=redactor.hidden_fields, names=control.names)
         body = await control.access.read_shown(journey.body, journey.body_file, 0, redactor.searched_bytes)
-        return await explain_steps(rerun, row, await redactor.with_stored(control.access, journey, body))
+        return await explain_steps(rerun, row, await redactor.with_stored(control.access, journey, body), control.names)
 
 
-def _explain_without_body(journey: Journey, cases: Sequence[CaseDecision]) -> Explanation:
+def _explain_without_body(journey: Journey, cases: Sequence[CaseDecision], names: Names) -> Explanation:
     """The explanation from the stored decisions."""
     lines = [line for case in cases for line in _case_lines(case)]
-    lines += [ExplainLine("delivery", item.target, item.state, True) for item in journey.deliveries]
+    lines += [
+        ExplainLine("delivery", names.shown("target", item.target), item.state, True) for item in journey.deliveries
+    ]
     return Explanation(
         tuple(lines), journey.message.state, journey.message.reason, None, config_hash=journey.config_hash, bare=True
     )

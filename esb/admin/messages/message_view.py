@@ -231,7 +231,7 @@ async def describe_message(
             for row in journey.deliveries
         ],
         "waits": await control.backlog.message_wait(journey.message),
-        "next": journey_next_step(journey),
+        "next": journey_next_step(journey, control.names),
     }
     if not with_body:
         return response

@@ -8,11 +8,13 @@ from __future__ import annotations
 import shlex
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.admin.held.actions import OVERWRITING_HOLDS, HeldAction, list_actions, name_hold
 from esb.admin.store.dead_letter_queries import DeadLetterRecord
 from esb.engine.store.journeys import DeliveryRow, Journey
 from esb.engine.store.outbox.rows import HELD_STATES
+from esb.message.part_names import Names
 
 _CLASS_OF_CODE = {
     "M21": "decode",
@@ -93,11 +95,16 @@ def class_of_code(code: str) -> str:
     return _CLASS_OF_CODE.get(code) or _CLASS_OF_CODE.get(code[:3]) or ("invalid" if code else "")
 
 
-def journey_next_step(journey: Journey) -> str:
+def with_written_names(row: DeliveryRow, names: Names) -> DeliveryRow:
+    """A delivery for sentences and commands."""
+    return replace(row, route=names.shown("route", row.route), target=names.shown("target", row.target))
+
+
+def journey_next_step(journey: Journey, names: Names) -> str:
     """The next step for a message and its deliveries: about the first held delivery, else about the message."""
     for row in journey.deliveries:
         if row.state in ("dead", "parked"):
-            return delivery_next_step(row)
+            return delivery_next_step(with_written_names(row, names))
     message = journey.message
     return f"esb held show {message.uid}" if message.state in HELD_STATES else "esb status"
 

@@ -37,9 +37,11 @@ async def explain_pasted(control: ControlBus, request: PlaygroundRequest) -> Pas
 
 async def explain_with(control: ControlBus, config: Config, request: PlaygroundRequest) -> PastedExplanation:
     """The same by any configuration. The running one decides which values are hidden."""
-    route, body = check_name("route", request["route"], config.routes), base64.b64decode(request["body"])
+    route = check_name("route", request["route"], config.routes, config.names)
+    body = base64.b64decode(request["body"])
     if len(body) > MAX_PASTED_BYTES:
-        raise BadRequest(f"the message has more than {MAX_PASTED_BYTES:,} bytes: esb explain {route} FILE --steps")
+        command = f"esb explain {config.names.shown('route', route)} FILE --steps"
+        raise BadRequest(f"the message has more than {MAX_PASTED_BYTES:,} bytes: {command}")
     headers = {name.lower(): value for name, value in request.get("headers", {}).items()}
     row = example_message(route, body, headers, control.current_time, request.get("name", ""))
     redactor = Redactor(control.config).with_pasted(body, config)
@@ -49,7 +51,7 @@ async def explain_with(control: ControlBus, config: Config, request: PlaygroundR
         with noting_protected_uses() as used:
             explanation = await explain_steps(replanner, row, redactor)
     used |= list_held_secrets(config, routes)
-    require_payloads_for(used, request, routes)
+    require_payloads_for(used, request, [config.names.shown("route", name) for name in routes])
     response = {"route": route, "protected": sorted(used), **explanation}
     # With the pseudonym of a guessed value a person could recognise that value in stored messages.
     blanked: PastedExplanation = msgspec.json.decode(blank_pseudonyms(msgspec.json.encode(response)))

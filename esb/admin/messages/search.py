@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from esb.admin.access.redactor import Received, Redactor
 from esb.admin.api.merge_rules import MemberResponse
+from esb.admin.api.name_fields import TargetName
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_words import MAX_QUERY_CHARS
 from esb.admin.messages.search_terms import (
@@ -42,6 +43,7 @@ from esb.engine.store.outbox.file_names import fold_text, received_name
 from esb.engine.store.records import MessageState
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.errors import BodyDamaged, StoreError
+from esb.message.part_names import Names
 
 MAX_BODY_BYTES = 1_000_000
 _ONCE_KEY: Final = "once key"
@@ -128,7 +130,7 @@ class Match(MessageJson):
 
 
 class Hit(Match):
-    targets: Mapping[str, str]
+    targets: Mapping[TargetName, str]
 
 
 class SearchPage(TypedDict):
@@ -289,6 +291,7 @@ async def _describe(
 ) -> Match | None:
     """A message with the place that has the searched text. None when no text that may be shown has it."""
     name = received_name(texts.source)
+    texts = _with_written_targets(texts, control.names)
     if control.config.hidden_fields and (name or row.reason or texts.reasons or search.text):
         body = await control.access.read_shown(texts.body, texts.body_file)
         received = Received(route=row.route, body=body, size=row.size, media=texts.media, source=texts.source)
@@ -314,6 +317,12 @@ async def _describe(
             is_exact = place == "file" and wanted in (fold_text(text), fold_text(text).rpartition("/")[2])
             return {**hit, "exact": is_exact, "match": {"in": place, "text": cut_excerpt(text, at, len(wanted))}}
     return hit if shows_key_start(search.key_starts, row.keys, hit["keys"]) else None
+
+
+def _with_written_targets(texts: MessageTexts, names: Names) -> MessageTexts:
+    reasons = [(names.shown("target", target), reason) for target, reason in texts.reasons]
+    attempts = [(names.shown("target", target), code, text, answer) for target, code, text, answer in texts.attempts]
+    return replace(texts, reasons=reasons, attempts=attempts)
 
 
 def _shown_texts(hit: Match, texts: MessageTexts, redactor: Redactor) -> Iterator[tuple[str, str]]:

@@ -25,6 +25,7 @@ from esb.message.delivery_marks import planned_values
 from esb.message.diff import mark_lines
 from esb.message.encoding import cut_bytes
 from esb.message.message import Message
+from esb.message.part_names import Names
 
 MAX_OUTPUTS: Final = 40
 """Steps, and deliveries, of one message whose output is kept."""
@@ -153,11 +154,15 @@ class ExplanationJson(TypedDict):
     left_out: NotRequired[int]
 
 
-async def explain_steps(replanner: Replanner, row: OpenMessage, redactor: Redactor) -> ExplanationJson:
+async def explain_steps(
+    replanner: Replanner, row: OpenMessage, redactor: Redactor, names: Names | None = None
+) -> ExplanationJson:
     """The explanation of a message with `steps` and `outputs`, the bodies for its targets. `redactor` knows the hidden
     values of the message as it came in. Nothing is stored or sent. Raises the errors of `explain`."""
     collector = OutputCollector(replanner.requests)
-    explanation = await explain(replanner, row, clear=redactor.unmasked, hide=redactor.hidden_fields, outputs=collector)
+    explanation = await explain(
+        replanner, row, clear=redactor.unmasked, hide=redactor.hidden_fields, outputs=collector, names=names
+    )
     if redactor.hidden_fields:
         redactor = await asyncio.to_thread(_with_values_of_steps, redactor, collector)
     outputs = [await _describe_output(output, redactor) for output in collector.deliveries]

@@ -12,6 +12,7 @@ from typing import Any, Final, TypedDict, TypeVar
 from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.journal import list_spellings
 from esb.admin.request_parsing import BadRequest, parse_limit, parse_past_time
 from esb.admin.request_types import RecordsRequest, VerifyRequest
 from esb.admin.serializers import format_time
@@ -23,6 +24,7 @@ from esb.engine.store import journal_chain
 from esb.engine.store.journal_chain import Link, Record
 from esb.engine.store.reader import open_reader, query_store
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
+from esb.message.part_names import Names
 
 T = TypeVar("T")
 
@@ -97,11 +99,13 @@ async def list_records(control: ControlBus, request: RecordsRequest) -> Records:
     """One page of each store's records. A page may be empty although more follow."""
     positions = {found[0]: found[1] for found in _parse(_POSITION, request.get("after", ()), "after")}
     stores = await _find_stores(control)
-    return {"stores": [await _read_page(store, positions.get(store.id, ""), request) for store in stores]}
+    return {
+        "stores": [await _read_page(store, positions.get(store.id, ""), request, control.names) for store in stores]
+    }
 
 
-async def _read_page(store: _Store, position: str, request: RecordsRequest) -> StoreRecords:
-    limit, is_back, matches = parse_limit(request, 100), "newest" in request, _build_filter(request)
+async def _read_page(store: _Store, position: str, request: RecordsRequest, names: Names) -> StoreRecords:
+    limit, is_back, matches = parse_limit(request, 100), "newest" in request, _build_filter(request, names)
     is_filtered = any(request.get(name) for name in ("who", "what", "q", "since", "until"))
     wanted, read = STEP_RECORDS if is_filtered else limit, list[Record]()
     if position != "end":
@@ -117,13 +121,14 @@ async def _read_page(store: _Store, position: str, request: RecordsRequest) -> S
     }
 
 
-def _build_filter(request: RecordsRequest) -> Callable[[Record], bool]:
+def _build_filter(request: RecordsRequest, names: Names) -> Callable[[Record], bool]:
     since, until = parse_past_time(request.get("since")), parse_past_time(request.get("until"))
-    who, what, text = request.get("who"), request.get("what"), request.get("q", "").lower()
+    who, what = request.get("who"), request.get("what")
+    texts = [text.lower() for text in list_spellings(request.get("q", ""), names)]
     return lambda record: (
         (not who or who == record.actor or who in _NAME_SEPARATOR.split(record.actor))
         and (not what or record.what == what)
-        and (text in record.object.lower() or text in record.why.lower())
+        and any(text in record.object.lower() or text in record.why.lower() for text in texts)
         and (since is None or record.at >= since)
         and (until is None or record.at < until)
     )

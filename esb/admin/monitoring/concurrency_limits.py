@@ -18,6 +18,7 @@ from esb.admin.serializers import InformationJson
 from esb.config.model import TargetSpec
 from esb.engine.bus import Bus
 from esb.engine.delivery.lane import Lane
+from esb.message.part_names import Names
 
 MIN_SAMPLES: Final = 3
 MAX_BUSY_SHARE: Final = 0.8
@@ -59,7 +60,7 @@ class ConcurrencyLimits:
         lanes = self._bus.outbound.lanes
         growing = [name for name in lanes if self._grows_at_limit(name) and self._succeeds(name)]
         limits = self._find_limits(growing)
-        return [_describe(lanes[name].spec, keys) for name, keys in limits.items() if keys]
+        return [_describe(lanes[name].spec, keys, self._bus.config.names) for name, keys in limits.items() if keys]
 
     def _find_limits(self, targets: Iterable[str]) -> dict[str, Sequence[str]]:
         """The keys that limit each of these targets now."""
@@ -110,12 +111,13 @@ def _may_queue_inside(spec: TargetSpec) -> bool:
     return bool(spec.members) or spec.sends_all_ready or has_one_line
 
 
-def _describe(spec: TargetSpec, keys: Sequence[str]) -> InformationJson:
+def _describe(spec: TargetSpec, keys: Sequence[str], names: Names) -> InformationJson:
+    name = names.shown("target", spec.name)
     limit = f"concurrency = {spec.concurrency}" if "concurrency" in keys else "the number of its connections"
-    remedy = f"raise {' and '.join(keys)} in [target.{spec.name}]"
+    remedy = f"raise {' and '.join(keys)} in [target.{name}]"
     return {
         "component": f"target.{spec.name}",
-        "title": f"The backlog of target {spec.name} grows",
+        "title": f"The backlog of target {name} grows",
         "reason": f"{limit} limits it; if the partner takes more at once, {remedy}",
         "command": "esb docs throttler",
     }

@@ -6,6 +6,7 @@ import asyncio
 from typing import NotRequired, TypedDict
 
 from esb.admin.api.merge_rules import Identity, Latest
+from esb.admin.api.name_fields import PartName
 from esb.admin.control_bus import ControlBus
 from esb.admin.plain_values import format_time
 from esb.config.model import ComponentSpec, Config
@@ -21,7 +22,7 @@ class ConnectionStatus(TypedDict):
     name: Identity[str]
     kind: str
     about: str
-    parts: list[str]
+    parts: list[PartName]
     routes: list[str]
     notifies: NotRequired[bool]
     """A `[notify.NAME]` uses it."""
@@ -39,8 +40,8 @@ class PoolStatus(TypedDict):
     in_use: int
     waiting: int
     last_success: Latest[str | None]
-    uses: list[str]
-    waiting_uses: list[str]
+    uses: list[PartName]
+    waiting_uses: list[PartName]
 
 
 def list_pools(bus: Bus | None) -> list[PoolStatus]:
@@ -115,7 +116,11 @@ def list_adapters(config: Config) -> dict[str, ComponentSpec]:
 def _describe_connections(config: Config) -> list[ConnectionStatus]:
     parts = {spec.place: name for name, spec in list_adapters(config).items()}
     parts |= {("lookup", name): f"lookup.{name}" for name in config.raw_values.get("lookup", ())}
-    used = {name: {("route", name), *used_places(config, route)} for name, route in config.routes.items()}
+    written = config.written
+    used = {
+        config.names.stored("route", name): {("route", name), *used_places(written, route)}
+        for name, route in written.routes.items()
+    }
     return [
         {
             "name": name,

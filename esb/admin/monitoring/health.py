@@ -123,7 +123,7 @@ def _reading_problems(control: ControlBus) -> list[ProblemJson]:
         {
             "component": f"requests.{route}",
             "state": "degraded",
-            "title": f"{counted(last.count, 'request')} of route {route} got no result",
+            "title": f"{counted(last.count, 'request')} of route {control.names.shown('route', route)} got no result",
             "reason": last.reason if last.count == 1 else f"{last.reason} (the reason of the last one)",
             "command": f"esb trace {last.uid}" if last.uid else f"esb docs {last.code}",
             "awaited": [item.lane.name for item in last.backends if last.is_outage or last.code != "D460"],

@@ -11,6 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
+from esb.admin.api.name_fields import ROUTE_COMPONENTS
 from esb.errors import join_first
 from esb.groups import group_pairs
 
@@ -27,7 +28,6 @@ Severity = Literal["failing", "attention", "paused"]
 SEVERITIES: Final = ("failing", "attention", "paused")
 _INTENDED_HALTS: Final = frozenset({"off", "table", "person", "connection", "window"})
 STATE_OF_QUEUE: Final = {"dead": "dead", "parked": "parked", "quarantine": "quarantined"}
-_OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "guess", "review", "subscription", "requests"})
 """Kinds of components whose name begins with a route's name."""
 _UNTIL_RESUMED: Final = "; paused until esb resume bus"
 _UNREACHABLE_CODES: Final = frozenset({"D411", "D412", "D413", "D415", "D481"})
@@ -150,7 +150,7 @@ def list_incidents(status: BusStatus) -> list[Incident]:
 def route_of(component: str) -> str:
     """The route of a component such as `route.orders.1` or `drift.orders`; "" for other components."""
     kind, _, name = component.partition(".")
-    return name.partition(".")[0] if kind in _OF_ROUTE else ""
+    return name.partition(".")[0] if kind in ROUTE_COMPONENTS else ""
 
 
 def restore_reasons(status: BusStatus) -> set[str]:

@@ -14,6 +14,7 @@ from esb.admin.request_types import JournalRequest
 from esb.admin.serializers import format_time
 from esb.admin.store import message_queries
 from esb.engine.store.journal_chain import OperatorAction
+from esb.message.part_names import Names
 
 
 class ActionJson(TypedDict):
@@ -44,14 +45,20 @@ def parse_record(body: bytes) -> tuple[OperatorAction, str]:
     return OperatorAction(what=given.what, actor=given.actor, why=given.why), given.object
 
 
+def list_spellings(text: str, names: Names) -> set[str]:
+    """The searched text, and the same with the stored name of a renamed part, which the journal has."""
+    bare = [f"{kind} {names.stored(kind, text)}" for kind in ("route", "target") if names.stored(kind, text) != text]
+    return {text, names.inverse.in_text(text), *bare}
+
+
 async def list_actions(control: ControlBus, request: JournalRequest) -> Journal:
     """The actions of operators, the newest first."""
     rows = await control.query(
         message_queries.actions,
         parse_limit(request, 100),
+        texts=list_spellings(request.get("q", ""), control.names),
         actor=request.get("who") or None,
         what=request.get("what") or None,
-        text=request.get("q") or None,
         since=parse_past_time(request.get("since")),
         until=parse_past_time(request.get("until")),
     )

@@ -9,6 +9,7 @@ from typing import Final
 from zoneinfo import ZoneInfo
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import InformationJson, ProblemJson
@@ -110,7 +111,7 @@ def _describe(config: Config, made: MadeGuess, warning: Problem) -> InformationJ
     """Only title and command name the message, so that equal entries of several workers become one."""
     return {
         "component": f"{'format' if made.guess.difference else 'guess'}.{made.route}".rstrip("."),
-        "title": notice_title(made),
+        "title": notice_title(replace(made, route=config.names.shown("route", made.route))),
         "reason": notice_reason(config, warning),
         "command": f"esb explain {made.uid}" if made.uid else f"esb docs {warning.code}",
     }
@@ -127,7 +128,7 @@ def _describe_repair(item: _Stored, config: Config) -> tuple[str, list[str]]:
     if is_of_delivery and _is_only_asked(item.made, config):
         advice = "a replay would use the same response, so get the messages again from their sender"
         return f"{advice}; {acknowledge}", [resume]
-    which = f"--target {item.made.target}" if is_of_delivery else "--process-again"
+    which = f"--target {config.names.shown('target', item.made.target)}" if is_of_delivery else "--process-again"
     bound = f"only the first {MAX_NAMED_MESSAGES} messages are known; " if row.named >= MAX_NAMED_MESSAGES else ""
     replay = f"esb messages replay --group {row.name} {which}"
     return f"{bound}to send again: {replay}; {acknowledge}", [replay, resume]

@@ -13,9 +13,9 @@ def occupancy_information(control: ControlBus) -> list[InformationJson]:
     return [
         {
             "component": f"target.{name}",
-            "title": f"Target {name} waits for its receiver",
+            "title": f"Target {control.names.shown('target', name)} waits for its receiver",
             "reason": reason,
-            "command": f"esb waiting --target {name}",
+            "command": f"esb waiting --target {control.names.shown('target', name)}",
         }
         for name, reason in _list_reasons(control, is_overdue=False)
     ]
@@ -27,9 +27,9 @@ def occupancy_problems(control: ControlBus) -> list[ProblemJson]:
             "component": f"target.{name}",
             "state": "degraded",
             "code": Occupied.code,
-            "title": f"Target {name} has waited too long for its receiver",
+            "title": f"Target {control.names.shown('target', name)} has waited too long for its receiver",
             "reason": reason,
-            "command": f"esb waiting --target {name}",
+            "command": f"esb waiting --target {control.names.shown('target', name)}",
         }
         for name, reason in _list_reasons(control, is_overdue=True)
     ]

@@ -10,6 +10,7 @@ from typing import Annotated, NotRequired, TypedDict
 from msgspec import Struct
 
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
+from esb.admin.api.name_fields import RouteName, TargetName
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.backlog import WaitingRows
 from esb.admin.messages.waiting_reasons import Halt, HaltJson, halt_json, last_error_text
@@ -75,7 +76,7 @@ class JoinedStates(TypedDict):
 class RouteStatus(RouteActivity):
     # Where a split has `size`, `joined` has what each figure lacks to count rows. An older node gives none.
     joined: NotRequired[JoinedStates]
-    name: Identity[str]
+    name: Identity[RouteName]
     about: str
     owner: str
     contact: str
@@ -88,12 +89,12 @@ class RouteStatus(RouteActivity):
     stopped: str
     paused_by_bus: NotRequired[Annotated[bool, any]]
     polled_by: list[str]
-    to: list[str]
+    to: list[TargetName]
     repaired: dict[str, int]
 
 
 class TargetCounts(TypedDict):
-    name: Identity[str]
+    name: Identity[TargetName]
     about: str
     owner: str
     delivered: int
@@ -231,7 +232,7 @@ def list_targets(control: ControlBus, stored: StoredFigures) -> list[TargetStatu
             **stored.rows.get(name, WaitingRows()),
             "joined": stored.joined.get(name, {}),
             "in_turn": stored.in_turn.get(name, 0),
-            "halt": halt_json(name, stored.halts.get(name)),
+            "halt": halt_json(control.names.shown("target", name), stored.halts.get(name)),
             "pace": control.backlog.measure_pace(name, stored.halts.get(name)) if name in waiting else None,
         }
         for name in dict.fromkeys([*control.config.targets, *control.config.absent_targets, *stored.targets])

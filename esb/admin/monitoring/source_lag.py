@@ -7,6 +7,7 @@ from itertools import chain
 from math import ceil
 from typing import NotRequired, TypedDict
 
+from esb.admin.api.name_fields import SourceName
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.lag_meter import LagReading, SourceLags
 from esb.engine.ingress.source_runner import sources_of
@@ -17,7 +18,7 @@ class SourceLag(TypedDict):
     """`lag` is None when it is unknown; `error` has the reason when the broker was asked in vain. `catch_up_s` is None
     while the lag does not shrink. `partitions` has the lag of each partition, `offsets` its next offset."""
 
-    name: str
+    name: SourceName
     route: str
     lag: int | None
     catch_up_s: int | None

@@ -46,7 +46,7 @@ def list_hanging_polls(control: ControlBus) -> list[ProblemJson]:
         {
             "component": source.name,
             "state": "down",
-            "title": f"Route {source.route.name} has a poll that hangs",
+            "title": f"Route {control.names.shown('route', source.route.name)} has a poll that hangs",
             "reason": source.watch.problem,
             "command": "esb docs troubleshooting",
         }
@@ -80,7 +80,7 @@ async def _read_entries(control: ControlBus, *, needs_person: bool) -> list[tupl
             more = totals[item.source] - MAX_PER_SOURCE if shown[item.source] == MAX_PER_SOURCE else 0
             entry: InformationJson = {
                 "component": item.source,
-                "title": f"Route {routes[item.source, item.adapter]} {item.title}",
+                "title": f"Route {control.names.shown('route', routes[item.source, item.adapter])} {item.title}",
                 "reason": mask.text(item.reason) + (f" (and {more} more)" if more else ""),
                 "command": "esb docs troubleshooting",
             }

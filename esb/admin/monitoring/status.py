@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from typing import Annotated, NotRequired, TypedDict, cast
 
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
+from esb.admin.api.name_fields import NameMark, PartName, RouteName, TargetName
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.backlog import OpenGroups
 from esb.admin.monitoring.connections import ConnectionStatus, PoolStatus, list_pools, read_connection_states
@@ -22,11 +23,16 @@ from esb.admin.store import dead_letter_queries, route_figures
 from esb.config.sections.table_uses import find_table_uses
 from esb.engine.store.outbox import accounting
 from esb.hooks import call_hook, esb_status
+from esb.message.part_names import Names
+
+
+def _show_in_book(names: Names, name: str, book: str) -> str:
+    return names.shown("route" if book == "messages" else "target", name)
 
 
 class BookJson(TypedDict):
     book: Identity[str]
-    name: Identity[str]
+    name: Identity[Annotated[str, NameMark(_show_in_book, beside="book")]]
     came: int
     closed: int
     left: int
@@ -72,7 +78,7 @@ class Summary(TypedDict):
 
 async def read_summary(control: ControlBus, request: NoParameters) -> Summary:
     """The names of routes, targets, tables and open incidents, and the number of held items of each kind."""
-    config = control.config
+    config = control.config.written
     names = sorted({use.name for use in find_table_uses(config)})
     named = {"routes": list(config.routes), "targets": list(config.targets), "tables": names, "alerts": []}
     for part in call_hook(esb_status):
@@ -97,19 +103,19 @@ class ProbeStatus(TypedDict):
 
 
 class Connections(TypedDict):
-    name: Identity[str]
+    name: Identity[PartName]
     open: int
 
 
 class ComparisonCounts(TypedDict):
-    name: Identity[str]
+    name: Identity[TargetName]
     alike: int
     differ: int
     missed: int
 
 
 class HeldCounts(TypedDict):
-    name: Identity[str]
+    name: Identity[RouteName]
     dead: NotRequired[int]
     parked: NotRequired[int]
     quarantine: NotRequired[int]
@@ -232,14 +238,14 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
         "compared": [],
         "held": await _count_held(control),
     }
-    _add_outdated(status, await control.query(dead_letter_queries.count_outdated))
+    _add_outdated(status, await control.query(dead_letter_queries.count_outdated), control.names)
     for part in call_hook(esb_status):
         status.update(cast(BusStatus, await part.fields(control)))
         status["drafts"] += await part.drafts(control)
     return status
 
 
-def _add_outdated(status: BusStatus, counts: Iterable[tuple[str, str, str, int]]) -> None:
+def _add_outdated(status: BusStatus, counts: Iterable[tuple[str, str, str, int]], names: Names) -> None:
     """Says how many of the held items of each route and target need no person."""
     outdated: dict[str, dict[str, int]] = {}
     for route, target, queue, count in counts:
@@ -249,7 +255,7 @@ def _add_outdated(status: BusStatus, counts: Iterable[tuple[str, str, str, int]]
     entries.update({f"target.{item['name']}": item for item in status["targets"]})
     for component in sorted(entries.keys() & outdated.keys()):
         entries[component]["outdated"] = outdated[component]
-        scope, _, name = component.partition(".")
+        scope, _, name = names.shown_part(component).partition(".")
         status["information"].append(
             {
                 "component": component,

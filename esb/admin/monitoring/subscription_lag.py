@@ -7,7 +7,7 @@ from typing import TypedDict
 from esb.admin.api.merge_rules import Earliest, Identity
 from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store_access import Query
-from esb.config.model import Config, TopicSpec
+from esb.config.model import Config, SourceSpec, TopicSpec
 from esb.config.sections.topics import local_subscriptions, remote_subscriptions
 from esb.engine.bus import Bus
 from esb.engine.store.staged import topic_events
@@ -22,6 +22,12 @@ class SubscriptionLag(TypedDict):
     oldest: Earliest[str | None]
 
 
+def show_subscription(config: Config, source: SourceSpec) -> str:
+    """The name of a subscription for people. One without a name of its own follows a rename of its route."""
+    name = str(source.name)
+    return config.names.shown("route", name) if source.is_named_after_route else name
+
+
 async def list_lag(config: Config, query: Query, bus: Bus | None) -> list[SubscriptionLag]:
     """Each subscription with the number of events it has not received yet and the time of the oldest. For a
     subscription to another bus that is the backlog at the broker, or None when it is unknown."""
@@ -31,15 +37,14 @@ async def list_lag(config: Config, query: Query, bus: Bus | None) -> list[Subscr
         item = positions.get(str(source.name))
         oldest = None if item is None or item.oldest is None else format_time(item.oldest)
         lag: int | None = 0 if item is None else item.lag
-        name, topic = str(source.name), source.options.topic
+        name, topic = show_subscription(config, source), source.options.topic
         subscriptions.append({"name": name, "topic": topic, "route": route.name, "lag": lag, "oldest": oldest})
     backlogs = {} if bus is None or bus.cluster.remote_topics is None else bus.cluster.remote_topics.waiting
     for route, source in remote_subscriptions(config):
         topic = f"{source.options.topic} of {source.options.bus}"
-        name = str(source.name)
-        subscriptions.append(
-            {"name": name, "topic": topic, "route": route.name, "lag": backlogs.get(name), "oldest": None}
-        )
+        name = show_subscription(config, source)
+        lag = backlogs.get(str(source.name))
+        subscriptions.append({"name": name, "topic": topic, "route": route.name, "lag": lag, "oldest": None})
     return subscriptions
 
 
@@ -47,7 +52,9 @@ async def overdue_problems(config: Config, query: Query, now: float) -> list[Pro
     """Subscriptions with events that are kept beyond their time, as problems: events are never deleted before the
     subscription has received them."""
     problems: list[ProblemJson] = []
-    routes = {str(source.name): route for route, source in local_subscriptions(config)}
+    routes = {
+        str(source.name): config.names.shown("route", route.name) for route, source in local_subscriptions(config)
+    }
     for item in await query(topic_events.read_subscriptions):
         retention = [float(spec.keep) for name, spec in config.topics.items() if topic_matches(item.pattern, name)]
         begin = now - max(retention or [float(TopicSpec().keep)])
@@ -55,7 +62,7 @@ async def overdue_problems(config: Config, query: Query, now: float) -> list[Pro
             continue
         why = (
             f"{item.lag} events are stored for it longer than their topic says, the oldest from"
-            f" {format_time(item.oldest)}: let route {routes[item.name].name} run, or remove it from the configuration"
+            f" {format_time(item.oldest)}: let route {routes[item.name]} run, or remove it from the configuration"
         )
         problems.append({"component": f"subscription.{item.name}", "state": "degraded", "reason": why})
     return problems

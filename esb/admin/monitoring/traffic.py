@@ -7,15 +7,16 @@ import asyncio
 import math
 from collections import defaultdict
 from datetime import datetime
-from typing import Any, Final, NotRequired, TypedDict, cast
+from typing import Annotated, Any, Final, NotRequired, TypedDict, cast
 
 from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import Earliest, Identity
+from esb.admin.api.name_fields import NameMark, PartName, RouteName, TargetName
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
-from esb.admin.serializers import NamedTime, format_time
+from esb.admin.serializers import format_time
 from esb.admin.store import route_figures, target_figures
 from esb.clock import SystemClock
 from esb.config.head import bus_time_zone
@@ -28,6 +29,7 @@ from esb.engine.bus import Bus
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.outbox.accounting import HOUR_S
 from esb.message.masking import mask
+from esb.message.part_names import Names
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.registry import load_plugins
 
@@ -44,18 +46,39 @@ class RatesJson(TypedDict):
     minutes: NotRequired[dict[str, int]]
 
 
-class NamedRates(RatesJson):
+class JoinedRates(RatesJson):
     # Where a split has `size`, `joined` has what each figure lacks to count rows.
     joined: NotRequired[RatesJson]
-    name: Identity[str]
+
+
+def _show_link(names: Names, link: str) -> str:
+    route, _, target = link.partition(" ")
+    return f"{names.shown('route', route)} {names.shown('target', target)}"
+
+
+class NamedRates(JoinedRates):
+    name: Identity[RouteName]
+
+
+class TargetRates(JoinedRates):
+    name: Identity[TargetName]
+
+
+class LinkRates(JoinedRates):
+    name: Identity[Annotated[str, NameMark(_show_link)]]
+
+
+class FailingPart(TypedDict):
+    name: Identity[PartName]
+    first: Earliest[str]
 
 
 class Traffic(TypedDict):
     routes: list[NamedRates]
-    targets: list[NamedRates]
-    links: list[NamedRates]
+    targets: list[TargetRates]
+    links: list[LinkRates]
     minutes: dict[str, int]
-    failing: list[NamedTime]
+    failing: list[FailingPart]
 
 
 class Ending(TypedDict):
@@ -136,7 +159,7 @@ def _add_rates(meter: TrafficMeter | None, config: Config, routes: Figures, targ
             figures["failures"] += count if event == "failed" else 0
 
 
-def _list_failing(bus: Bus) -> list[NamedTime]:
+def _list_failing(bus: Bus) -> list[FailingPart]:
     """The time since which each failing component has failed."""
     since = {name: item.since for name, item in bus.services.healths.items() if item.state != "up"}
     for target, at in bus.parts[TrafficMeter].failing_since.items():
@@ -148,7 +171,7 @@ async def read_graph(control: ControlBus, request: NoParameters) -> GraphJson:
     """The systems and routes of the running configuration, without logins. `endings` are the cases that lead to no
     recipient. `sources` has those of each route with their queue, topic or table. `systems` has an entry for each
     source and target, and `system_map` one for each connection or server."""
-    config = control.config
+    config = control.config.written
     return await control.remember("graph", lambda: asyncio.to_thread(_describe_graph, config, control.bus))
 
 

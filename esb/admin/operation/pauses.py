@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 
+from esb.admin.api.name_fields import show_scoped, translate_names
 from esb.admin.changes.waiting_report import UpdateReport, describe_total
 from esb.admin.changes.waiting_update import compare_waiting
 from esb.admin.control_bus import ControlBus
@@ -39,13 +40,14 @@ class Drained(WithNext):
 async def pause(control: ControlBus, request: PauseRequest) -> Paused:
     """Pauses a target, a route or a connection, with the reason."""
     bus, (scope, name) = control.require_bus(), _parse_scope(control, request)
+    shown = f"{scope} {show_scoped(control.names, name, scope)}"
     if not request.get("reason"):
         raise BadRequest("a pause needs a reason")
     if scope == "route" and not control.config.routes[name].sources:
-        raise BadRequest(f"route {name} has no source: pause the routes that send to it")
+        raise BadRequest(f"{shown} has no source: pause the routes that send to it")
     until = parse_time(request.get("until"))
     await bus.pauses.pause(scope, name, request["reason"], until=until, by=request.get("actor", ""))
-    return {"paused": f"{scope} {name}", "next": f"esb resume {scope} {name}"}
+    return {"paused": shown, "next": f"esb resume {shown}"}
 
 
 async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
@@ -53,15 +55,16 @@ async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
     if request["scope"] == "notice":
         return await _acknowledge(control, request)
     bus, (scope, name) = control.require_bus(), _parse_scope(control, request)
+    shown = f"{scope} {show_scoped(control.names, name, scope)}"
     if scope in ("target", "route") and (off := _find_spec(control, scope, name).off):
-        raise BadRequest(f"{scope} {name} is off in the configuration ({off}): remove off, then esb plan")
+        raise BadRequest(f"{shown} is off in the configuration ({off}): remove off, then esb plan")
     pause = bus.outbound.lanes[name].flow.pause if scope == "target" and name in bus.outbound.lanes else None
     if pause is not None and pause.by == BY_OPENING_HOURS:
         hint = "it resumes when the window opens; to send sooner change the window, then esb plan"
-        raise BadRequest(f"target {name} is {pause.reason}: {hint}")
+        raise BadRequest(f"{shown} is {pause.reason}: {hint}")
     outdated = await _warn_of_outdated(control, name) if scope == "target" else None
     if scope == "connection":
-        for place in control.config.connections[name].uses:
+        for place in map(control.names.stored_place, control.config.connections[name].uses):
             if place[0] == "target" and place[1] in control.config.targets:
                 await _warn_of_outdated(control, str(place[1]))
     await bus.pauses.resume(scope, name, by=request.get("actor", ""))
@@ -69,9 +72,9 @@ async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
         connections = {item["name"]: item for item in await read_connections(control)}
         bus.services.logins.renew(connections[name]["parts"])
     if connection := bus.pauses.find_paused_connection(scope, name):
-        resumed = f"{scope} {name}, but its connection {connection} is still paused"
+        resumed = f"{shown}, but its connection {connection} is still paused"
         return {"resumed": resumed, "outdated": outdated, "next": f"esb resume connection {connection}"}
-    return {"resumed": f"{scope} {name}".rstrip(), "outdated": outdated, "next": "esb status"}
+    return {"resumed": shown.rstrip(), "outdated": outdated, "next": "esb status"}
 
 
 async def _acknowledge(control: ControlBus, request: ResumeRequest) -> Resumed:
@@ -98,7 +101,8 @@ async def _warn_of_outdated(control: ControlBus, target: str) -> UpdateReport | 
         log.warning("the waiting deliveries for %s were not compared with the configuration: %s", target, error)
         return None
     if report["counts"]:
-        log.warning("%s; they are sent as they are", describe_total(report), extra={"component": f"target.{target}"})
+        total = describe_total(translate_names(report, UpdateReport, control.names))
+        log.warning("%s; they are sent as they are", total, extra={"component": f"target.{target}"})
     return report if report["counts"] or report["after"] else None
 
 
@@ -115,7 +119,7 @@ def _parse_scope(control: ControlBus, request: PauseRequest | ResumeRequest) -> 
         "clock": [""],
         "bus": [""],
     }
-    return scope, check_name(scope, name, known[scope])
+    return scope, check_name(scope, name, known[scope], control.names)
 
 
 async def drain_bus(control: ControlBus, request: Action) -> Drained:

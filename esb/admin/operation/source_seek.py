@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final, TypedDict
 
 from esb.admin.api.members import Members
+from esb.admin.api.name_fields import SourceName, show_source
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.operation.sources import resolve_source_name
@@ -38,7 +39,7 @@ MAX_OFFSET: Final = 2**63 - 1
 class SourceSought(WithNext):
     """`offsets` has the next offset of each partition that was set."""
 
-    reset: str
+    reset: SourceName
     offsets: dict[str, int]
 
 
@@ -50,11 +51,13 @@ async def seek_source(control: ControlBus, request: SeekSourceRequest) -> Source
     """Sets the position of a source at its broker. The source must be paused, and every worker and node must respond:
     a position that stayed in one store would undo the change."""
     known = {name.removeprefix("route."): (route.name, spec) for name, route, spec in sources_of(control.config)}
-    name = check_name("source", resolve_source_name(control.config, request["name"]), known)
+    name = check_name("source", resolve_source_name(control.config, request["name"]), known, control.names)
     route, spec = known[name]
+    route = control.names.shown("route", route)
     if spec.component.seek is None:
         hint = "; a position is set with --set NAME=VALUE" if spec.component.position else ""
-        raise BadRequest(f"source {name} ({spec.component.name}) cannot be set to an offset or a time{hint}")
+        source = show_source(control.names, name)
+        raise BadRequest(f"source {source} ({spec.component.name}) cannot be set to an offset or a time{hint}")
     seek = _parse_seek(request)
     if reason := await _release_everywhere(control, name, ()):
         hint = f"esb pause route {route} --reason TEXT" if reason == _STILL_OPEN else "esb nodes"

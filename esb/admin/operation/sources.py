@@ -9,6 +9,7 @@ import msgspec
 
 from esb.admin.access.redactor import NO_RIGHT, Redactor
 from esb.admin.api.merge_rules import Identity
+from esb.admin.api.name_fields import SourceName, show_source
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.source_lag import SourceLag, list_source_lags, merge_lags
 from esb.admin.request_parsing import BadRequest, UnknownName, check_name, parse_action
@@ -29,7 +30,7 @@ from esb.engine.store.sqlite import cursor_table
 class SourcePosition(TypedDict):
     """`stored_offsets` has the offset of the last stored message of each partition."""
 
-    name: Identity[str]
+    name: Identity[SourceName]
     kind: str
     position: str
     running_at: str
@@ -42,7 +43,7 @@ class SourceList(TypedDict):
 
 
 class SourceReset(WithNext):
-    reset: str
+    reset: SourceName
     position: str
 
 
@@ -81,17 +82,18 @@ async def reset_source(control: ControlBus, request: ResetSourceRequest) -> Sour
     """Lets a source begin at its configured start, or at the given values."""
     known = _with_position(control.config)
     name = resolve_source_name(control.config, request["name"])
+    shown = show_source(control.names, name)
     component = next((spec.component for one, _, spec in sources_of(control.config) if one == f"route.{name}"), None)
     if component is not None and name not in known:
         if component.seek:
-            raise BadRequest(f"source {name} needs an offset or a time, such as --offset earliest")
-        raise _no_position(name, component.name)
-    check_name("source", name, known)
+            raise BadRequest(f"source {shown} needs an offset or a time, such as --offset earliest")
+        raise _no_position(shown, component.name)
+    check_name("source", name, known, control.names)
     at, values = int(control.current_time * 1000), request.get("values") or {}
     reset = msgspec.json.encode({"id": request.get("id") or uuid4().hex, "at": at, "values": values})
     position = await _describe(control, name, known[name], reset)
     if not position:
-        raise _no_position(name, known[name].component.name)
+        raise _no_position(shown, known[name].component.name)
     action = parse_action(request, "reset")
 
     def save(transaction: Transaction) -> None:

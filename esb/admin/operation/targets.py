@@ -29,13 +29,14 @@ class Probed(TypedDict):
 async def retry_now(control: ControlBus, request: TargetAction) -> Retried:
     """Makes every delivery of a target due that waits for its next attempt."""
     target = request["target"]
-    check_name("target", target, control.config.targets)
+    check_name("target", target, control.config.targets, control.names)
     count = await control.access.commit(
         lambda transaction: dead_letters.retry_now(transaction, target, 1_000_000, parse_action(request, "now"))
     )
     control.wake_lanes([target])
-    halt = halt_json(target, (await control.backlog.read_halts()).get(target))
-    command = f"esb waiting --target {target}" if halt is None else halt["type"]
+    shown = control.names.shown("target", target)
+    halt = halt_json(shown, (await control.backlog.read_halts()).get(target))
+    command = f"esb waiting --target {shown}" if halt is None else halt["type"]
     return {"now": count, "halt": halt, "next": command}
 
 
@@ -47,7 +48,7 @@ async def probe_target(control: ControlBus, request: TargetRequest) -> Probed:
         if reachable:
             bus.services.logins.renew(connection["parts"])
         return {"target": name, "ok": reachable, "said": text, "environment": config.environment}
-    spec = config.targets[check_name("target", name, [*config.targets, *config.connections])]
+    spec = config.targets[check_name("target", name, [*config.targets, *config.connections], control.names)]
     _, last = (await control.query(waiting_queries.retrying)).get(name, (0, None))
     last_error = ("", "") if last is None else (last.code, last_error_text(last))
     reachable, text = await diagnose_target(spec, bus.services, *last_error)

@@ -6,7 +6,7 @@ from typing import TypedDict
 
 from esb.admin.api.merge_rules import Earliest, Identity
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
+from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag, show_subscription
 from esb.admin.request_parsing import BadRequest, check_name, parse_action, parse_past_time
 from esb.admin.request_types import NoParameters, ReplayEventsRequest
 from esb.admin.serializers import WithNext, format_time
@@ -46,15 +46,17 @@ async def list_topics(control: ControlBus, request: NoParameters) -> TopicList:
         topics.append({"name": name, "about": about, "events": count, "oldest": since})
     subscriptions = await list_lag(control.config, control.query, control.bus)
     behind = next((item for item in subscriptions if item["lag"]), None)
-    command = "esb status" if behind is None else f"esb messages --route {behind['route']}"
+    command = (
+        "esb status" if behind is None else f"esb messages --route {control.names.shown('route', behind['route'])}"
+    )
     return {"topics": topics, "subscriptions": subscriptions, "next": command}
 
 
 async def replay_subscription(control: ControlBus, request: ReplayEventsRequest) -> EventsReplayed:
     """Sends the events since a time to a subscription again, as new messages of its route."""
-    name = check_name(
-        "subscription", request["name"], [str(source.name) for _, source in local_subscriptions(control.config)]
-    )
+    config = control.config
+    stored = {show_subscription(config, source): str(source.name) for _, source in local_subscriptions(config)}
+    name = stored[check_name("subscription", request["name"], stored)]
     since = request["since"]
     start = since if since == "earliest" else parse_past_time(since)
     if start is None:
@@ -68,4 +70,4 @@ async def replay_subscription(control: ControlBus, request: ReplayEventsRequest)
     count = await control.access.commit(rewind)
     if control.bus is not None:
         control.bus.subscriptions.wake()
-    return {"replayed": name, "events": count, "next": "esb topics"}
+    return {"replayed": request["name"], "events": count, "next": "esb topics"}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Literal, TypeVar
 
@@ -115,7 +115,8 @@ UNION SELECT {row_of(":key")})""",
 """The `+` keeps SQLite from the index by time, whose rows it would have to sort."""
 _ACTIONS = f"""SELECT at, actor, what, object, why FROM action WHERE (?1 IS NULL OR actor = ?1)
 AND (?2 IS NULL OR what = ?2)
-AND (?3 IS NULL OR instr(lower({opened("object")} || char(10) || {opened("why")}), lower(?3)))
+AND EXISTS (SELECT 1 FROM json_each(?3)
+    WHERE value = '' OR instr(lower({opened("object")} || char(10) || {opened("why")}), lower(value)))
 AND (?4 IS NULL OR at >= ?4) AND (?5 IS NULL OR at < ?5) ORDER BY rowid DESC LIMIT ?6"""
 
 
@@ -265,12 +266,14 @@ def actions(
     *,
     actor: str | None = None,
     what: str | None = None,
-    text: str | None = None,
+    texts: Collection[str] = ("",),
     since: float | None = None,
     until: float | None = None,
 ) -> list[ActionRow]:
-    """The log of actions, the newest first. `text` is a part of the object or of the reason."""
-    return [ActionRow(*row) for row in db.execute(_ACTIONS, (actor, what, text, since, until, limit))]
+    """The log of actions, the newest first. One of the `texts` is a part of the object or of the reason."""
+    return [
+        ActionRow(*row) for row in db.execute(_ACTIONS, (actor, what, json.dumps(list(texts)), since, until, limit))
+    ]
 
 
 def actions_on(db: sqlite3.Connection, kinds: Sequence[str], things: Sequence[str], since: float) -> list[ActionRow]:

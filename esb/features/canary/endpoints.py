@@ -103,7 +103,9 @@ async def canary_status(control: ControlBus, request: Withholding) -> CanaryStat
 def _sent_row(item: TargetMessages, trial: CanaryTrial) -> SentMessages:
     """The number of messages that went to a target, and the command that sends them again as the running configuration
     plans them."""
-    again = f"esb messages replay --route {item.route} --target {item.target} --config-hash {trial.config.hash[:12]}"
+    route = trial.config.names.shown("route", item.route)
+    target = trial.config.names.shown("target", item.target)
+    again = f"esb messages replay --route {route} --target {target} --config-hash {trial.config.hash[:12]}"
     return {"route": item.route, "target": item.target, "messages": item.messages, "again": again}
 
 

@@ -110,6 +110,7 @@ CHANGE_ENDPOINTS: Final = (
     Endpoint(
         method="GET",
         path="/nodes/plan",
+        has_written_names=True,
         role="admin",
         payloads="partly",
         payload_field="details",
@@ -121,6 +122,7 @@ CHANGE_ENDPOINTS: Final = (
     Endpoint(
         method="GET",
         path="/nodes/earlier",
+        has_written_names=True,
         role="admin",
         about="The configuration that a rollback would return to on each node",
         handler=plan_rollbacks,
@@ -130,6 +132,7 @@ CHANGE_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/nodes/change",
+        has_written_names=True,
         role="admin",
         about="Applies or rolls back on the named nodes, each for itself; ask with dry first",
         handler=change_nodes,

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from esb.admin.api.name_fields import RouteName, SourceName
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
@@ -34,8 +35,8 @@ class ForgottenNode(Forgotten):
     the routes that lose their home."""
 
     lost: LossJson
-    sources: dict[str, bool]
-    homes: list[str]
+    sources: dict[SourceName, bool]
+    homes: list[RouteName]
 
 
 async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:
@@ -115,7 +116,7 @@ async def _read_loss(control: ControlBus, member: "Member") -> LossJson:
     if node is not None and node.broker.connected:
         with suppress(MarkUnavailable):
             mark = await node.mark.read(member.id)
-    return describe_loss(member.id, member.name, mark)
+    return describe_loss(member.id, member.name, mark, control.names)
 
 
 def _find_absent(peers: "Membership", request: ForgetNodeRequest) -> "Member":
@@ -149,10 +150,10 @@ async def reclaim_deliveries(control: ControlBus, request: TargetAction) -> Recl
     configuration."""
     if (node := find_node(control.require_bus())) is None:
         raise BadRequest("this bus runs without a broker: no deliveries are in one")
-    target = check_name("target", request["target"], {*control.config.targets, *node.removed_targets})
+    target = check_name("target", request["target"], {*control.config.targets, *node.removed_targets}, control.names)
     count = await node.sent_deliveries.reclaim([target], confirmed=True)
     await control.record_action(parse_action(request, "reclaim"), f"target {target}")
-    return {"reclaimed": count, "next": f"esb waiting --target {target}"}
+    return {"reclaimed": count, "next": f"esb waiting --target {control.names.shown('target', target)}"}
 
 
 NODE_ENDPOINTS: Final = (

@@ -11,6 +11,7 @@ from esb.admin.serializers import LossJson, format_time
 from esb.errors import counted
 from esb.features.cluster.store.losses import read_saved_losses
 from esb.features.cluster.store.marks import Count, Mark
+from esb.message.part_names import NO_NAMES, Names
 
 _WORDS: Final = {
     "waiting": ("waiting for", "waiting for"),
@@ -24,19 +25,25 @@ _WORDS: Final = {
 }
 
 
-def describe_loss(node: str, name: str, mark: Mark | None) -> LossJson:
+def describe_loss(node: str, name: str, mark: Mark | None, names: Names = NO_NAMES) -> LossJson:
     """The contents of a node's store, by its last mark."""
     if mark is None or mark.counts is None:
         return {"id": node, "node": name, "at": None, "counts": [], "journal_records": None, "summary": "not known"}
-    held = ", ".join(map(_describe_count, mark.counts)) or "no open message"
+    counts = [_with_written_name(item, names) for item in mark.counts]
+    held = ", ".join(map(_describe_count, counts)) or "no open message"
     return {
         "id": node,
         "node": name,
         "at": format_time(mark.time),
-        "counts": [{"kind": item.kind, "name": item.name, "count": item.count} for item in mark.counts],
+        "counts": [{"kind": item.kind, "name": item.name, "count": item.count} for item in counts],
         "journal_records": mark.journal_records,
         "summary": f"{held}; {counted(mark.journal_records, 'record')} in its audit log",
     }
+
+
+def _with_written_name(item: Count, names: Names) -> Count:
+    is_of_target = item.kind in ("waiting", "parked", "dead")
+    return Count(item.kind, names.shown("target" if is_of_target else "route", item.name), item.count)
 
 
 def _describe_count(item: Count) -> str:

@@ -11,6 +11,7 @@ from esb.admin.serializers import HomeJson, InboxJson, LossJson, ProblemJson, fo
 from esb.engine.bus import Bus
 from esb.errors import counted
 from esb.features.cluster.store import deposits
+from esb.message.part_names import Names
 
 if TYPE_CHECKING:
     from esb.admin.monitoring.status import NodeStatus
@@ -65,7 +66,8 @@ async def list_homes(bus: Bus | None, *, only_down: bool = False) -> list[HomeJs
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
     """The problems of the group with which this node stays ready."""
-    lost = [_lost_deposits(loss, control.node_name("")) for loss in await control.query(deposits.read_losses)]
+    losses = await control.query(deposits.read_losses)
+    lost = [_lost_deposits(loss, control.node_name(""), control.names) for loss in losses]
     if control.bus is None or find_node(control.bus) is None:
         return lost
     from esb.features.cluster.inbox.inboxes import Inboxes
@@ -73,7 +75,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
     return [
         *lost,
         *await mark_problems(control),
-        *[_absent_home(home) for home in await list_homes(control.bus, only_down=True)],
+        *[_absent_home(home, control.names) for home in await list_homes(control.bus, only_down=True)],
         *[
             ProblemJson(component=f"inbox.{name}", state="down", reason=f"its messages wait: {inbox.problem}")
             for name, inbox in control.bus.parts[Inboxes].by_name.items()
@@ -82,14 +84,15 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
     ]
 
 
-def _lost_deposits(loss: deposits.Loss, node: str) -> ProblemJson:
+def _lost_deposits(loss: deposits.Loss, node: str, names: Names) -> ProblemJson:
+    route = names.shown("route", loss.route)
     period = f"from {format_time(loss.first_at)} to {format_time(loss.last_at)}"
-    messages = f"{counted(loss.count, 'message')} of route {loss.route}, which node {node} accepted {period}"
+    messages = f"{counted(loss.count, 'message')} of route {route}, which node {node} accepted {period}"
     acknowledge = f"esb resume notice {deposits.name_notice(loss.route)}"
     return {
         "component": f"inbox.{loss.route}",
         "state": "degraded",
-        "title": f"Route {loss.route} has lost messages that waited for its home",
+        "title": f"Route {route} has lost messages that waited for its home",
         "reason": f"the broker has lost {messages}: ask the senders to send again; to acknowledge: {acknowledge}",
         "command": acknowledge,
         "cause": str(loss.last_at),
@@ -114,12 +117,12 @@ async def list_inboxes(control: ControlBus) -> list[InboxJson]:
     return [{"route": route, "waiting": waiting[route], "lost": lost[route]} for route in sorted(waiting | lost)]
 
 
-def _absent_home(home: HomeJson) -> ProblemJson:
+def _absent_home(home: HomeJson, names: Names) -> ProblemJson:
     waiting = counted(home["waiting"], "message waits", "messages wait") if home["waiting"] else "new messages wait"
     return {
         "component": f"home.{home['routes'][0]}",
         "state": "down",
-        "title": f"The home of {', '.join(home['routes'])} is down",
+        "title": f"The home of {', '.join(names.shown('route', name) for name in home['routes'])} is down",
         "reason": f'{waiting} for node {home["node"]}: start it, or move the home with node = "NAME" in the source',
         "command": "esb nodes",
     }

@@ -175,7 +175,10 @@ async def list_unseen(control: ControlBus, key: str, late: LateKeys, value: str 
     }
     routes = sorted({route for some in causes.values() for route in some})
     places: list[Place] = [
-        {"name": f"messages of {route}", "what": "; ".join(text for text, some in causes.items() if route in some)}
+        {
+            "name": f"messages of {control.names.shown('route', route)}",
+            "what": "; ".join(text for text, some in causes.items() if route in some),
+        }
         for route in routes
     ]
     if problems := sources.tokens.problems:
@@ -229,7 +232,10 @@ async def export_subject(control: ControlBus, request: ExportRequest) -> Exporte
 
 async def _list_inboxes(control: ControlBus) -> list[Place]:
     """Call it before the store is read, or a message that moves there meanwhile would be in neither."""
-    return [{"name": f"inbox.{name}", "what": INBOX_NOT_SEARCHED} for name in await count_unstored(control)]
+    return [
+        {"name": f"inbox.{control.names.shown('route', name)}", "what": INBOX_NOT_SEARCHED}
+        for name in await count_unstored(control)
+    ]
 
 
 def _without_others(config: Config, row: DeliveryRow) -> DeliveryRow:
@@ -320,7 +326,8 @@ def _may_exist(folder: Path) -> bool:
 
 def _list_unreached(control: ControlBus, outcome: Outcome) -> Mapping[str, str]:
     effects = outcome.effects
-    places = {f"target {name}": "it has or may have messages" for name in sorted(effects.received | effects.queued)}
+    targets = sorted(control.names.shown("target", name) for name in effects.received | effects.queued)
+    places = {f"target {name}": "it has or may have messages" for name in targets}
     undoing = {route.name for route in control.config.routes.values() if any(step.effect.undoes for step in route.do)}
     sagas = [item.uid for item in effects.asking if item.route in undoing]
     places |= {f"the saga of {uid}": "it has ended where it was, and is not undone" for uid in sagas[:MAX_LISTED]}

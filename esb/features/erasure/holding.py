@@ -21,6 +21,7 @@ from esb.features.erasure.late_keys import compute_late_keys
 from esb.features.erasure.requests import HoldRequest, ReleaseHoldRequest, parse_subject, require_store
 from esb.features.erasure.store import holds
 from esb.features.erasure.store.holds import MAX_HOLDS, Hold
+from esb.message.part_names import Names
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 
@@ -60,14 +61,14 @@ class Released(TypedDict):
 
 async def list_holds(control: ControlBus, request: NoParameters) -> Holds:
     """The holds without their values, and the erasures that are not complete."""
-    return await control.query(_read_holds)
+    return await control.query(_read_holds, control.names)
 
 
-def _read_holds(db: sqlite3.Connection) -> Holds:
+def _read_holds(db: sqlite3.Connection, names: Names) -> Holds:
     listed: list[HoldJson] = [
         {
             "name": hold.name,
-            "on": _describe(hold),
+            "on": _describe(replace(hold, route=names.shown("route", hold.route))),
             "since": format_time(hold.since),
             "actor": hold.actor,
             "why": hold.why,

@@ -8,6 +8,7 @@ from typing import Final, TypedDict
 from esb.admin.access.own_entries import of_routes
 from esb.admin.access.route_scope import Fields, Limit, RouteScope
 from esb.admin.api.merge_rules import Identity
+from esb.admin.api.name_fields import PartName, RouteName
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint, scopes
 from esb.admin.request_parsing import BadRequest, parse_action
@@ -46,12 +47,14 @@ class NamedFigures(Figures):
     name: Identity[str]
 
 
-class SourceScore(NamedFigures):
+class SourceScore(Figures):
+    name: Identity[PartName]
     sender: str
     rules: list[NamedCount]
 
 
-class Score(NamedFigures):
+class Score(Figures):
+    name: Identity[RouteName]
     rules: list[NamedCount]
     days: list[NamedFigures]
 
@@ -61,7 +64,7 @@ class RouteScore(Score):
 
 
 class RouteDrift(TypedDict):
-    name: Identity[str]
+    name: Identity[RouteName]
     news: list[NamedTime]
 
 
@@ -92,7 +95,7 @@ async def score_routes(control: ControlBus, request: QualityRequest) -> Quality:
     ]
     routes.sort(key=lambda item: (-item["refused"] - item["quarantined"], item["name"]))
     news = await list_drift(control)
-    command = f"esb quality agree {news[0]['name']}" if news else "esb held list"
+    command = f"esb quality agree {control.names.shown('route', news[0]['name'])}" if news else "esb held list"
     return {"routes": routes, "drift": news, "next": command}
 
 
@@ -120,7 +123,7 @@ async def drift_information(control: ControlBus) -> list[InformationJson]:
     return [
         {
             "component": f"drift.{route}",
-            "title": f"Fields that route {route} does not use have changed",
+            "title": f"Fields that route {control.names.shown('route', route)} does not use have changed",
             "reason": "; ".join(news),
             "command": "esb quality",
         }

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from esb.admin.access.redactor import masking_redactor
 from esb.admin.api.merge_rules import Latest, OldestFirst
+from esb.admin.api.name_fields import TargetName
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, StoredItem, read_stored
 from esb.admin.messages.past_configs import running_replanner
@@ -60,7 +61,7 @@ class ChangedList(TypedDict):
     because their target has a newer one, and `unsure` the deliveries that may overwrite one. `warnings` names
     these, those that would follow a later message of their key, and those whose message lacks a delivery."""
 
-    changed: dict[str, int]
+    changed: dict[TargetName, int]
     elsewhere: int
     not_compared: int
     replaced: int
@@ -149,7 +150,7 @@ async def find_changed(control: ControlBus, request: ListingChanged, change: Cha
     limit = parse_limit(request, 100)
     names = FieldNames(running_replanner(control.require_bus()))
     rows = await _select(control, request, change)
-    remarks = Remarks()
+    remarks = Remarks(control.names)
     counts = Counter[str]()
     changed = Counter[str]()
     deliveries: list[ChangedDelivery] = []

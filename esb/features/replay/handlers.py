@@ -34,6 +34,7 @@ from esb.admin.request_parsing import (
     parse_past_time,
     parse_required_selection,
     selection_command,
+    show_selection,
 )
 from esb.admin.request_types import Named, NoParameters, Withholding
 from esb.admin.serializers import WithNext, format_time
@@ -171,6 +172,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
             ]
     outdated += await control.query(read_outdated, control.config, items, [item for item in trials if item.target])
     ready = [item for item in trials if item.is_sent]
+    command = selection_command(show_selection(request, control.names), "replay")
     return {
         "selected": len(items),
         "not_kept": await control.query(count_unstored, request),
@@ -185,7 +187,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
         "deliveries": shown,
         "halts": await find_halts(control, targets_of(ready)),
         "configuration": control.config.stable_hash,
-        "next": f"{selection_command(request, 'replay')} --through {through}" if ready else "esb status",
+        "next": f"{command} --through {through}" if ready else "esb status",
     }
 
 
@@ -361,7 +363,7 @@ async def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> 
     recorded = {name: value for name, value in asdict(run).items() if name in ReplayJson.__annotations__}
     return {
         **cast(ReplayJson, recorded),
-        "selection": selection,
+        "selection": show_selection(selection, control.names),
         "started": format_time(run.started),
         "last": format_time(run.last),
         "phase": "interrupted" if is_orphan else run.phase,
@@ -370,5 +372,5 @@ async def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> 
         "open": [{"id": item.id, "target": item.target} for item in run.open],
         "left": run.left,
         "unfinished": await is_unfinished(control, run),
-        "command": await control.query(read_command, run, redactor),
+        "command": await control.query(read_command, run, redactor, control.names),
     }

@@ -338,9 +338,10 @@ class TargetHalt(HaltJson):
 
 
 async def find_halts(control: ControlBus, targets: Iterable[str]) -> list[TargetHalt]:
-    """The targets among these that accept nothing now. Their deliveries would have no outcome."""
+    """The targets among these that accept nothing now, by written name. Their deliveries would have no outcome."""
     halts = await control.backlog.read_halts()
-    return [{"name": name, **halt} for name in sorted(targets) if (halt := halt_json(name, halts.get(name)))]
+    shown = {control.names.shown("target", name): halts.get(name) for name in targets}
+    return [{"name": name, **halt} for name in sorted(shown) if (halt := halt_json(name, shown[name]))]
 
 
 def _read_troubles(db: sqlite3.Connection, sent: Sequence[str], outdated: set[tuple[str, str]]) -> dict[str, Setback]:

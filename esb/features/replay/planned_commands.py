@@ -17,12 +17,14 @@ import click
 import msgspec
 from msgspec.structs import astuple, replace
 
+from esb.admin.api.name_fields import translate_names
 from esb.admin.changes.waiting_report import REPLACED, count_findings
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, read_stored
 from esb.admin.held.outdated_items import read_warnings
 from esb.admin.repair.commands import command_of
 from esb.admin.repair.kinds import Cause
 from esb.admin.request_parsing import BadRequest, parse_selection
+from esb.admin.request_types import Selecting
 from esb.admin.store.replay import EncodedOutput
 from esb.cli.bus_config import load_reachable_config
 from esb.cli.client import call_api, record_view
@@ -54,6 +56,7 @@ from esb.features.replay.trials import (
     trial_json,
 )
 from esb.groups import batched
+from esb.message.part_names import Names
 from esb.redaction import printable
 
 if TYPE_CHECKING:
@@ -94,7 +97,7 @@ def run_replay(
     if options.overwrite:
         request = {**request, "keep_newer": False}
         command += " --overwrite"
-    trials, unstored, others, warnings = _try_deliveries(file, request, options.through)
+    trials, unstored, others, warnings, names = _try_deliveries(file, request, options.through)
     only_changed = bool(request.get("changed"))
     if only_changed and not (options.diff or others) and all(item.verdict == "same" for item in trials):
         close_interrupted(
@@ -112,7 +115,7 @@ def run_replay(
     trials, has_more = trials[:MAX_DELIVERIES], len(trials) > MAX_DELIVERIES
     ready = [item for item in trials if item.is_sent]
     response: _Trials = {
-        "deliveries": [trial_json(item) for item in trials],
+        "deliveries": [translate_names(trial_json(item), TrialJson, names) for item in trials],
         "counts": counts if only_changed else count_verdicts(trials),
         "partly_compared": partly,
         "only_changed": only_changed,
@@ -130,7 +133,7 @@ def run_replay(
     elif request["kind"] == "waiting":
         _update(file, request["target"], trials, response, options, as_json)
     else:
-        _check_halts(file, ready)
+        _check_halts(file, {names.shown("target", name) for name in targets_of(ready)})
         if ready and request["kind"] != "delivered" and not (as_json or options.overwrite):
             options = replace(options, overwrite=_confirm_overwriting(warnings))
         run = _send(file, request, ready, options)
@@ -204,11 +207,10 @@ def _check_outcome(response: ReplayJson) -> None:
         raise CommandError("the replay has left outdated items alone", 1)
 
 
-def _check_halts(file: Path | None, items: Sequence[DeliveryTrial]) -> None:
+def _check_halts(file: Path | None, selection: set[str]) -> None:
     """Ends with 1 before anything is sent when a target is halted, because its deliveries would never have an
     outcome."""
-    selection = targets_of(items)
-    for row in cast("BusStatus", call_api(file, "GET", "/status", local=False))["targets"] if items else ():
+    for row in cast("BusStatus", call_api(file, "GET", "/status", local=False))["targets"] if selection else ():
         if row["name"] in selection and row["halt"] is not None:
             text = f"{row['name']} accepts nothing now, {printable(row['halt']['why'])}: nothing was sent"
             raise CommandError(f"{text}\n{format_next(_resume_command(row))}", 1)
@@ -225,9 +227,9 @@ def _resume_command(target: TargetStatus) -> str:
 
 def _try_deliveries(
     file: Path | None, request: Mapping[str, Any], through: str
-) -> tuple[list[DeliveryTrial], int, list[str], list[str]]:
+) -> tuple[list[DeliveryTrial], int, list[str], list[str], Names]:
     """The selected deliveries of all stores on this machine, reprocessed, the oldest first; how many are missing
-    because they were not kept; the other nodes of the group; and the warnings."""
+    because they were not kept; the other nodes of the group; the warnings; and the written names."""
     from esb.cli.offline_store import read_other_nodes
     from esb.cli.plan import silence_logging
     from esb.cli.running_config import open_planned_config, open_running_config
@@ -237,6 +239,8 @@ def _try_deliveries(
         parse_through({**request, "through": through})
         config, registry = load_config(file)
         with open_running_config(file, config, registry) as running, ExitStack() as stack:
+            names = running.config.names
+            request = translate_names(request, Selecting, names.inverse)
             planned = (running.config, running.registry)
             if through.startswith("plan:"):
                 plan = through.removeprefix("plan:")
@@ -249,7 +253,7 @@ def _try_deliveries(
         raise CommandError(str(error), 2) from error
     except StoreError as error:
         raise CommandError(f"{error.code} {error}", 3) from error
-    return sorted(trials, key=lambda item: (item.accepted_at, item.id)), unstored, others, warnings
+    return sorted(trials, key=lambda item: (item.accepted_at, item.id)), unstored, others, warnings, names
 
 
 async def _try_stores(
@@ -257,7 +261,7 @@ async def _try_stores(
 ) -> tuple[list[DeliveryTrial], int, list[str]]:
     config, trials, unstored, warnings = planning.config, list[DeliveryTrial](), 0, list[str]()
     only_changed = bool(request.get("changed"))
-    remarks = Remarks()
+    remarks = Remarks(running.names)
     async with open_watched_replanner(config, planning.registry, SystemClock()) as replanner:
         for store in find_stores(config.data_folder).values():
             with open_reader(store, seconds=600.0) as reader:

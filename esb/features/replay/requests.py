@@ -3,6 +3,7 @@
 # No postponed annotations: a TypedDict would not see `Required` in them.
 from typing import Literal, Required, TypedDict
 
+from esb.admin.api.name_fields import GroupName
 from esb.admin.request_types import (
     Action,
     Continued,
@@ -74,7 +75,7 @@ class SelectingMessages(TypedDict, total=False):
     row_key: str
     route: str
     target: str
-    group: str
+    group: GroupName
     table: str
     causes: list[str]
     declined: list[str]

@@ -22,6 +22,7 @@ from esb.admin.store.replay import Selected, read_delivered, read_unsent
 from esb.admin.store.route_figures import read_unsaved_count
 from esb.config.model import Config
 from esb.errors import counted
+from esb.message.part_names import NO_NAMES, Names
 
 VERDICT_WORDS: Final = {
     "changes": "have new content",
@@ -155,7 +156,8 @@ def count_marks(trials: Iterable[DeliveryTrial]) -> Counter[str]:
 class Remarks:
     """Names the first deliveries for each remark, and counts the others."""
 
-    def __init__(self) -> None:
+    def __init__(self, names: Names = NO_NAMES) -> None:
+        self._renamed = names
         self._named: dict[str, list[str]] = {}
         self._counts = Counter[str]()
 
@@ -172,7 +174,8 @@ class Remarks:
         if is_repair and trial.cause:
             yield f"is left out: {trial.cause.value}"
         if is_repair and trial.missing:
-            yield f"has a message that is missing at {', '.join(trial.missing)}: --process-again sends it there"
+            targets = ", ".join(self._renamed.shown("target", name) for name in trial.missing)
+            yield f"has a message that is missing at {targets}: --process-again sends it there"
 
     def list_warnings(self) -> list[str]:
         warnings = []

@@ -14,13 +14,14 @@ from msgspec.structs import replace
 
 from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
-from esb.admin.request_parsing import SELECTION_OPTIONS, parse_kind, parse_selection, selection_command
+from esb.admin.request_parsing import SELECTION_OPTIONS, parse_kind, parse_selection, selection_command, show_selection
 from esb.admin.serializers import ProblemJson
 from esb.admin.store.dead_letter_queries import read_dead_letters
 from esb.admin.store.message_queries import key_spellings
 from esb.engine.store.outbox.rows import keyed_rows, unpack_keys
 from esb.engine.store.sqlite.uid_index import find_row
 from esb.features.replay.records import MAX_RECORDED_IDS, ReplayRun, read_runs
+from esb.message.part_names import Names
 
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
@@ -28,7 +29,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
     problems: list[ProblemJson] = []
     for run in await control.query(read_runs):
         if await is_unfinished(control, run):
-            advice = await control.query(_describe_finishing, run, await control.redactor({}, ""))
+            advice = await control.query(_describe_finishing, run, await control.redactor({}, ""), control.names)
             problems.append(
                 {
                     "component": f"replay.{run.name}",
@@ -56,13 +57,13 @@ def _has_held_items(db: sqlite3.Connection, run: ReplayRun) -> bool:
     return bool(read_dead_letters(db, parse_kind({"kind": run.kind}), replace(selection, until=until), limit=1))
 
 
-def _describe_finishing(db: sqlite3.Connection, run: ReplayRun, redactor: Redactor) -> str:
+def _describe_finishing(db: sqlite3.Connection, run: ReplayRun, redactor: Redactor, names: Names) -> str:
     selection = {**run.selection, **run.period}
     if "lookup" in selection and "process_again" in selection:  # no command selects these messages
         return f"open it under Replays in the web UI, which leads to the change of {selection['lookup']}"
     if "lookup" not in selection and len(selection.get("ids", ())) == MAX_RECORDED_IDS:
         return "repeat its command, with all its IDs"
-    command = read_command(db, replace(run, selection=selection), redactor)
+    command = read_command(db, replace(run, selection=selection), redactor, names)
     return f"{command} --first-time" if run.kind == "delivered" and not run.sends_only_changes else command
 
 
@@ -76,9 +77,9 @@ def locate_key(db: sqlite3.Connection, ids: Sequence[str], key: str) -> tuple[st
     return None if key in ids else ("", 0)
 
 
-def read_command(db: sqlite3.Connection, run: ReplayRun, redactor: Redactor) -> str:
+def read_command(db: sqlite3.Connection, run: ReplayRun, redactor: Redactor, names: Names) -> str:
     """A key that is not in this store is shown as `KEY`."""
-    selection = {"kind": run.kind, **run.selection}
+    selection = {"kind": run.kind, **show_selection(run.selection, names)}
     if "lookup" in selection and "process_again" not in selection:
         times = [word for name in ("since", "until") if name in selection for word in (f"--{name}", selection[name])]
         options = ["--delivered", *times] if run.kind == "delivered" else []

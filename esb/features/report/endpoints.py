@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import Final, TypedDict
 
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
+from esb.admin.api.name_fields import PartAndMore, PartName, RouteAndMore, RouteName, TargetName
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint
 from esb.admin.request_parsing import BadRequest, parse_past_time
@@ -28,7 +29,7 @@ class ReportRequest(TypedDict, total=False):
 
 
 class RouteReport(TypedDict):
-    name: Identity[str]
+    name: Identity[RouteName]
     made: int
     split: int
     open: int
@@ -43,7 +44,7 @@ class RouteReport(TypedDict):
 
 
 class TargetReport(TypedDict):
-    name: Identity[str]
+    name: Identity[TargetName]
     waiting: int
     planned: int
     delivered: int
@@ -56,8 +57,8 @@ class TargetReport(TypedDict):
 
 
 class CauseJson(TypedDict):
-    name: Identity[str]
-    place: str
+    name: Identity[PartAndMore]
+    place: PartName
     cause: str
     affected: int
     attempts: int
@@ -66,7 +67,7 @@ class CauseJson(TypedDict):
 
 
 class CaseHits(TypedDict):
-    name: Identity[str]
+    name: Identity[RouteAndMore]
     route: str
     case: str
     hits: int
@@ -90,8 +91,8 @@ class ReportedIncident(TypedDict):
 
 
 class CallerJson(TypedDict):
-    name: Identity[str]
-    source: str
+    name: Identity[PartAndMore]
+    source: PartName
     address: str
     version: str
     sunset: str | None

@@ -49,7 +49,7 @@ class Comparisons(TypedDict):
 async def list_comparisons(control: ControlBus, request: ComparedRequest) -> Comparisons:
     """Each compared target with the number of equal responses and the differences in the others."""
     names = compared_targets(control.config)
-    selected = [check_name("target", request["target"], names)] if request.get("target") else names
+    selected = [check_name("target", request["target"], names, control.names)] if request.get("target") else names
     differences = {
         name: list(items)
         for name, items in groupby(await control.query(queries.read_differences), lambda item: item.target)
@@ -92,9 +92,10 @@ def _example_message(found: Iterable[Difference]) -> str:
 
 async def reset_comparison(control: ControlBus, request: TargetAction) -> Forgotten:
     """Removes the counted differences of a target, after it was corrected."""
-    target = check_name("target", request["target"], compared_targets(control.config))
+    target = check_name("target", request["target"], compared_targets(control.config), control.names)
     await control.access.commit(partial(_reset, target=target, action=parse_action(request, "reset comparison")))
-    return {"forgotten": target, "next": f"esb compare {target}"}
+    shown = control.names.shown("target", target)
+    return {"forgotten": shown, "next": f"esb compare {shown}"}
 
 
 def _reset(transaction: Transaction, target: str, action: OperatorAction) -> None:

@@ -7,6 +7,7 @@ from itertools import dropwhile
 from typing import Annotated, Final, TypedDict
 
 from esb.admin.api.merge_rules import Cursors, Identity, Latest, OldestFirst, merge_values
+from esb.admin.api.name_fields import TargetName
 from esb.admin.repair.kinds import Kind
 from esb.message.csv_formulas import write_list
 
@@ -45,7 +46,7 @@ class CauseJson(TypedDict):
     name: Identity[str]
     at: Latest[str]
     about: str
-    counts: dict[Kind, dict[str, int]]
+    counts: dict[Kind, dict[TargetName, int]]
     repeats: int
     strict_repeats: int
     shared: int
@@ -65,12 +66,12 @@ class AgainPreview(TypedDict):
 
     compared: int
     ready: int
-    different: dict[str, int]
-    missing: dict[str, int]
-    wrong: dict[str, int]
-    withdrawn: dict[str, int]
-    outdated: dict[str, int]
-    overtaken: dict[str, int]
+    different: dict[TargetName, int]
+    missing: dict[TargetName, int]
+    wrong: dict[TargetName, int]
+    withdrawn: dict[TargetName, int]
+    outdated: dict[TargetName, int]
+    overtaken: dict[TargetName, int]
     left_out: dict[str, int]
     findings: OldestFirst[Finding]
     causes: list[CauseJson]
