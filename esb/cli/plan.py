@@ -41,6 +41,7 @@ from esb.cli.plan_output import print_changes
 from esb.cli.running_config import open_running_config
 from esb.cli.terminal import print_line, print_lines
 from esb.config.durable_write import LEAVES_NO_FILES
+from esb.engine.register.naming import bind_offline
 from esb.errors import ConfigError, StoreError
 from esb.manual.upgrade_notes import UpgradeNote
 
@@ -137,14 +138,15 @@ def make_upgrade_plan(file: Path | None, last: int) -> UpgradePlan:
             if errors := [problem for problem in problems if problem.severity == "error"]:
                 raise ConfigError(errors)
             running = find_last_hash(config)
-            impact, notices = asyncio.run(compare_with_stored(config, registry, running, last))
+            bound = bind_offline(config)
+            impact, notices = asyncio.run(compare_with_stored(bound, registry, running, last))
         return {
             "running": running,
             "wanted": config.hash,
             "warnings": [str(problem) for problem in problems],
             "notices": notices,
             "notes": read_upgrade_notes(config),
-            "impact": impact_json(impact),
+            "impact": impact_json(impact, bound.names),
             "others": read_other_nodes(config.data_folder),
         }
     except ConfigError as error:

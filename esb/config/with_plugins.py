@@ -7,8 +7,9 @@ from pathlib import Path
 
 from esb.config.file_paths import find_config, plugins_folder
 from esb.config.loader import load
-from esb.config.locations import read_last_good
+from esb.config.locations import decode_names, read_last_good, restore_config
 from esb.config.model import Config
+from esb.config.names.binding import bind
 from esb.errors import ConfigError
 from esb.plugin.registry import Registry, load_plugins
 
@@ -31,3 +32,11 @@ def load_last_good(file: Path | None) -> tuple[Config, Registry] | None:
         return load(path, registry, text_overrides=snapshot.texts, snapshot_folder=snapshot.folder), registry
     except ConfigError:
         return None
+
+
+def load_definition(file: Path, registry: Registry, definition: bytes, folder: Path) -> Config:
+    """Loads a stored configuration, bound as it has run. Its other files are written into `folder`, which must exist
+    as long as the configuration is used. Raises ConfigError."""
+    stored = restore_config(definition, folder)
+    loaded = load(file, registry, text_overrides=stored.texts, snapshot_folder=stored.folder)
+    return bind(loaded, decode_names(definition))

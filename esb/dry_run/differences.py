@@ -20,6 +20,7 @@ from esb.engine.store.records import NewDelivery
 from esb.message.delivery_marks import planned_values
 from esb.message.diff import describe_changes, describe_placeholders
 from esb.message.masking import Mask
+from esb.message.part_names import Names
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.option_types import Template
 
@@ -100,6 +101,7 @@ class PlanComparison:
 
     def __init__(self, before: Replanner, after: Replanner) -> None:
         self._read_tree = after.tree
+        self._names = after.config.names
         self._old_requests = before.requests
         self._new_requests = after.requests
         self._field_names = FieldNames(after, before.config)
@@ -112,13 +114,14 @@ class PlanComparison:
         old, new = _sent_by_target(before), _sent_by_target(after)
         ends = _Ends(not before.lacks_reply, not after.lacks_reply)
         targets = {name: ends.limit(_match(old[name], new[name])) for name in sorted({*old, *new})}
-        found = [item for item in _compare_failures(before, after) if ends.shows(item.kind)]
+        shown = {self._names.shown("target", name): item for name, item in targets.items()}
+        found = [item for item in _compare_failures(before, after, self._names) if ends.shows(item.kind)]
         failures = {item.kind for item in found}
-        found += _compare_targets(before, after, targets, failures, ends)
-        for name, item in targets.items():
+        found += _compare_targets(before, after, shown, failures, ends, self._names)
+        for name, item in shown.items():
             found += self._compare_content(f"to {name}", f"go to {name}", item)
         others = [what for name, item in targets.items() for what in self._compare_metadata(name, item)]
-        addresses = {f"{_METADATA['values']} to {name}": item for name, item in targets.items()}
+        addresses = {f"{_METADATA['values']} to {name}": item for name, item in shown.items()}
         found += self._compare_outputs(before, after, ends, failures)
         found.sort(key=lambda item: get_args(DifferenceKind).index(item.kind))
         if before.key != after.key and not (found and None in (before.key, after.key)):  # an ended plan has no key
@@ -127,10 +130,10 @@ class PlanComparison:
             others.append("the key of a group")
         described = {what: _differ_in(what, addresses.get(what)) for what in others}
         for name, item in targets.items():
-            described |= self._compare_requests(name, f"at {name}", item)
+            described |= self._compare_requests(name, f"at {self._names.shown('target', name)}", item)
         found += described.values()
         if not found and all(ends) and _end_states(before) != _end_states(after):
-            found.append(_moved("otherwise", _destination(after), _destination(before)))
+            found.append(_moved("otherwise", _destination(after, self._names), _destination(before, self._names)))
         if not found and all(ends) and _keys(before) != _keys(after):
             found.append(
                 Difference("otherwise", "an inner key", "differ in the idempotency key of a part or a later route")
@@ -143,7 +146,8 @@ class PlanComparison:
         """Requests and replies. One more or fewer is not named where a failure, or its end, explains that."""
         old, new = _outputs(before), _outputs(after)
         for kind, name in sorted({*old, *new}):
-            noun, verb = (text.format(name) for text in _OUTPUT_WORDS[kind])
+            shown = self._names.shown("route" if kind == "reply" else "target", name)
+            noun, verb = (text.format(shown) for text in _OUTPUT_WORDS[kind])
             change = ends.limit(_match(old[kind, name], new[kind, name]))
             for count, cause, word in ((change.added, "passes", "also"), (change.removed, "fails", "no longer")):
                 if count and cause not in failures:
@@ -187,16 +191,17 @@ class PlanComparison:
         yield Difference("body", what, f"{verb} with different content", details, tuple(fields))
 
     def _compare_metadata(self, target: str, change: TargetChange) -> Iterator[str]:
+        shown = self._names.shown("target", target)
         if change.pairs and (option := self._changed_templates.get(target)):
-            yield f"the {option} at {target}"
+            yield f"the {option} at {shown}"
         if change.is_reordered:
-            yield f"the order of the deliveries to {target}"
+            yield f"the order of the deliveries to {shown}"
         for old, new in change.pairs:
             for name in _changed_metadata(old, new):
                 if name == "values" and planned_values(old.delivery.values) == planned_values(new.delivery.values):
-                    yield f"the handling of the response of {target}"
+                    yield f"the handling of the response of {shown}"
                 elif name != "values" or target not in self._changed_templates:
-                    yield f"{_METADATA[name]} to {target}"
+                    yield f"{_METADATA[name]} to {shown}"
 
 
 _METADATA: Final = {
@@ -293,7 +298,7 @@ def _by_nothing(sent: Sent) -> object:
     return None
 
 
-def _compare_failures(before: ReplanResult, after: ReplanResult) -> Iterator[Difference]:
+def _compare_failures(before: ReplanResult, after: ReplanResult, names: Names) -> Iterator[Difference]:
     """Plans of equally many messages are compared place by place: one part may fail where another no longer does."""
     plans = list(before.with_inner()), list(after.with_inner())
     by_place = len(plans[0]) == len(plans[1])
@@ -305,7 +310,7 @@ def _compare_failures(before: ReplanResult, after: ReplanResult) -> Iterator[Dif
     for end, item in {_end_of(item): item for key, item in reversed(new) if key in fresh}.items():
         yield Difference("fails", str(end), f"fail and {end.describe()}", partial(_describe_failure, item))
     if mended := Counter(key[0] for key, _ in old) - Counter(key[0] for key, _ in new):
-        now, was = _destination(after), next(_end_of(item) for key, item in old if key[0] in mended)
+        now, was = _destination(after, names), next(_end_of(item) for key, item in old if key[0] in mended)
         yield Difference("passes", f"{now}, was {was}", f"no longer fail, and {now.describe()}")
 
 
@@ -323,21 +328,22 @@ def _compare_targets(
     targets: Mapping[str, TargetChange],
     known: set[DifferenceKind],
     ends: _Ends,
+    names: Names,
 ) -> Iterator[Difference]:
     """The targets that get more or fewer deliveries, apart from those that a `known` failure or its end explains."""
     more = [name for name, item in targets.items() if item.added and "passes" not in known]
     fewer = [name for name, item in targets.items() if item.removed and "fails" not in known]
-    gained, lost = (", ".join(name for name in names if not targets[name].pairs) for names in (more, fewer))
+    gained, lost = (", ".join(name for name in some if not targets[name].pairs) for some in (more, fewer))
     if gained and lost:
         yield _moved("elsewhere", Destination(gained), Destination(lost))
     elif (gained or lost) and all(ends) and not known and not any(item.pairs for item in targets.values()):
-        yield _moved("elsewhere", _destination(after), _destination(before))
+        yield _moved("elsewhere", _destination(after, names), _destination(before, names))
     elif gained:
         yield Difference("elsewhere", f"also to {gained}", f"also go to {gained}")
     elif lost:
         yield Difference("elsewhere", f"no longer to {lost}", f"no longer go to {lost}")
-    for word, names in (("more", more), ("fewer", fewer)):
-        for name in (name for name in names if targets[name].pairs):
+    for word, some in (("more", more), ("fewer", fewer)):
+        for name in (name for name in some if targets[name].pairs):
             yield Difference("elsewhere", f"{word} deliveries to {name}", f"make {word} deliveries to {name}")
 
 
@@ -365,11 +371,13 @@ def _moved(kind: DifferenceKind, after: Destination, before: Destination) -> Dif
     effect = f"{after.describe()} instead of {before.describe('going', 'being')}"
     if kind == "elsewhere" and after.targets and before.targets:
         effect = f"go {after}, not {before}"
+    elif after.targets and after == before:
+        effect = f"take another way {after}"
     return Difference(kind, f"{after}, was {before}", effect)
 
 
-def _destination(result: ReplanResult) -> Destination:
-    targets = sorted(_sent_by_target(result))
+def _destination(result: ReplanResult, names: Names) -> Destination:
+    targets = sorted(names.shown("target", name) for name in _sent_by_target(result))
     return Destination(", ".join(targets)) if targets else _end_of(result)
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -12,10 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.clock import Clock
-from esb.config.loader import load
-from esb.config.locations import decode_names, restore_config
 from esb.config.model import Config, RouteSpec
-from esb.config.names.binding import bind
 from esb.config.route_graph import RouteGraph
 from esb.dry_run.replayed_requests import Output, RecordedReplies, output_of, replay_requests
 from esb.engine.routing.component_services import BusServices
@@ -417,11 +413,3 @@ def _with_entered_routes(config: Config, names: Collection[str]) -> dict[str, Ro
     """These routes and the routes that their messages may enter, in the order of the configuration."""
     found = RouteGraph(config.routes, without=("topic",)).paths(names)  # a plan ends at an event
     return {name: spec for name, spec in config.routes.items() if name in found}
-
-
-def load_definition(file: Path, registry: Registry, definition: bytes, folder: Path) -> Config:
-    """Loads a stored configuration, bound as it has run. Its other files are written into `folder`, which must exist
-    as long as the configuration is used. Raises ConfigError."""
-    stored = restore_config(definition, folder)
-    loaded = load(file, registry, text_overrides=stored.texts, snapshot_folder=stored.folder)
-    return bind(loaded, decode_names(definition))

@@ -34,7 +34,9 @@ _SETTING: Final = "a comparison receives, stores and sends nothing"
 _STATEFUL: Final = "its result depends on other messages"
 _UNNAMED: Final = "no step names it, so esb cannot tell which messages have used it"
 
-_NO_EFFECT: Final = frozenset(("place", "folder", "about", "note", "owner", "contact", "runbook", "why", "review_by"))
+_NO_EFFECT: Final = frozenset(
+    ("place", "folder", "about", "note", "owner", "contact", "runbook", "why", "review_by", "was", "names")
+)
 _COMPARED: Final = frozenset(
     (
         "do",
@@ -105,7 +107,8 @@ class TouchedParts:
         before, after = self._before, self._after
         is_global = before.format != after.format or not _BUS_IN_PLANS.isdisjoint(_differing(before.bus, after.bus))
         for name, new in after.routes.items():
-            label, old = f"route {name}", before.routes.get(name)
+            label = f"route {after.names.shown('route', name)}"
+            old = before.routes.get(name)
             parts = list(self._of_route(label, old or RouteSpec(name=name, place=new.place), new))
             keys = set() if old is None else set(_differing(old, new))
             if parts or is_global or old is None or keys & _COMPARED or self._uses_changed(new.once):
@@ -116,7 +119,7 @@ class TouchedParts:
             settings = (keys - _COMPARED) | self._using_changed(new, ("sources", "keys", "order_by"))
             yield from _setting(label, (_KEYS.get(key, key) for key in settings))
         for name in sorted(before.routes.keys() - after.routes.keys()):
-            yield Part(f"route {name}", "it is removed")
+            yield Part(f"route {after.names.shown('route', name)}", "it is removed")
 
     def _of_route(self, label: str, old: RouteSpec, new: RouteSpec) -> Iterator[Part]:
         yield from self._of_steps(label, new.name, _steps_of(old), _steps_of(new))
@@ -124,18 +127,21 @@ class TouchedParts:
         recipients = [("to", to.name) for side in self._touched(old.recipients, new.recipients) for to in side]
         for word, name in (*cases, *recipients):
             mark = ("route", new.name, word, name)
-            yield Part(f"{label}, {word} {name}", new=mark, old=mark, within=label)
+            shown = self._after.names.shown("target", name) if word == "to" else name
+            yield Part(f"{label}, {word} {shown}", new=mark, old=mark, within=label)
 
     def _of_targets(self) -> Iterator[Part]:
         used = {place for route in self._after.routes.values() for place in used_places(self._after, route)}
         for name, new in self._after.targets.items():
-            label, old = f"target {name}", self._before.targets.get(name)
+            written = self._after.names.shown("target", name)
+            label = f"target {written}"
+            old = self._before.targets.get(name)
             steps = ([] if spec is None else list(with_inner_steps(spec.do)) for spec in (old, new))
             parts, keys = list(self._of_steps(label, "", *steps)), set() if old is None else _target_keys(old, new)
             is_planned = (
                 parts or keys & {*_COMPARED, *_ORDER, "template"} or self._uses_changed((new.options, new.order_by))
             )
-            if is_planned and ("target", name) in used:
+            if is_planned and ("target", written) in used:
                 yield from (Part(label, new=("target", name)), *parts)
             others = self._using_changed(new, ("batch", "ask_first"))
             others |= self._using_changed(new.options, _expression_options(new))
@@ -151,7 +157,8 @@ class TouchedParts:
                 else Part(name, new=step.place, within=owner)
             )
             for callee in step.callees:
-                yield Part(f"{name}, the request to {callee}", new=("route", route, "to", callee), within=name)
+                shown = self._after.names.shown("target", callee)
+                yield Part(f"{name}, the request to {shown}", new=("route", route, "to", callee), within=name)
         for step in gone:
             yield Part(_name_of_step(owner, step), old=step.place, within=owner)
         if old and _times(old) != _times(new):

@@ -45,6 +45,7 @@ from esb.engine.pauses import Pauses
 from esb.engine.planner_pool.processes import ProcessPool
 from esb.engine.pool_sizes import apply_pool_sizes
 from esb.engine.process_memory import release_free_memory
+from esb.engine.register.change_review import ChangeReview
 from esb.engine.register.keeper import name_parts
 from esb.engine.register.matching import Register
 from esb.engine.register.naming import with_names
@@ -119,6 +120,7 @@ class Bus:
         self.subscriptions = Subscriptions(store)
         services.subscriptions = self.subscriptions.events
         self.pauses = Pauses(config, store, services, lanes, sources)
+        self.review = ChangeReview(running, store, self.pauses, setup.workers, clock)
         self.watchdog = Watchdog(
             float(config.bus.step_timeout),
             self._on_stall,
@@ -330,6 +332,7 @@ class Bus:
         await self.notices.wrong_results.load()
         await self.pauses.restore()
         await self.pauses.check_clock()
+        await self.review.log_start(register, self.config)
         moved = {**register.displaced_targets, **await self.store.query(read_moved_targets)}
         self.outbound.moved_targets = {old: new for old, new in moved.items() if old not in self.config.targets}
         await self.cluster.node.recover_sent(self.config.absent_targets)
@@ -363,6 +366,7 @@ class Bus:
     async def _name_sources(self, register: Register) -> None:
         """Gives the sources their stored names, by which their pools know them too."""
         await self.inbound.register.start(register)
+        await self.review.pause_at_start(self.inbound.register.current, self.config)
         apply_pool_sizes(self.config, self.services.pools)
 
     async def start_features(self) -> None:

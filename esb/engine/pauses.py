@@ -6,6 +6,7 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 
 from esb.config.model import Config, RouteSpec, TargetSpec
@@ -20,6 +21,7 @@ from esb.engine.store.pause_table import past_pauses, read_pauses
 from esb.engine.store.records import StoredPause
 from esb.engine.store.store import Store
 from esb.errors import Closing, StoreError
+from esb.message.causes import Cause
 
 LAST_WORDS_FILE = "ended-for"
 """The file in the store's folder that names the target or route for which the watchdog ended the process."""
@@ -135,6 +137,12 @@ class Pauses:
         if route.off is not None or stored is None:
             return route.off or route.paused, None
         return stored.reason, stored.until
+
+    async def pause_new_route(self, route: str, reason: str, cause: Cause) -> None:
+        """Pauses a route whose sources are not open yet, also if the disk is full."""
+        self._stored["route", route] = StoredPause("route", route, reason, None, "bus", cause)
+        with suppress(StoreError):
+            await self._store.pauses.set_pause("route", route, reason=reason, by="bus", cause=cause)
 
     async def reload(self) -> None:
         """Reads the pauses again: a reload may bring back a target or a route that was paused."""

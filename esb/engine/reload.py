@@ -24,6 +24,7 @@ from esb.engine.lane_manager import limit_backlogs
 from esb.engine.pauses import PauseState
 from esb.engine.pool_sizes import apply_pool_sizes
 from esb.engine.process_memory import building_config
+from esb.engine.register.change_review import log_left_behind
 from esb.engine.register.naming import with_names
 from esb.engine.register.source_marks import with_numbers
 from esb.engine.routing.component_services import BusServices
@@ -105,7 +106,9 @@ async def switch_config(
         with building_config():
             ready = await build_config(bus, config, registry, moved, is_from_files=is_from_files)
         await bus.planners.store_config(config)
+        left_behind = await bus.review.count(bus.config, config, moved)
         await bus.pauses.reload()
+        await bus.review.pause_rereading(register, config, bus.config.routes, trusts_stores=bool(origin))
         await bus.subscriptions.save_position()
         await bus.inbound.register.save(register)
         _check_accepting(bus)
@@ -114,9 +117,11 @@ async def switch_config(
             _check_accepting(bus)
         left = _swap(bus, ready, moved)
         log.info("configuration %s is running", config.hash[:12])
+        log_left_behind(left_behind)
         opened = bus.tasks.start(_switch_sources(bus, left), name="sources of another configuration")
         ended = bus.tasks.start(_stop_lanes(bus, left), name="lanes of another configuration")
         await asyncio.shield(opened)
+        await bus.review.end_unused_pauses(register, config)
         return ended
 
 

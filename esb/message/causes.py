@@ -38,7 +38,7 @@ DeliveryCause = Literal[
     "unstored",
     "whole-list",
 ]
-PauseCause = Literal["circuit-open", "rejections", "shared-login"]
+PauseCause = Literal["circuit-open", "left-behind", "rejections", "shared-login"]
 Cause = Literal["", MessageCause, DeliveryCause, PauseCause, "unknown-request"]
 """Empty: no decision depends on it. docs/concepts/store-format.md describes the others."""
 

@@ -18,6 +18,7 @@ from esb.admin.changes.approvals import ChangeState, check_approved, set_approva
 from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.kept_access import keep_access
 from esb.admin.changes.lost_protection import describe_lost_protection
+from esb.admin.changes.memory_notes import describe_memory
 from esb.admin.changes.new_routes import describe_left_files, describe_moved_logins
 from esb.admin.changes.other_stores import import_history, import_holds
 from esb.admin.changes.rule_check import require_no_new_breach
@@ -40,14 +41,15 @@ from esb.config.locations import (
     save_last_good,
 )
 from esb.config.model import Config
+from esb.config.names.renames import with_later_names
 from esb.config.rules import check_rules
 from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.sections.table_uses import find_table_uses
 from esb.config.tools.affected_routes import affected_routes
 from esb.config.tools.hot_reload_rules import find_restart_problems
+from esb.config.with_plugins import load_definition
 from esb.dry_run.impact import impact_on
-from esb.dry_run.replan import load_definition
 from esb.engine.bus import Bus
 from esb.engine.process_memory import building_config
 from esb.engine.reload import build_config, merge_moved_targets, switch_config
@@ -289,18 +291,22 @@ class Rollback(Struct, frozen=True):
 
 async def list_rollback_warnings(bus: Bus, config: Config, registry: Registry, kept: Collection[str]) -> list[str]:
     """The house rules that an earlier configuration breaks, the protection that ends with it, the homes that move,
-    and the `kept` keys that go to its hosts."""
+    the memory that stays behind, and the `kept` keys that go to its hosts."""
     running, verdict = bus.config, await asyncio.to_thread(check_rules, config, bus.clock.now())
     shown = sorted(running.field_classes.keys() - config.hidden_fields.keys())
-    moved = await describe_moved_logins((running, bus.registry), (config, registry), kept) if kept else []
-    lost = await asyncio.to_thread(describe_lost_protection, (running, bus.registry), (config, registry))
-    lost += describe_left_files(running, config)
+    renamed = with_later_names(running, config)
+    sides = (renamed, bus.registry), (config.written, registry)
+    moved = await describe_moved_logins(*sides, kept) if kept else []
+    lost = await asyncio.to_thread(describe_lost_protection, *sides)
+    lost += describe_left_files(renamed, config.written)
+    register = bus.inbound.register.current
     of_features = await asyncio.to_thread(lambda: call_hook(esb_plan, before=running, after=config))
     return [
         *(text for texts in of_features for text in texts),
         *(problem.message for problem in verdict.errors),
         *(f"route {note['route']} {note['text']}" if note["route"] else note["text"] for note in (*moved, *lost)),
         *await asyncio.to_thread(describe_home_moves, running, config),
+        *await asyncio.to_thread(describe_memory, running, config, register, bus.clock.now(), is_rollback=True),
         *(f"the removed secret {name} comes back" for name in config.secrets if name not in running.secrets),
         *([f"the earlier contracts do not hide these fields: {', '.join(shown)}"] if shown else []),
     ]

@@ -14,7 +14,7 @@ from esb.admin.control_bus import ControlBus
 from esb.config.locations import decode_companion_files
 from esb.config.route_graph import RouteGraph
 from esb.config.tools.affected_routes import affected_routes
-from esb.dry_run.replan import load_definition
+from esb.config.with_plugins import load_definition
 from esb.engine.bus import Bus
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError

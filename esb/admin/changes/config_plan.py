@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TypedDict
 
@@ -14,15 +15,17 @@ from msgspec import Struct, to_builtins
 from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.impact_view import ChangeJson, ImpactJson
 from esb.admin.changes.lost_protection import describe_lost_protection
+from esb.admin.changes.memory_notes import describe_found_names, describe_memory
 from esb.admin.changes.new_routes import RouteNote, describe_left_files, describe_moved_logins, describe_new_routes
 from esb.admin.changes.plan_basis import PlanBasis
 from esb.admin.changes.source_moves import describe_source_moves
 from esb.admin.changes.trial_components import require_listed_hosts
 from esb.admin.serializers import TargetWaiting, WithNext
-from esb.admin.store.config_history import requested_plan
+from esb.admin.store.config_history import requested_plan, stored_moves
 from esb.clock import SystemClock
 from esb.config.locations import read_companion_files
 from esb.config.model import Config
+from esb.config.names.renames import with_later_names
 from esb.config.rules import require_rules
 from esb.config.sections.topics import local_subscriptions
 from esb.config.tools.affected_routes import affected_routes, affected_targets
@@ -30,6 +33,7 @@ from esb.config.tools.diff import compare_configs, compare_files
 from esb.config.tools.leftovers import describe_leftovers
 from esb.dry_run.differences import DifferenceKind
 from esb.dry_run.impact import Impact, impact_on
+from esb.engine.register.naming import match_offline, read_known, with_names
 from esb.engine.staged.topic_subscriptions import subscription_specs
 from esb.engine.store.outbox.engine_queries import waiting_by_target
 from esb.engine.store.outbox.retarget import count_duplicates
@@ -38,6 +42,7 @@ from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.staged import topic_events
 from esb.errors import EsbError, counted
 from esb.hooks import call_hook, esb_plan
+from esb.message.part_names import NO_NAMES, Names
 from esb.plugin.registry import Registry
 
 IMPACT_WORDS: Mapping[DifferenceKind, str] = {
@@ -111,7 +116,9 @@ class BadMove(EsbError):
 
 def parse_moves(moves: Sequence[str], before: Config, after: Config) -> dict[str, str]:
     """The new target for each removed one, from `--move`. Raises BadMove when the old target still exists or the new
-    one does not."""
+    one does not. All names are written ones."""
+    before = before.written
+    after = after.written
     targets: dict[str, str] = {}
     for move in moves:
         old, _, new = move.partition("=")
@@ -137,57 +144,77 @@ def build_plan(
 ) -> PlanJson:
     """The whole response: changes, backlog, impact and hash. Raises BadMove, ConfigError and StoreError."""
     if running.config.hash != config.hash:
-        require_rules(config, running.config, SystemClock().now())
+        require_rules(config.written, running.config.written, SystemClock().now())
         if config.bus.egress is not None:
             asyncio.run(require_listed_hosts(config, registry))
-    files = compare_files(read_companion_files(running.config), read_companion_files(config))
-    differences = [*compare_configs(running.config, config), *files]
-    folders = list(find_stores(config.data_folder).values())
-    routes = affected_routes(running.config, config, files_changed=bool(files))
-    sides = (running.config, running.registry), (config, registry)
+    register = match_offline(config)
+    before = running.config
+    after = with_names(config, register)
+    moved = _bind_moves(before, after, moves)
+    files = compare_files(read_companion_files(before), read_companion_files(after))
+    differences = [*compare_configs(before, after), *files]
+    folders = list(find_stores(after.data_folder).values())
+    routes = affected_routes(before, after, files_changed=bool(files))
+    sides = (before, running.registry), (after, registry)
     impact = asyncio.run(impact_on(folders, last, *sides, routes, [file.name for file in files]))
     impact.left_out += [] if running.exact else ["the code of plugins: esb does not keep the old code"]
     sums = count_waiting(folders)
-    left = _count_orphaned(folders, sums, running.config, config, moves)
-    unread = _count_unread_events(folders, running.config, config)
-    names = sorted(affected_targets(running.config, config, files_changed=bool(files)))
-    others: list[TargetWaiting] = [{"target": name, "waiting": sums[name]} for name in names if sums.get(name)]
-    is_same = running.config.hash == config.hash
+    unread = _count_unread_events(folders, before, after)
+    affected = [name for name in sorted(affected_targets(before, after, files_changed=bool(files))) if sums.get(name)]
+    is_same = before.hash == after.hash
     refused = any(change.how == "refuse" for change in differences)
     can_apply = running.running and not refused
     if moves and not can_apply:
         why = "this change needs a restart" if running.running else "the bus is stopped"
         raise BadMove("C455", f"--move: {why}; a start parks the waiting deliveries, only esb apply can move them")
-    name = requested_plan(running.config, config, moves).hash
-    notes = asyncio.run(describe_new_routes(running.config, config, registry, is_draft=is_draft))
-    notes += describe_source_moves(running.config, config)
-    notes += [] if is_draft else _notes_of_features(running.config, config)
+    name = requested_plan(before, after, moves).hash
+    memory = describe_memory(before, after, register, SystemClock().now(), moved)
     return {
-        "running": running.config.hash,
-        "wanted": config.hash,
+        "running": before.hash,
+        "wanted": after.hash,
         "exact": running.exact,
         "changes": to_builtins(differences),
-        "waiting": to_builtins(left),
-        "begins": _count_replayed_events(folders, config),
+        "waiting": to_builtins(_count_orphaned(folders, sums, before, after, {**register.displaced_targets, **moved})),
+        "begins": _count_replayed_events(folders, after),
         "events": [{"subscription": name, "events": number} for name, number in unread.items()],
-        "as_planned": others,
-        "leftovers": [*describe_leftovers(running.config, config), *describe_home_moves(running.config, config)],
-        "notes": [
-            *notes,
-            *asyncio.run(describe_moved_logins(*sides)),
-            *describe_lost_protection(*sides),
-            *describe_left_files(running.config, config),
-        ],
-        "impact": impact_json(impact),
+        "as_planned": [{"target": after.names.shown("target", name), "waiting": sums[name]} for name in affected],
+        "leftovers": [*describe_leftovers(before, after), *describe_home_moves(before, after)],
+        "notes": [*_list_notes(running, after, registry, is_draft=is_draft), *_as_warnings(memory)],
+        "impact": impact_json(impact, after.names),
         "hash": None if is_same else name,
         "next": "esb status" if is_same else _next_command(name, moves, running, config, can_apply=can_apply),
         "refused": running.running and refused,
     }
 
 
-def _notes_of_features(before: Config, after: Config) -> list[RouteNote]:
-    found = call_hook(esb_plan, before=before, after=after)
-    return [{"route": "", "text": text, "is_serious": True} for texts in found for text in texts]
+def _bind_moves(before: Config, after: Config, moves: Mapping[str, str]) -> dict[str, str]:
+    """The moves with stored names. Raises BadMove for a target that is renamed, and moved to another one."""
+    moved = stored_moves(before, after, moves)
+    for stored in moved.keys() & after.targets.keys():
+        old = before.names.shown("target", stored)
+        raise BadMove("C430", f"--move: {old} is not removed, but renamed to {after.names.shown('target', stored)}")
+    return moved
+
+
+def _list_notes(running: PlanBasis, after: Config, registry: Registry, *, is_draft: bool) -> list[RouteNote]:
+    before = running.config
+    old = with_later_names(before, after)
+    new = after.written
+    sides = (old, running.registry), (new, registry)
+    of_features = [] if is_draft else call_hook(esb_plan, before=before, after=after)
+    return [
+        *asyncio.run(describe_new_routes(old, new, registry, is_draft=is_draft)),
+        *describe_found_names(before, after, read_known(after)),
+        *describe_source_moves(before, after),
+        *_as_warnings(text for texts in of_features for text in texts),
+        *asyncio.run(describe_moved_logins(*sides)),
+        *describe_lost_protection(*sides),
+        *describe_left_files(old, new),
+    ]
+
+
+def _as_warnings(texts: Iterable[str]) -> list[RouteNote]:
+    return [{"route": "", "text": text, "is_serious": True} for text in texts]
 
 
 def _next_command(name: str, moves: Mapping[str, str], running: PlanBasis, config: Config, *, can_apply: bool) -> str:
@@ -220,7 +247,10 @@ def _count_orphaned(
         for name in gone
         if name in moves
     }
-    return [OrphanedDeliveries(name, sums[name], moves.get(name, ""), delivered.get(name, 0)) for name in gone]
+    shown = partial(after.names.shown, "target")
+    return [
+        OrphanedDeliveries(shown(name), sums[name], shown(moves.get(name, "")), delivered.get(name, 0)) for name in gone
+    ]
 
 
 def _count_replayed_events(folders: Sequence[Path], config: Config) -> list[NewSubscription]:
@@ -244,8 +274,12 @@ def _count_unread_events(folders: Sequence[Path], before: Config, after: Config)
     return +counts
 
 
-def impact_json(impact: Impact) -> ImpactJson:
+def impact_json(impact: Impact, names: Names = NO_NAMES) -> ImpactJson:
     fields: ImpactJson = to_builtins(impact)
+    for group in fields["groups"]:
+        group["route"] = names.shown("route", group["route"])
+    for target in fields["targets"]:
+        target["name"] = names.shown("target", target["name"])
     return {**fields, "counts": {kind: impact.counts.get(kind, 0) for kind in IMPACT_WORDS}}
 
 

@@ -90,6 +90,7 @@ class Approved(WithNext):
 async def list_versions(control: ControlBus, request: Limited) -> History:
     """Every change of the configuration, the newest first."""
     changes = await control.query(read_history, parse_limit(request, 100))
+    shown = partial(control.config.names.shown, "target")
     return {
         "running": control.config.hash if control.bus is not None else None,
         "changes": [
@@ -101,7 +102,7 @@ async def list_versions(control: ControlBus, request: Limited) -> History:
                 "table": item.plan.after,
                 "before": item.plan.before,
                 "plan": item.plan.name or item.plan.hash,
-                "moved": dict(item.plan.moved),
+                "moved": {shown(old): shown(new) for old, new in item.plan.moved.items()},
             }
             for item in changes
         ],
@@ -161,8 +162,10 @@ async def roll_back_config(control: ControlBus, request: RollbackRequest) -> Rol
 
 async def _describe_change(bus: Bus, before: Config, plan: Plan) -> Applied:
     parked = await bus.store.query(dead_letter_queries.count_without_target)
+    shown = partial(bus.config.names.shown, "target")
+    outdated = await list_outdated_plans(bus, before)
     restored: list[RestoredTarget] = [
-        {"target": name, "homeless": orphaned, "parked": count, "held": held}
+        {"target": shown(name), "homeless": orphaned, "parked": count, "held": held}
         for name, (orphaned, count, held) in parked.items()
         if name in bus.config.targets
     ]
@@ -172,7 +175,7 @@ async def _describe_change(bus: Bus, before: Config, plan: Plan) -> Applied:
         "disk": bus.parts[ChangeState].files_notice.text,
         "back": restored,
         "leftovers": describe_leftovers(before, bus.config),
-        "waiting": await list_outdated_plans(bus, before),
+        "waiting": [{**item, "target": shown(item["target"])} for item in outdated],
         "next": release_command(restored),
     }
 

@@ -172,7 +172,7 @@ async def show_config_text(control: ControlBus, request: ConfigTextRequest) -> C
     """The lines of `esb render` for the running configuration. `sections` counts the sections with `filter` in their
     name; `limit` of them are written, beginning at `offset`."""
     bus = control.require_bus()
-    config, registry, mask = _as_in_files(bus.config), bus.registry, mask_of(bus)
+    config, registry, mask = _as_in_files(bus.config.written), bus.registry, mask_of(bus)
     wanted = request.get("filter", "").strip().strip("[]").casefold()
     sections = [place for place in list_sections(config) if wanted in ".".join(map(str, place)).casefold()]
     shown = sections[max(request.get("offset", 0), 0) :][: parse_limit(request, len(sections))]

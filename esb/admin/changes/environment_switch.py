@@ -11,7 +11,7 @@ from typing import Final
 from esb.config.file_paths import LAST_GOOD_FOLDER, current_environment, describe_environment, suggest_environment
 from esb.config.model import Config
 from esb.config.sections.option_values import leaves
-from esb.dry_run.replan import load_definition
+from esb.config.with_plugins import load_definition
 from esb.engine.register.naming import bind_offline
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.outbox import engine_queries

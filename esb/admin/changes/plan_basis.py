@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from esb.config.file_paths import plugins_folder
 from esb.config.locations import last_good_files, restore_config
 from esb.config.model import Config
-from esb.config.with_plugins import load_config_plugins, load_last_good
-from esb.dry_run.replan import load_definition
+from esb.config.with_plugins import load_config_plugins, load_definition, load_last_good
+from esb.engine.register.naming import bind_offline
 from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
@@ -29,8 +29,8 @@ class NothingToCompare(EsbError):
 
 
 class PlanBasis(Struct, frozen=True):
-    """The configuration with its plugins. `running` says whether the bus runs, `exact` whether its plugins are those on
-    disk, because their code is not stored. `file` is the file from which the bus reads its configuration."""
+    """The bound configuration with its plugins. `running` says whether the bus runs, `exact` whether its plugins are
+    those on disk, because their code is not stored. `file` is the file from which the bus reads its configuration."""
 
     config: Config
     registry: Registry
@@ -46,7 +46,7 @@ def open_plan_basis(
     """Yields the configuration with this hash for the duration of the block; without a hash, the last one that ran.
     Raises NothingToCompare."""
     if running_hash == wanted.hash:
-        yield PlanBasis(wanted, registry, True, True, running_file)
+        yield PlanBasis(bind_offline(wanted), registry, True, True, running_file)
         return
     with tempfile.TemporaryDirectory(prefix="esb-plan-") as folder:
         loaded = (
@@ -55,6 +55,8 @@ def open_plan_basis(
             else load_stored_config(running_hash, wanted, registry, Path(folder), running_file)
         )
         config, plugins = loaded or load_last_good(file) or _load_from_other_file(wanted)
+        if loaded is None:
+            config = bind_offline(config)
         exact = running_hash in (None, config.hash)
         if not exact:
             config = replace(config, hash=running_hash, stable_hash=running_hash)

@@ -22,7 +22,8 @@ def describe_source_moves(before: Config, after: Config) -> list[RouteNote]:
     later = match_config(earlier, after)
     notes: list[RouteNote] = []
     for name in sorted(with_several.intersection(earlier.sources, after.routes)):
-        notes += _describe_route(after.routes[name], earlier.sources[name], later.sources[name])
+        route = after.written.routes[after.names.shown("route", name)]
+        notes += _describe_route(route, earlier.sources[name], later.sources[name])
     return notes
 
 

@@ -27,7 +27,7 @@ from esb.config.locations import (
 from esb.config.model import Config
 from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
 from esb.config.tools.leftovers import describe_leftovers
-from esb.dry_run.replan import load_definition
+from esb.config.with_plugins import load_definition
 from esb.engine.bus import Bus
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, counted

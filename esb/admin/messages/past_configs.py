@@ -23,8 +23,8 @@ from esb.config.hidden_rows import find_hidden_comparison, name_row
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.config.sections.expressions import build_environment
-from esb.config.with_plugins import load_config_plugins
-from esb.dry_run.replan import Replanner, load_definition, open_watched_replanner
+from esb.config.with_plugins import load_config_plugins, load_definition
+from esb.dry_run.replan import Replanner, open_watched_replanner
 from esb.engine.bus import Bus
 from esb.engine.routing.content_router import CaseDecision, Router, build_router
 from esb.engine.routing.step_runner import DecisionLog

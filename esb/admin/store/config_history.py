@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.model import Config
+from esb.config.names.renames import find_renames
 from esb.engine.store.config_changes import LOOKUP_CHANGE, MOVED_TARGETS, Change, Plan, read_history
 from esb.engine.store.journal_chain import OperatorAction, append_record, log_action
 from esb.engine.store.outbox.transaction import Transaction
@@ -25,8 +26,16 @@ def requested_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {
 
 
 def actual_plan(running: Config, wanted: Config, moved: Mapping[str, str] = {}) -> Plan:
-    """The plan as it is carried out."""
-    return Plan(running.hash, wanted.hash, dict(moved), requested_plan(running, wanted, moved).hash)
+    """The plan as it is carried out. `moved` has written names."""
+    name = requested_plan(running, wanted, moved).hash
+    return Plan(running.hash, wanted.hash, stored_moves(running, wanted, moved), name)
+
+
+def stored_moves(running: Config, wanted: Config, moved: Mapping[str, str]) -> dict[str, str]:
+    """The moves with stored names. A renamed target keeps its deliveries, and needs no move."""
+    stored = {running.names.stored("target", old): wanted.names.stored("target", new) for old, new in moved.items()}
+    renames = find_renames("target", running, wanted)
+    return {old: new for old, new in stored.items() if old != new or wanted.names.shown("target", new) not in renames}
 
 
 _INTENT = ("table", "intent")

@@ -6,38 +6,28 @@ the `once_for` of its route."""
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from itertools import product
 from typing import Final
 
 from esb.engine.store.encryption.key_names import read_names, scope_forms
 from esb.engine.store.encryption.sealing import cipher_of, read_stored
+from esb.engine.store.memory_kinds import list_key_scopes
 from esb.engine.store.outbox.idempotency import IS_KEY
 
-_NEXT_SCOPE: Final = "SELECT min(scope) FROM ledger WHERE scope > ? AND scope < 'once;'"
 _HOLDER: Final = "SELECT message FROM ledger WHERE scope = ? AND key = ?"
 _KEYS: Final = f"SELECT scope, key FROM ledger WHERE message = :uid AND {IS_KEY}"
 
 
 def find_holders(db: sqlite3.Connection, keys: Iterable[str], scope: str = "") -> dict[str, str]:
     """The key of each message that has one of these, by its uid. Without a `scope` all routes and callers count."""
-    scopes = scope_forms(db, scope) if scope else list(_list_scopes(db))
+    scopes = scope_forms(db, scope) if scope else list(list_key_scopes(db))
     holders = {}
     for key in keys:
         for name in product(scopes, cipher_of(db).index_forms(key)):
             for (uid,) in read_stored(db, _HOLDER, name):
                 holders[uid] = key
     return holders
-
-
-def _list_scopes(db: sqlite3.Connection) -> Iterator[str]:
-    """The scopes of idempotency keys as they are stored. DISTINCT would read every key."""
-    scope = "once:"
-    while True:
-        [(scope,)] = read_stored(db, _NEXT_SCOPE, (scope,))
-        if scope is None:
-            return
-        yield scope
 
 
 def read_key(db: sqlite3.Connection, uid: str) -> str:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import product
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, get_args
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
 from esb.config.model import ClassRetention, Config, Listener, MapSpec, RouteSpec
+from esb.config.names.renames import find_renames, with_later_names
 from esb.config.sections.lookups import read_queries
 from esb.config.tables.decision import Decision
 from esb.config.tables.lookup import Lookup
@@ -17,6 +18,7 @@ from esb.config.tools import describe as facts
 from esb.config.tools.describe import Fact
 from esb.config.tools.hot_reload_rules import NO_RESTART, same_source, same_target
 from esb.message.masking import Mask
+from esb.message.part_names import PartKind
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.redaction import mask_login, one_line
 
@@ -105,10 +107,12 @@ def _format_fact(fact: Fact | None) -> str:
 
 
 def compare_configs(before: Config, after: Config) -> list[Change]:
-    """All changes between two configurations. A renamed part counts as one removed and one new part. Secrets are never
-    shown."""
+    """All changes between two configurations, under the later names. Secrets are never shown."""
+    renames = {kind: find_renames(kind, before, after) for kind in get_args(PartKind)}
+    before = with_later_names(before, after)
+    after = after.written
     mask = Mask({*before.bus.hide, *after.bus.hide})
-    changes = [change for kind in _KINDS for change in _compare_kind(kind, before, after, mask)]
+    changes = [change for kind in _KINDS for change in _compare_kind(kind, before, after, mask, renames.get(kind, {}))]
     connections = _compare_connections(before, after, mask) if changes else ()
     return [
         *connections,
@@ -240,7 +244,7 @@ def _address_of(source: Mapping[str, Fact]) -> tuple[str, Fact]:
     return next(iter(source.items()))
 
 
-def _compare_kind(kind: str, before: Config, after: Config, mask: Mask) -> Iterator[Change]:
+def _compare_kind(kind: str, before: Config, after: Config, mask: Mask, renames: Mapping[str, str]) -> Iterator[Change]:
     parts_of, facts_of = _KINDS[kind]
     old, new = parts_of(before), parts_of(after)
     for name in [*new, *(name for name in old if name not in new)]:
@@ -252,6 +256,9 @@ def _compare_kind(kind: str, before: Config, after: Config, mask: Mask) -> Itera
                 changed = [*_compare_sources(old[name], new[name]), *changed]
             if kind == "lookup" and name in before.lookups and name in after.lookups:
                 changed += _compare_rows(before.lookups[name], after.lookups[name])
+            if name in renames:
+                others = [item for item in changed if item.path != ("was",)]
+                changed = [Difference((), f"is renamed from {renames[name]}"), *others]
             for difference in changed or [Difference((), _HIDDEN)]:
                 yield Change(
                     kind,

@@ -33,6 +33,13 @@ def with_numbers(config: Config, register: Register) -> Config:
     return config if numbers == config.source_numbers else replace(config, source_numbers=numbers)
 
 
+def number_both(register: Register, before: Config, after: Config) -> tuple[Config, Config, Register]:
+    """Returns both sides of a change with the numbers of their sources, and the register after it."""
+    earlier = match_config(register, before)
+    later = match_config(earlier, after)
+    return with_numbers(before, earlier), with_numbers(after, later), later
+
+
 def marks_of(source: SourceSpec) -> Marks:
     kind = source.component.name
     address = (kind, source.name or (source.main_value, source.locations))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import sqlite3
+from collections.abc import Iterable
 
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
@@ -54,6 +55,11 @@ def _log_failure(future: asyncio.Future[None]) -> asyncio.Future[None]:
 
     future.add_done_callback(on_done)
     return future
+
+
+def delete_route_pauses(transaction: Transaction, routes: Iterable[str]) -> None:
+    """Deletes the pauses of removed routes. The journal gets no entry, because nothing is resumed."""
+    transaction.db.executemany("DELETE FROM pause WHERE scope = 'route' AND name = ?", [(name,) for name in routes])
 
 
 def read_pauses(db: sqlite3.Connection) -> list[StoredPause]:

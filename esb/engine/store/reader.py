@@ -85,6 +85,16 @@ def open_database(folder: Path) -> Iterator[sqlite3.Connection]:
         raise as_store_error(error, folder / DATABASE_NAME) from error
 
 
+@contextmanager
+def open_any_format(folder: Path, *, seconds: float = 30.0) -> Iterator[sqlite3.Connection]:
+    """As `open_database`, with a time limit, and with today's tables also in an older store. Raises StoreError."""
+    with open_database(folder) as db:
+        _time_limit(db, seconds)
+        migrations.check_version(db, folder / DATABASE_NAME)
+        migrations.add_stand_ins(db)
+        yield db
+
+
 def query_store(folder: Path, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
     """Opens a store for one query. Raises as `open_reader`."""
     with open_reader(folder) as reader:

@@ -22,7 +22,7 @@ from esb.admin.monitoring.audit import name_both
 from esb.admin.request_parsing import BadRequest, DraftOutdated, Forbidden
 from esb.admin.request_types import ApplyRequest
 from esb.admin.serializers import TargetWaiting
-from esb.admin.store.config_history import actual_plan, requested_plan, save_intent
+from esb.admin.store.config_history import actual_plan, requested_plan, save_intent, stored_moves
 from esb.engine.reload import build_config
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
@@ -63,7 +63,7 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
         raise DraftOutdated(f"{draft.file} is read-only for the bus; make the draft's change where the file comes from")
     await check_approved(bus, plan, action)
     await asyncio.to_thread(describe_home_moves, bus.config, config)
-    await build_config(bus, config, bus.registry, moved, is_from_files=True)
+    await build_config(bus, config, bus.registry, stored_moves(bus.config, config, moved), is_from_files=True)
     await asyncio.to_thread(make_folders, list_folders_to_make(bus.config, config))
     if request.get("probe"):
         await probe_new_targets(bus, config, bus.registry)

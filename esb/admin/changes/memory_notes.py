@@ -1,0 +1,97 @@
+"""The notes of a plan or a rollback on renames, and on the memory that is left behind."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from fnmatch import fnmatchcase
+from typing import Final, get_args
+
+from esb.admin.changes.new_routes import RouteNote
+from esb.config.locations import bus_data_folder
+from esb.config.model import Config, Grant, Right, Role
+from esb.config.names.renames import find_renames, list_parts
+from esb.engine.register.left_behind import find_left_behind
+from esb.engine.register.matching import Register
+from esb.engine.register.name_matching import list_names
+from esb.engine.register.rereading import find_rereading
+from esb.engine.register.source_marks import number_both
+from esb.engine.store.sqlite.locations import find_stores
+from esb.message.part_names import PartKind
+
+_OF_ROLES: Final[Mapping[Role, tuple[Right, ...]]] = {
+    "editor": (),
+    "viewer": ("see",),
+    "operator": ("see", "replay", "pause", "edit"),
+    "admin": ("see", "replay", "pause", "edit", "apply", "approve"),
+}
+"""The rights that a role has for all routes."""
+
+
+def describe_memory(
+    before: Config,
+    after: Config,
+    register: Register,
+    now: float,
+    moved: Mapping[str, str] = {},
+    *,
+    is_rollback: bool = False,
+) -> list[str]:
+    """The warnings for two bound configurations. It blocks."""
+    before, after, register = number_both(register, before, after)
+    folders = list(find_stores(bus_data_folder(after.data_folder)).values())
+    lines = [str(item) for item in find_left_behind(before, after, folders, now, moved)]
+    for route, reason in find_rereading(register, after, before.routes, trusts_stores=is_rollback).items():
+        effect = "starts paused" if after.is_strict(route) else "may send everything again"
+        lines.append(f"route {after.names.shown('route', route)} {effect}: {reason}")
+    return [*lines, *_describe_rights(before, after)]
+
+
+def describe_found_names(before: Config, after: Config, known: Register) -> list[RouteNote]:
+    """Says what the register has for each part that does not run yet. `known` is the register before the change."""
+    texts = [text for kind in get_args(PartKind) for text in _describe_found(kind, before, after, known)]
+    return [{"route": "", "text": text, "is_serious": False} for text in texts]
+
+
+def _describe_found(kind: PartKind, before: Config, after: Config, known: Register) -> Iterator[str]:
+    namings = known.routes if kind == "route" else known.targets
+    specs = after.routes if kind == "route" else after.targets
+    for stored in sorted(specs.keys() - list_parts(kind, before)):
+        name = after.names.shown(kind, stored)
+        was = specs[stored].was
+        if stored in namings and namings[stored].name != name:
+            yield f"{kind} {name} continues with the memory of {namings[stored].name}"
+        elif stored not in namings and was and was not in list_names(namings):
+            yield f'{kind} {name} starts without memory: no {kind} has run here as "{was}"'
+
+
+def _describe_rights(before: Config, after: Config) -> Iterator[str]:
+    """Rights name routes by patterns, which a new name may match differently."""
+    earlier = _list_grants(before)
+    later = _list_grants(after)
+    for new, old in find_renames("route", before, after).items():
+        changes = []
+        for holder in sorted(earlier.keys() & later.keys()):
+            changes += _compare_rights(holder, _rights_for(earlier[holder], old), _rights_for(later[holder], new))
+        if changes:
+            yield f"route {old} has other rights as {new}: {'; '.join(changes)}"
+
+
+def _list_grants(config: Config) -> dict[str, Grant]:
+    users = {f"user {name}": grant for name, grant in config.users.items()}
+    groups = {f"group {name}": grant for name, grant in config.groups.items()}
+    return {**users, **groups}
+
+
+def _rights_for(grant: Grant, route: str) -> set[Right]:
+    rights = {right for pattern, listed in grant.rights.items() if fnmatchcase(route, pattern) for right in listed}
+    rights.update(_OF_ROLES[grant.role])
+    if rights:
+        rights.add("see")
+    if rights and grant.payloads:
+        rights.add("payloads")
+    return rights
+
+
+def _compare_rights(holder: str, old: set[Right], new: set[Right]) -> list[str]:
+    changes = {"loses": old - new, "gains": new - old}
+    return [f"{holder} {verb} {', '.join(sorted(rights))}" for verb, rights in changes.items() if rights]

@@ -1,0 +1,36 @@
+"""The renames between two bound configurations. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from esb.config.model import Config
+from esb.config.names.binding import bind
+from esb.message.part_names import NO_NAMES, Names, PartKind
+
+
+def list_parts(kind: PartKind, config: Config) -> Collection[str]:
+    return config.routes if kind == "route" else config.targets
+
+
+def find_renames(kind: PartKind, before: Config, after: Config) -> dict[str, str]:
+    """The earlier written name of each renamed part, by its new one."""
+    kept = [stored for stored in list_parts(kind, after) if stored in list_parts(kind, before)]
+    names = {after.names.shown(kind, stored): before.names.shown(kind, stored) for stored in kept}
+    return {new: old for new, old in names.items() if new != old}
+
+
+def with_later_names(before: Config, after: Config) -> Config:
+    """The earlier configuration with the written names of the later one, to compare it with `after.written`."""
+    names = Names(_list_later_names("route", before, after), _list_later_names("target", before, after))
+    return replace(bind(before.written, names), names=NO_NAMES, unbound=None) if names else before.written
+
+
+def _list_later_names(kind: PartKind, before: Config, after: Config) -> dict[str, str]:
+    """A removed part gives way to a renamed one that takes its name."""
+    renames = find_renames(kind, before, after)
+    removed = [stored for stored in list_parts(kind, before) if stored not in list_parts(kind, after)]
+    of_removed = {after.names.shown(kind, stored): before.names.shown(kind, stored) for stored in removed}
+    return {made: old for made, old in of_removed.items() if old in renames} | renames

@@ -1,0 +1,122 @@
+"""Logs the memory that a start or a change leaves behind, and pauses strict routes that would read everything again.
+
+Neither makes a start or a change fail.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from msgspec import DecodeError
+
+from esb.clock import Clock
+from esb.config.model import Config
+from esb.config.with_plugins import load_definition
+from esb.engine.cluster import Workers
+from esb.engine.pauses import Pauses
+from esb.engine.register.left_behind import LeftBehind, count_losses, find_left_behind
+from esb.engine.register.losses import list_losses, list_unused
+from esb.engine.register.matching import Register
+from esb.engine.register.rereading import LEFT_BEHIND, find_rereading, may_reread, read_paused
+from esb.engine.register.source_marks import number_both
+from esb.engine.running_config import RunningConfig
+from esb.engine.store.config_changes import read_history
+from esb.engine.store.outbox import engine_queries
+from esb.engine.store.pause_table import delete_route_pauses
+from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.store import Store
+from esb.errors import EsbError, StoreError
+
+log = logging.getLogger("esb.config")
+
+
+def log_left_behind(found: Iterable[LeftBehind]) -> None:
+    for item in found:
+        log.warning("%s", item)
+
+
+class ChangeReview:
+    """Each worker and node pauses for itself. Only the first worker counts, in all stores of its machine."""
+
+    def __init__(self, running: RunningConfig, store: Store, pauses: Pauses, workers: Workers, clock: Clock) -> None:
+        self._store = store
+        self._running = running
+        self._pauses = pauses
+        self._workers = workers
+        self._clock = clock
+        self._last_routes: Collection[str] | None = None
+        """The routes before this start; None if they are unknown."""
+
+    async def log_start(self, register: Register, config: Config) -> None:
+        """Call it before the groups and deliveries of removed parts are ended."""
+        last = await self._load_last(config)
+        if last is None:
+            log_left_behind(await self._count_unused(register, config))
+            return
+        self._last_routes = set(last.routes)
+        if last is not config:
+            before, after, _ = number_both(register, last, config)
+            log_left_behind(await self.count(before, after))
+
+    async def _load_last(self, config: Config) -> Config | None:
+        """None for a new store, and for a configuration that needs a plugin or a file that is gone."""
+        with suppress(EsbError, OSError, DecodeError):
+            changes = await self._store.query(read_history, 1)
+            last_hash = changes[0].plan.after if changes else ""
+            if last_hash == config.hash:
+                return config
+            stored = await self._store.read(engine_queries.definition, last_hash)
+            if stored is not None:
+                return await asyncio.to_thread(self._load, config.file, stored)
+        return None
+
+    def _load(self, file: Path, definition: bytes) -> Config:
+        with TemporaryDirectory(prefix="esb-start-") as folder:
+            return load_definition(file, self._running.registry, definition, Path(folder))
+
+    async def _count_unused(self, register: Register, config: Config) -> list[LeftBehind]:
+        losses = list_unused(register, config)
+        if self._workers.number > 1 or not losses:
+            return []
+        return await asyncio.to_thread(count_losses, losses, self._find_folders(), self._clock.now())
+
+    async def count(self, before: Config, after: Config, moved: Mapping[str, str] = {}) -> list[LeftBehind]:
+        if self._workers.number > 1 or not (moved or list_losses(before, after)):
+            return []
+        return await asyncio.to_thread(find_left_behind, before, after, self._find_folders(), self._clock.now(), moved)
+
+    def _find_folders(self) -> list[Path]:
+        return list(find_stores(self._workers.folder).values())
+
+    async def pause_at_start(self, register: Register, config: Config) -> None:
+        """Call it after `log_start`, when the sources have their numbers."""
+        await self.pause_rereading(register, config, self._last_routes or (), trusts_stores=self._last_routes is None)
+        await self.end_unused_pauses(register, config)
+
+    async def pause_rereading(
+        self, register: Register, config: Config, running: Collection[str], *, trusts_stores: bool
+    ) -> None:
+        """Call it before the sources of the configuration open. `find_rereading` explains the arguments."""
+        exempt = {name for name in config.routes if name in running or not config.is_strict(name)}
+        if not may_reread(register, config, exempt):
+            return
+        found = await asyncio.to_thread(find_rereading, register, config, exempt, trusts_stores=trusts_stores)
+        for route, reason in found.items():
+            log.warning("route %s starts paused: %s", config.names.shown("route", route), reason)
+            await self._pauses.pause_new_route(route, reason, LEFT_BEHIND)
+
+    async def end_unused_pauses(self, register: Register, config: Config) -> None:
+        """Deletes such pauses of routes that do not run any more, as after `was`. The next change tries again."""
+        removed = register.sources.keys() - config.routes.keys() - config.stopped_routes.keys()
+        if not removed:
+            return
+        with suppress(StoreError):
+            unused = removed & await self._store.read(read_paused)
+            if unused:
+                await self._store.write(partial(delete_route_pauses, routes=unused))

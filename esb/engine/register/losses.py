@@ -1,0 +1,154 @@
+"""Finds the memory that one bound configuration uses and the next one does not. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final
+
+from msgspec import Struct
+
+from esb.config.model import Config, RouteSpec, SourceSpec, TargetSpec
+from esb.config.sections.part_keys import part_once, part_order
+from esb.config.sections.topics import local_subscriptions
+from esb.engine.register.matching import Register, RouteSources
+from esb.engine.register.source_marks import marks_of
+from esb.engine.store.memory_kinds import MEMORY_KINDS
+from esb.message.part_names import PartKind
+from esb.message.source_names import source_name
+
+Users = Mapping[str, Collection[str] | None]
+"""The users of some of `MEMORY_KINDS`, as their counts name them. None stands for all users."""
+ALL_MEMORY: Final[Users] = dict.fromkeys(MEMORY_KINDS)
+
+_IF_RENAMED: Final = 'if it was renamed, write was = "{}" in {}'
+_NOT_PASSED_ON: Final = "the source, step or key that used this memory is gone, and no other route takes it over"
+_OTHER_QUERY: Final = "if the changed query gives the newest records other content, they are sent again under new IDs"
+
+
+class Loss(Struct, frozen=True):
+    """The memory of a route or target that loses its owner, if the stores have any. `name` is the written name."""
+
+    kind: PartKind
+    stored: str
+    name: str
+    users: Users
+    hint: str = ""
+    sources: Collection[str] = ()
+    subscriptions: Collection[str] = ()
+
+
+def list_losses(before: Config, after: Config, moved: Collection[str] = ()) -> list[Loss]:
+    """A part that this machine cannot run keeps its memory, and so does a target whose deliveries are `moved`."""
+    losses: list[Loss] = []
+    for name in before.routes:
+        if name not in after.stopped_routes:
+            losses += _list_of_route(before, after, name)
+    for name in before.targets:
+        is_made_by_bus = ":" in name
+        if not is_made_by_bus and name not in moved and name not in after.absent_targets:
+            losses += _list_of_target(before, after, name)
+    return losses
+
+
+def list_unused(register: Register, config: Config) -> list[Loss]:
+    """All parts of the register that a configuration lacks, for a start that does not know the one before."""
+    losses = []
+    for stored in sorted(register.routes.keys() - config.routes.keys() - config.stopped_routes.keys()):
+        sources = [source_name(stored, number) for number in register.sources.get(stored, RouteSources()).numbers]
+        name = register.routes[stored].name
+        losses.append(Loss("route", stored, name, ALL_MEMORY, _IF_RENAMED.format(name, "the new route"), sources))
+    for stored in sorted(register.targets.keys() - config.targets.keys() - config.absent_targets.keys()):
+        name = register.targets[stored].name
+        losses.append(Loss("target", stored, name, ALL_MEMORY, _IF_RENAMED.format(name, "the new target")))
+    return losses
+
+
+def _list_of_route(before: Config, after: Config, route: str) -> Iterator[Loss]:
+    subscriptions = _find_removed_subscriptions(before, after, before.routes[route])
+    if route not in after.routes:
+        name = before.names.shown("route", route)
+        hint = _suggest_was("route", route, before, after)
+        yield Loss("route", route, name, ALL_MEMORY, hint, list(before.named_sources(route)), subscriptions)
+        return
+    name = after.names.shown("route", route)
+    staying = _list_users(after, route)
+    gone = {memory: users - staying[memory] for memory, users in _list_users(before, route).items()}
+    lost = {memory: users for memory, users in gone.items() if users}
+    if lost or subscriptions:
+        yield Loss("route", route, name, lost, _NOT_PASSED_ON, gone["positions"], subscriptions)
+    old = before.named_sources(route)
+    changed = [key for key, new in after.named_sources(route).items() if _query_of(old.get(key, new)) != _query_of(new)]
+    if changed:
+        yield Loss("route", route, name, {"source IDs": changed}, _OTHER_QUERY)
+
+
+def _list_of_target(before: Config, after: Config, target: str) -> Iterator[Loss]:
+    if target not in after.targets:
+        name = before.names.shown("target", target)
+        yield Loss("target", target, name, ALL_MEMORY, _suggest_was("target", target, before, after))
+    elif before.targets[target].keeps_order and not after.targets[target].keeps_order:
+        name = after.names.shown("target", target)
+        yield Loss("target", target, name, {"order": None}, "new deliveries can overtake those that wait")
+
+
+def _find_removed_subscriptions(before: Config, after: Config, route: RouteSpec) -> set[str]:
+    if not any(source.name for source in route.sources):
+        return set()
+    own = {str(source.name) for owner, source in local_subscriptions(before) if owner is route}
+    return own - {str(source.name) for _, source in local_subscriptions(after)}
+
+
+def _list_users(config: Config, name: str) -> dict[str, set[str]]:
+    route = config.routes[name]
+    sources = set(config.named_sources(name))
+    keys = {name: route.once or any(source.once for source in route.sources), f"{name}/part": part_once(route)}
+    lines = {name: route.order_by, f"{name} part": part_order(route)}
+    return {
+        "positions": sources,
+        "source IDs": sources,
+        "keys": {scope for scope, key in keys.items() if key},
+        "groups": set(_name_stateful_steps(route)),
+        "order": {line for line, key in lines.items() if key},
+    }
+
+
+def _name_stateful_steps(route: RouteSpec) -> Iterator[str]:
+    """The names of `CompiledRoute.step_name`."""
+    for name, count in Counter(step.component.name for step in route.do if step.component.stateful).items():
+        yield name
+        yield from (f"{name} {number}" for number in range(2, count + 1))
+
+
+def _query_of(source: SourceSpec) -> object:
+    """The query of a source that reads its newest records again, and recognises them by their content."""
+    if not source.rereads:
+        return None
+    if "http" in source.traits:
+        return str(source.main_value).partition("?")[2] or None
+    growing = getattr(source.options, "growing", None)
+    is_known_by_key = getattr(source.options, "key", None) == growing
+    return None if is_known_by_key else getattr(source.options, "query", None)
+
+
+def _suggest_was(kind: PartKind, stored: str, before: Config, after: Config) -> str:
+    """Names the new part with the address of the removed one, or the only new part."""
+    old = _parts_of(kind, before)
+    new = [spec for name, spec in _parts_of(kind, after).items() if name not in old and spec.was is None]
+    candidates = [spec for spec in new if _addresses_of(spec) & _addresses_of(old[stored])] or new
+    if not candidates:
+        return ""
+    section = f"the new {kind}" if candidates[1:] else f"[{kind}.{after.names.shown(kind, candidates[0].name)}]"
+    return _IF_RENAMED.format(before.names.shown(kind, stored), section)
+
+
+def _parts_of(kind: PartKind, config: Config) -> Mapping[str, RouteSpec | TargetSpec]:
+    if kind == "route":
+        return config.routes
+    return {name: spec for name, spec in config.targets.items() if ":" not in name}
+
+
+def _addresses_of(spec: RouteSpec | TargetSpec) -> set[str]:
+    if isinstance(spec, RouteSpec):
+        return {marks_of(source).address for source in spec.sources}
+    return {f"{spec.component.name} {spec.main_value}"}

@@ -1,0 +1,150 @@
+"""The kinds of memory that a store has for a route or a target, and their counts. Never writes.
+
+Each table belongs to a kind, or is in `NO_MEMORY`. A test compares both with the schema.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from typing import Final, NamedTuple
+
+from esb.engine.store.encryption.key_names import SOURCE_ID_SCOPE, open_tail
+from esb.engine.store.encryption.sealing import cipher_of, read_stored
+from esb.engine.store.encryption.statements import opened
+from esb.message.part_names import PartKind
+
+Count = Callable[[sqlite3.Connection, str, float], Mapping[str, int]]
+"""Counts the memory under a stored name at a time, by its user: a source, a step, a scope of keys or a line. The
+user is "" where it is the whole route or target."""
+
+
+class MemoryKind(NamedTuple):
+    singular: str
+    plural: str
+    tables: tuple[str, ...]
+    counts: Mapping[PartKind, Count]
+
+
+COUNTED_DELIVERIES: Final = 1_000_000
+"""The newest deliveries that are searched for values."""
+
+_POSITIONS: Final = """SELECT DISTINCT source, 1 FROM cursor
+WHERE source = 'route.' || :name OR (source GLOB 'route.' || :name || '.*' AND source NOT GLOB '* *')"""
+_SOURCE_IDS: Final = f"""SELECT 'route.' || :name, count(*) FROM ledger WHERE scope = '{SOURCE_ID_SCOPE}'
+AND key >= 'route.' || :name || ':' AND key < 'route.' || :name || '<' AND +expires > :now
+UNION ALL SELECT substr(key, 1, instr(replace(key, ';', ':'), ':') - 1), count(*) FROM ledger
+WHERE scope = '{SOURCE_ID_SCOPE}' AND key >= 'route.' || :name || '.' AND key < 'route.' || :name || '/'
+AND +expires > :now GROUP BY 1"""
+"""Those of the first source, and of the others. A key is `SOURCE:ID` or `SOURCE;ROW`."""
+_GROUPS: Final = "SELECT step, count(*) FROM state WHERE route = :name AND version > 0 GROUP BY 1"
+"""The parts of a split message have version 0. They are joined under any configuration."""
+_TURNS: Final = """SELECT line, count(DISTINCT key) FROM turn
+WHERE line >= :name AND line < :name || '!' GROUP BY 1"""
+_LINES: Final = "SELECT '', count(DISTINCT order_key) FROM delivery WHERE target = :name AND line IS NOT NULL"
+_HELD_MESSAGES: Final = "SELECT '', sum(n) FROM held_group WHERE route = :name AND target = ''"
+_HELD_DELIVERIES: Final = "SELECT '', sum(n) FROM held_group WHERE target = :name"
+_NEWEST_VALUES: Final = f"""SELECT '', count(*) FROM (SELECT key FROM newest_value WHERE target = :name
+UNION SELECT order_key FROM delivery WHERE id > (SELECT max(id) - {COUNTED_DELIVERIES} FROM delivery)
+AND +target = :name AND +state = 'delivered' AND {opened("order_key")} GLOB '=*')"""
+"""Most values are in no index, but only in the deliveries whose order key names a record."""
+_PAUSES: Final = """SELECT '', count(*) FROM pause JOIN pause_facts f USING (scope, name)
+WHERE scope = '{}' AND name = :name AND (until IS NULL OR until > :now) AND f.cause <> 'left-behind'"""
+_WAITING: Final = "SELECT '', rows FROM waiting WHERE target = :name"
+
+
+def _select(query: str, db: sqlite3.Connection, name: str, now: float) -> dict[str, int]:
+    return {user: count for user, count in db.execute(query, {"name": name, "now": now}) if count}
+
+
+def _by_query(query: str) -> Count:
+    return partial(_select, query)
+
+
+def list_key_scopes(db: sqlite3.Connection, table: str = "ledger") -> Iterator[str]:
+    """The scopes of idempotency keys as they are stored. DISTINCT would read every key."""
+    scope = "once:"
+    while True:
+        [(scope,)] = read_stored(db, f"SELECT min(scope) FROM {table} WHERE scope > ? AND scope < 'once;'", (scope,))
+        if scope is None:
+            return
+        yield scope
+
+
+def _count_keys(db: sqlite3.Connection, route: str, now: float) -> Counter[str]:
+    """A node can have one key in both tables, so the greater count is taken."""
+    return _count_keys_in("ledger", db, route, now) | _count_keys_in("keyring", db, route, now)
+
+
+def _count_keys_in(table: str, db: sqlite3.Connection, route: str, now: float) -> Counter[str]:
+    counts = Counter[str]()
+    for scope in list_key_scopes(db, table):
+        user = open_tail(cipher_of(db), scope).split(":")[1]
+        if user in (route, f"{route}/part"):
+            [(count,)] = read_stored(db, f"SELECT count(*) FROM {table} WHERE scope = ? AND +expires > ?", (scope, now))
+            counts[user] += count
+    return counts
+
+
+MEMORY_KINDS: Final[Mapping[str, MemoryKind]] = {
+    "positions": MemoryKind("position", "positions", ("cursor", "subscription"), {"route": _by_query(_POSITIONS)}),
+    "source IDs": MemoryKind("source ID", "source IDs", ("ledger",), {"route": _by_query(_SOURCE_IDS)}),
+    "keys": MemoryKind("once key", "once keys", ("ledger", "keyring"), {"route": _count_keys}),
+    "groups": MemoryKind("open group", "open groups", ("state", "item"), {"route": _by_query(_GROUPS)}),
+    "order": MemoryKind(
+        "order key", "order keys", ("turn", "delivery"), {"route": _by_query(_TURNS), "target": _by_query(_LINES)}
+    ),
+    "held items": MemoryKind(
+        "held item",
+        "held items",
+        ("held", "held_group"),
+        {"route": _by_query(_HELD_MESSAGES), "target": _by_query(_HELD_DELIVERIES)},
+    ),
+    "newest values": MemoryKind(
+        "newest value", "newest values", ("newest_value", "indexed_delivery"), {"target": _by_query(_NEWEST_VALUES)}
+    ),
+    "pauses": MemoryKind(
+        "pause",
+        "pauses",
+        ("pause",),
+        {"route": _by_query(_PAUSES.format("route")), "target": _by_query(_PAUSES.format("target"))},
+    ),
+    "waiting": MemoryKind(
+        "waiting delivery", "waiting deliveries", ("waiting", "retrying"), {"target": _by_query(_WAITING)}
+    ),
+}
+
+NO_MEMORY: Final[Mapping[str, tuple[str, ...]]] = {
+    "it belongs to a message or a delivery, and stays with that": (
+        "message", "body", "keyed", "attempt", "answer", "awaited", "receipt", "sent", "file_name", "inherited_age",
+        "hashed_uid", "recent_uid", "on_hold", "notice_message", "heard", "crash",
+    ),
+    "it has a name of its own": ("counter", "counted", "event", "draft", "table_change", "legal_hold", "erasure"),
+    "it only reports the past": (
+        "account", "account_sum", "caller_day", "comparison", "notice", "row_use",
+    ),
+    "a new route or target learns it again": ("folder_mount", "partner", "partner_name"),
+    "it belongs to the whole store": (
+        "node", "definition", "timer", "action", "action_head", "action_gap", "store_key", "conversion", "uid_sweep",
+    ),
+}  # fmt: skip
+"""The other tables, by the reason why a change leaves nothing of them behind."""
+
+
+def count_memory(db: sqlite3.Connection, kind: PartKind, stored: str, now: float) -> dict[str, int]:
+    """The count of each of `MEMORY_KINDS` that a route or a target has in this store. None of them is 0."""
+    sums = {name: sum(count_by_user(db, name, kind, stored, now).values()) for name in MEMORY_KINDS}
+    return {name: count for name, count in sums.items() if count}
+
+
+def count_by_user(db: sqlite3.Connection, memory: str, kind: PartKind, stored: str, now: float) -> Mapping[str, int]:
+    """Counts one of `MEMORY_KINDS`. `Count` describes the result."""
+    count = MEMORY_KINDS[memory].counts.get(kind)
+    return {} if count is None else count(db, stored, now)
+
+
+def read_subscribed(db: sqlite3.Connection) -> dict[str, str]:
+    """The topic of each subscription with a position, also of a removed one. Its name need not be that of a route."""
+    return dict(db.execute("SELECT name, pattern FROM subscription"))
