@@ -36,7 +36,7 @@ def can_end_route(steps: Iterable[StepSpec]) -> bool:
 def reads_status(config: Config, name: str) -> bool:
     """Whether a route that gets responses, or one that it sends them to, reads `source.status`."""
     routes = RouteGraph(config.routes, ("handover",)).reached([name]) if name in config.routes else ()
-    places = {place for route in routes for place in required_places(route, config.targets, config.maps)}
+    places = {place for route in routes for place in required_places(route, config.targets, config.maps, config.names)}
     sections = [config.raw_values.get(str(kind), {}).get(section) for kind, section, *_ in places]
     return _SOURCE_STATUS.search(repr([sections, [list(route.conditions.values()) for route in routes]])) is not None
 

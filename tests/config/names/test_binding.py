@@ -14,6 +14,7 @@ from support.small_configs import BEGIN, loaded
 from esb.config.loader import load_with_problems
 from esb.config.model import Config
 from esb.config.names.binding import bind
+from esb.config.sections.callable_routes import reads_status
 from esb.config.tools.affected_routes import places_of_route, routes_by_target
 from esb.config.tools.hot_reload_rules import targets_to_open
 from esb.config.with_plugins import load_config_plugins
@@ -101,6 +102,11 @@ def test_only_a_source_without_a_name_takes_the_stored_name_of_its_route() -> No
 def test_the_rename_of_a_route_opens_no_target_again() -> None:
     config = loaded(config_text("member"))
     assert targets_to_open(config, bind(config, Names({"old": "first"}))) == []
+
+
+def test_a_renamed_target_still_reads_the_status_of_a_response() -> None:
+    config = loaded(config_text("response", 'http = "PUT http://erp.example.org/{source.status}"'))
+    assert reads_status(bind(config, Names(targets={"sap": "erp"})), "next")
 
 
 def test_a_text_gets_each_written_name_once() -> None:
