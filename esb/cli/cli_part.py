@@ -26,8 +26,8 @@ Finding = dict[str, str]
 class WorkerCommands(Struct, frozen=True, kw_only=True):
     """The work of `esb run`, `esb backup` and `esb restore` for a bus with workers. Each raises StoreError."""
 
-    supervise: Callable[[Config, int, Sequence[str]], int]
-    """Runs so many workers with these arguments, and returns the exit code."""
+    supervise: Callable[[Config, int, Sequence[str], Callable[[], Config | None]], int]
+    """Runs so many workers with these arguments, and returns the exit code. The last argument is a `LoadLast`."""
     make_group: Callable[[int, int, Path], Workers]
     """Takes the number of this worker, the number of all, and the data folder."""
     adapt_config: Callable[[Config, int, int], Config]

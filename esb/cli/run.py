@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from esb.admin.api.http_api import serve_api
 from esb.admin.changes.applying import set_files_notice
 from esb.admin.changes.environment_switch import refuse_other_addresses
+from esb.admin.changes.plan_basis import load_previous_config
 from esb.admin.changes.trial_components import open_components
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.recent_log import RecentLog
@@ -116,6 +117,10 @@ def run(
         """The configuration as this process runs it."""
         return reduce(lambda changed, change: change(changed), changes, loaded)
 
+    def load_last() -> Config | None:
+        last = load_previous_config(config, registry)
+        return None if last is None else adapt_config(last)
+
     with as_command_errors():
         refuse_unfinished_restore(config.data_folder)
         if group is None and not switch_env:
@@ -123,7 +128,7 @@ def run(
         config = adapt_config(config)
         if group is None and (workers > 1 or set(find_stores(config.data_folder)) - {0}):
             words = ["run", *_worker_arguments(config.file, use_last_good, broker, as_json)]
-            raise SystemExit(require_workers().supervise(config, workers, words))
+            raise SystemExit(require_workers().supervise(config, workers, words, load_last))
         if group is None and config.bus.admin in ("", LOCAL_ADMIN):
             check_path_length(config.data_folder)
         raise SystemExit(_run_loop(config, _run_bus(config, registry, group, adapt_config, notice)))

@@ -172,6 +172,8 @@ def extend_rejection(config: Config, replaced: Mapping[Path, bytes]) -> None:
 
 def copy_worker_snapshot(data: Path, worker_data: Path) -> None:
     """Copies the last good configuration and the rejection of one worker to the folder of the whole bus."""
+    if worker_data.name == "0":  # that is its own folder
+        return
     for name in (LAST_GOOD_FOLDER, _REJECTED_FILE):
         last_good, partial = data / name, data / f".{name}.part"
         shutil.rmtree(partial, ignore_errors=True)

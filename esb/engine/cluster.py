@@ -46,7 +46,7 @@ class Workers(Protocol):
         """The folder of a worker's store."""
 
     def find_retired(self) -> list[int]:
-        """The other workers that only deliver what a store of an earlier run still has."""
+        """The other workers whose stores are from a run without workers, or with more of them."""
 
 
 class Node(Protocol):

@@ -52,7 +52,8 @@ class Members:
     @property
     def exist(self) -> bool:
         """Whether other processes can share the work."""
-        return self._has_nodes or bool(self._cluster.workers.others)
+        workers = self._cluster.workers
+        return self._has_nodes or bool(workers.others or workers.find_retired())
 
     async def ask(self, endpoint: Endpoint, request: Mapping[str, object]) -> Replies:
         """Sends a request to all other members."""

@@ -216,7 +216,7 @@ def _reads_ahead(bus: Bus, config: Config, *, dry: bool) -> bool:
     """Whether a running lookup would lose its rows, and this process reads them now. The first worker does so in the
     dry run, so that all load the same rows."""
     workers, unread = bus.cluster.workers, config.raw_values.get("lookup", {}).keys() - config.lookups.keys()
-    is_reader = not dry if workers.own_folder is None else dry and workers.number <= 1
+    is_reader = not dry if workers.own_folder is None else dry and workers.number == 1
     return is_reader and not unread.isdisjoint(bus.config.lookups)
 
 

@@ -7,6 +7,7 @@ from fnmatch import fnmatchcase
 from typing import Final, get_args
 
 from esb.admin.changes.new_routes import RouteNote
+from esb.admin.changes.store_moves import plan_left_stores
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config, Grant, Right, Role
 from esb.config.names.renames import find_renames, list_parts
@@ -39,7 +40,8 @@ def describe_memory(
     """The warnings for two bound configurations. It blocks."""
     before, after, register = number_both(register, before, after)
     folders = list(find_stores(bus_data_folder(after.data_folder)).values())
-    lines = [str(item) for item in find_left_behind(before, after, folders, now, moved)]
+    left_stores = plan_left_stores(before, after, now)
+    lines = [str(item) for item in find_left_behind(before, after, folders, now, moved, left_stores)]
     for route, reason in find_rereading(register, after, before.routes, trusts_stores=is_rollback).items():
         effect = "starts paused" if after.is_strict(route) else "may send everything again"
         lines.append(f"route {after.names.shown('route', route)} {effect}: {reason}")

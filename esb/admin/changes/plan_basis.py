@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from msgspec import Struct
@@ -15,6 +15,7 @@ from esb.config.locations import last_good_files, restore_config
 from esb.config.model import Config
 from esb.config.with_plugins import load_config_plugins, load_definition, load_last_good
 from esb.engine.register.naming import bind_offline
+from esb.engine.store.config_changes import Change, read_history
 from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
@@ -77,6 +78,21 @@ def _load_from_other_file(wanted: Config) -> tuple[Config, Registry]:
         else f"no configuration has run with the store in {data} yet"
     )
     raise NothingToCompare(f"{reason}, so there is nothing to compare with; esb run")
+
+
+def load_previous_config(wanted: Config, registry: Registry) -> Config | None:
+    """The configuration that the stores of a stopped bus ran last, without its companion files. None if it is the
+    wanted one, or cannot be loaded."""
+    changes: list[Change] = []
+    for store in find_stores(wanted.data_folder).values():
+        with suppress(StoreError):  # the start reports it
+            changes += query_store(store, read_history, 1)
+    last = max(changes, key=lambda change: change.at, default=None)
+    if last is None or last.plan.after == wanted.hash:
+        return None
+    with tempfile.TemporaryDirectory(prefix="esb-start-") as folder:
+        loaded = load_stored_config(last.plan.after, wanted, registry, Path(folder))
+    return None if loaded is None else loaded[0]
 
 
 def load_stored_config(

@@ -16,7 +16,6 @@ from esb.admin.request_parsing import BadRequest, UnknownName, check_name, parse
 from esb.admin.request_types import ResetSourceRequest, Withholding
 from esb.admin.serializers import WithNext
 from esb.admin.store import source_positions
-from esb.admin.store.data_folder import read_worker_count
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config, SourceSpec
 from esb.engine.ingress.source_runner import sources_of
@@ -25,6 +24,7 @@ from esb.engine.store.outbox import positions
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.shared_checkpoints import read_shared_checkpoint
 from esb.engine.store.sqlite import cursor_table
+from esb.engine.store.sqlite.locations import find_stores
 
 
 class SourcePosition(TypedDict):
@@ -128,7 +128,7 @@ def _shared_checkpoint(control: ControlBus, source: str) -> bytes | None:
         workers = control.bus.cluster.workers
         return None if workers.own_folder is None else read_shared_checkpoint(workers.folder, source)
     data = bus_data_folder(control.config.data_folder)  # a stopped bus is asked store by store
-    return read_shared_checkpoint(data, source) if read_worker_count(data) > 1 else None
+    return read_shared_checkpoint(data, source) if find_stores(data).keys() - {0} else None
 
 
 async def _describe(control: ControlBus, name: str, spec: SourceSpec, reset: bytes | None) -> str:

@@ -14,6 +14,8 @@ from esb.errors import StoreError
 
 RETIRED_FOLDER = "retired"
 """The folder in `data` for stores that contain nothing. It may be deleted."""
+JOINED_MARK = "workers/joined"
+"""The file in `data` that tells workers which began with 0.8 from earlier ones, until they have a record of owners."""
 
 
 def worker_folder(data: Path, number: int) -> Path:
@@ -35,7 +37,7 @@ def check_path_length(place: Path) -> None:
 
 
 def read_worker_count(data: Path) -> int:
-    """How many workers last ran on these stores; 1 when unknown. The owner of a key depends on it."""
+    """How many workers last ran on these stores; 1 when unknown."""
     file = data / "workers" / "count"
     return int(file.read_text() or 1) if file.exists() else 1
 
@@ -45,17 +47,6 @@ def save_worker_count(data: Path, count: int) -> None:
     (data / "workers").mkdir(parents=True, exist_ok=True, mode=0o700)
     write_whole(data / "workers" / "count", str(count))
     fsync_folder(data)
-
-
-def joins_all_routes(data: Path) -> bool:
-    """Whether the workers group all routes by their side resources. Stores from before 0.8 lack the mark."""
-    return (data / "workers" / "joined").exists()
-
-
-def save_joins_all_routes(data: Path) -> None:
-    """Sets that mark. Call it after `save_worker_count`, and before a worker has a store."""
-    write_whole(data / "workers" / "joined", "")
-    fsync_folder(data / "workers")
 
 
 def check_bus_keys(stores: Path, data: Path) -> None:

@@ -5,6 +5,7 @@ All names are stored names. The store of a run without workers has the number 0.
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -39,6 +40,11 @@ class Place(Struct, frozen=True):
 
     store: int | None = None
     count: int = 0
+
+    @property
+    def stores(self) -> Sequence[int]:
+        """The numbers of all these stores."""
+        return range(1, self.count + 1) if self.store is None else (self.store,)
 
     def find_store(self, route: str, caller: str, key: str | None, source_id: str | None) -> int | None:
         """The store of a message. None if any worker may have it."""
@@ -76,3 +82,8 @@ class Owners(Struct, frozen=True):
     """The store of each resource of a group, such as `target wms`."""
     apart: tuple[str, ...] = ()
     """The digests of the groups that an earlier release has divided among stores."""
+
+    def find_stores(self, routes: Iterable[str]) -> dict[str, int]:
+        """The store of each of these routes that is not spread."""
+        stores = {name: self.routes[name].place.store for name in routes if name in self.routes}
+        return {name: store for name, store in stores.items() if store is not None}

@@ -17,5 +17,5 @@ def esb_open(bus: Bus) -> None:
     from esb.features.sql_lookups.lookup_refresh import probe_database, read_ahead, refresh_periodically
 
     bus.parts.add(LookupProbe(partial(probe_database, bus), partial(read_ahead, bus)))
-    if not bus.is_test and bus.cluster.workers.number <= 1:
+    if not bus.is_test and bus.cluster.workers.number == 1:
         bus.background["lookups from databases"] = partial(refresh_periodically, bus)

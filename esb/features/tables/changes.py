@@ -184,7 +184,7 @@ async def _commit(bus: Bus, running: Config, config: Config, change: TableChange
 
 def _save_for_start(bus: Bus, config: Config) -> None:
     workers = bus.cluster.workers
-    if config is not bus.config:
+    if config is not bus.config and workers.number != 0:  # worker 1 writes to the folder of store 0
         locations.save_last_good(config)
         if workers.own_folder is not None and workers.number == 1:
             locations.copy_worker_snapshot(workers.folder, workers.own_folder)

@@ -1,7 +1,7 @@
 """The workers of one bus on one machine: each process has its own store, and they share limits, sources and messages.
 
-`supervisor.py` starts the processes, and `worker.py` joins each to the others. `ownership.py` decides which worker must
-get a message, and `spreading.py` hands it over.
+`store_assignment.py` gives each group of routes a store, `supervisor.py` starts the processes, and `worker.py` joins
+each to the others. `ownership.py` decides which worker must get a message, and `spreading.py` hands it over.
 """
 
 from __future__ import annotations
@@ -47,10 +47,9 @@ def esb_open(bus: Bus) -> None:
 def esb_change(bus: Bus, change: Change) -> ChangeSteps | None:
     if bus.cluster.workers.own_folder is None:
         return None
-    from esb.engine.reload import ChangeSteps
-    from esb.features.workers.worker import apply_config
+    from esb.features.workers.worker import change_owners
 
-    return ChangeSteps(after_swap=partial(apply_config, bus, change.config))
+    return change_owners(bus, change.config)
 
 
 @hook

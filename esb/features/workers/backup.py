@@ -22,9 +22,9 @@ from esb.admin.store.backup import (
     refuse_store,
     restore,
 )
-from esb.admin.store.data_folder import joins_all_routes, read_worker_count, save_joins_all_routes, save_worker_count
+from esb.admin.store.data_folder import JOINED_MARK, read_worker_count, save_worker_count
 from esb.clock import SystemClock
-from esb.config.durable_write import fsync_folder
+from esb.config.durable_write import fsync_folder, write_whole
 from esb.engine.store.restored_copy import CopyMark
 from esb.engine.store.sqlite import open_checks
 from esb.engine.store.sqlite.locations import find_stores, lock_bodies
@@ -87,10 +87,10 @@ def _writes_blocked(folders: Iterable[Path]) -> Iterator[None]:
 
 
 def _copy_ownership(data: Path, destination: Path) -> None:
-    """Copies the facts that decide which worker owns a message."""
+    """Copies the facts that decide which worker owns a message. The record of owners is among the checkpoints."""
     save_worker_count(destination, read_worker_count(data))
-    if joins_all_routes(data):
-        save_joins_all_routes(destination)
+    if (data / JOINED_MARK).exists():
+        write_whole(destination / JOINED_MARK, "")
 
 
 def _copy_checkpoints(data: Path, destination: Path) -> None:

@@ -11,18 +11,21 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
-from esb.admin.store.data_folder import check_path_length, joins_all_routes, read_worker_count, worker_folder
+from esb.admin.store.data_folder import check_path_length, worker_folder
+from esb.admin.store.saved_owners import LoadLast, read_owners
 from esb.cli.cli_part import DoctorChecks, Finding, WorkerCommands
 from esb.cli.doctor import make_finding
 from esb.config.model import Config
 from esb.config.store_key import store_cipher
+from esb.engine.register.naming import bind_offline
 from esb.engine.store.sqlite.conversion_room import migration_bytes, require_room
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder, read_only_uri
 from esb.errors import EsbError, StoreError
 from esb.features.workers.backup import back_up_workers, restore_all
-from esb.features.workers.ownership import describe_routes_apart
-from esb.features.workers.retired_stores import count_contents, find_orphan_stores
+from esb.features.workers.ownership import describe_divided_groups
+from esb.features.workers.retired_stores import describe_orphan_stores
+from esb.features.workers.store_assignment import assign_stores
 from esb.features.workers.supervisor import Supervisor, worker_config
 from esb.features.workers.worker_group import WorkerGroup
 
@@ -32,14 +35,15 @@ WORKER_END_GRACE_S = 5.0
 """Seconds beyond `drain` that workers get to end after their supervisor has died."""
 
 
-def _supervise(config: Config, count: int, words: Sequence[str]) -> int:
+def _supervise(config: Config, count: int, words: Sequence[str], load_last: LoadLast) -> int:
     cipher = store_cipher(config)
     for folder in find_stores(config.data_folder).values():
         check_store_keys(folder / DATABASE_NAME, cipher)
     check_path_length(worker_folder(config.data_folder, count))
     _wait_for_stores(config)
     _require_room_for_migrations(config.data_folder)
-    return asyncio.run(Supervisor(config, count, words).run())
+    numbers = assign_stores(config, count, time.time(), load_last)
+    return asyncio.run(Supervisor(config, count, numbers, words).run())
 
 
 def _require_room_for_migrations(data: Path) -> None:
@@ -70,29 +74,23 @@ def _wait_for_stores(config: Config) -> None:
                 time.sleep(2)
 
 
-def _check_retired_stores(config: Config) -> list[Finding]:
-    """Findings about the content of stores whose workers no longer exist."""
-    data = config.data_folder
-    if not set(find_stores(data)) - {0}:
+def _check_owners(config: Config) -> list[Finding]:
+    """Findings about the stores of retired workers, and about groups that have several stores."""
+    if not find_stores(config.data_folder).keys() - {0}:
         return []
-    findings = []
-    for folder in find_orphan_stores(data, read_worker_count(data)).values():
-        try:
-            text = f"this store has no worker; its deliveries are finished first: {count_contents(folder, time.time())}"
-        except EsbError as error:
-            text = str(error)
-        findings.append(make_finding(str(folder), True, text))
+    try:
+        config = bind_offline(config)
+        owners = read_owners(config)
+    except EsbError as error:
+        return [make_finding("workers", False, str(error), warn=True)]
+    stores = describe_orphan_stores(config, owners, time.time())
+    findings = [make_finding(str(folder), True, text) for folder, text in stores.items()]
+    if warning := describe_divided_groups(config, owners):
+        findings.append(make_finding("workers", False, warning, warn=True))
     return findings
 
 
-def _check_routes_apart(config: Config) -> list[Finding]:
-    if read_worker_count(config.data_folder) == 1 or joins_all_routes(config.data_folder):
-        return []
-    warning = describe_routes_apart(config)
-    return [make_finding("workers", False, warning, warn=True)] if warning else []
-
-
-CHECKS: Final = DoctorChecks(always=lambda config: _check_retired_stores(config) + _check_routes_apart(config))
+CHECKS: Final = DoctorChecks(always=_check_owners)
 WORKER_COMMANDS: Final = WorkerCommands(
     supervise=_supervise,
     make_group=WorkerGroup,

@@ -6,20 +6,22 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from esb.config.model import Config
-from esb.config.route_groups import find_routes_apart, group_routes
-from esb.engine.register.owners import FormerPlace, Owners, group_owner, once_key_owner, source_message_owner
+from esb.engine.register.owners import FormerPlace, Owners, once_key_owner, source_message_owner
+from esb.engine.register.placing import is_apart, list_groups
 from esb.plugin.sources import Incoming
 
 
-def describe_routes_apart(config: Config) -> str:
-    """The warning for workers that do not join all routes; "" if that makes no difference."""
-    names = [name for name in find_routes_apart(config) if not config.is_strict(name)]
+def describe_divided_groups(config: Config, owners: Owners) -> str:
+    """The warning for the groups that an earlier release has divided among workers; "" if there are none."""
+    groups = [group for group in list_groups(config) if is_apart(owners, config, group)]
+    lenient = [name for group in groups for name in group.routes if not config.is_strict(name)]
+    names = sorted(config.names.shown("route", name) for name in lenient)
     if not names:
         return ""
     return (
         f"W318 the routes {', '.join(names)} keep the workers that they had before 0.8, so their messages can overtake"
         " each other behind a tap, a request or a topic; if that matters, write strict = true in these routes while"
-        " nothing waits. Their earlier once keys may then stay behind"
+        " nothing waits. esb plan then names what stays behind"
     )
 
 
@@ -28,23 +30,21 @@ class Ownership:
 
     Some resources must be handled by one worker: ordered targets and topics, the line to a device, the state that steps
     keep between messages, and the idempotency keys of routes that other routes send to. Routes that lead to the same
-    resource form a group, and each group has one owner. Other messages are distributed by their idempotency key.
+    resource form a group, and `owners` has its store. Other messages are distributed by their idempotency key.
     Messages without a key that their source may read again are distributed by their source message id, so that the same
     worker recognises the repeat. Messages with a position stay where they are read, and a repeat is looked up in the
     other stores (`RepeatFinder`).
     """
 
-    def __init__(self, config: Config, count: int, owners: Owners = Owners(), *, joins_all: bool = True) -> None:
-        self.owners = owners
+    def __init__(self, config: Config, count: int, owners: Owners) -> None:
         self._count = count
-        self._joins_all = joins_all
-        self.apply(config)
+        self.apply(config, owners)
 
-    def apply(self, config: Config) -> None:
-        """Computes the owners for this configuration."""
+    def apply(self, config: Config, owners: Owners) -> None:
+        """Switches to a configuration, and to the record that `place_routes` has made for it."""
+        self.owners = owners
         self._with_idempotency_key = {name for name, route in config.routes.items() if route.once is not None}
-        groups = group_routes(config, joins_all=self._joins_all)
-        self.group_owners = {route: group_owner(group, self._count) for route, group in groups.items()}
+        self.group_owners = owners.find_stores(config.routes)
 
     def former_places(self, route: str) -> Sequence[FormerPlace]:
         """The places that may have earlier keys of a route. Some may have expired since the last change."""

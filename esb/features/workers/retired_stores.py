@@ -1,7 +1,8 @@
-"""Inspects the stores that have no worker after the number of workers was reduced, and moves the empty ones aside."""
+"""Inspects the stores of a run without workers or with more of them, and moves the empty ones aside."""
 
 from __future__ import annotations
 
+import logging
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -9,12 +10,17 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.store.data_folder import RETIRED_FOLDER
+from esb.admin.store.data_folder import RETIRED_FOLDER, read_worker_count
+from esb.config.model import Config
+from esb.engine.register.owners import Owners
 from esb.engine.store.counter_guards import is_owner
 from esb.engine.store.reader import open_database
 from esb.engine.store.sqlite import cursor_table, migrations
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
+from esb.errors import StoreError
+
+log = logging.getLogger("esb")
 
 _STORE_FILES = (
     f"{DATABASE_NAME}-shm",
@@ -33,12 +39,12 @@ _COUNT_SQL = """SELECT
 (SELECT count(*) FROM ledger WHERE expires > :now) + (SELECT count(*) FROM keyring WHERE expires > :now),
 (SELECT count(*) FROM message),
 (SELECT count(*) FROM pause) + (SELECT count(*) FROM receipt WHERE sent = 0)
-    + (SELECT count(*) FROM state) + (SELECT count(*) FROM timer)"""
+    + (SELECT count(*) FROM state) + (SELECT count(*) FROM timer) + (SELECT count(*) FROM newest_value)"""
 
 
 class StoreContents(Struct, frozen=True):
     """The counts of a store's content: deliveries that wait, items that need a decision, idempotency keys, and message
-    histories. `unsent` counts pauses and receipts that other processes may not know yet."""
+    histories. `unsent` counts pauses, receipts, state and newest values, which other processes may not know."""
 
     waiting: int
     held: int
@@ -76,6 +82,32 @@ def read_checkpoints(data: Path) -> dict[str, bytes]:
 def find_orphan_stores(data: Path, count: int) -> dict[int, Path]:
     """The stores that belong to none of `count` workers, by number."""
     return {number: folder for number, folder in find_stores(data).items() if not 1 <= number <= count}
+
+
+def describe_orphan_stores(config: Config, owners: Owners, now: float) -> dict[Path, str]:
+    """The reason why each such store still has a process."""
+    data = config.data_folder
+    stores = owners.find_stores(config.routes)
+    texts = {}
+    for number, folder in find_orphan_stores(data, read_worker_count(data)).items():
+        routes = ", ".join(config.names.shown("route", name) for name, store in stores.items() if store == number)
+        role = f"keeps the routes {routes}" if routes else "has no worker; its deliveries are finished first"
+        try:
+            texts[folder] = f"this store {role}: {count_contents(folder, now)}"
+        except StoreError as error:
+            texts[folder] = str(error)
+    return texts
+
+
+def retire_empty_stores(data: Path, count: int, now: float) -> list[int]:
+    """Moves the empty stores aside that belong to none of `count` workers. Returns the numbers of the other ones."""
+    for number, folder in find_orphan_stores(data, count).items():
+        try:
+            if not count_contents(folder, now):
+                log.info("the store in %s is empty and was moved to %s", folder, retire_store(data, number, now))
+        except StoreError as error:
+            log.error("%s", error)
+    return list(find_orphan_stores(data, count))
 
 
 def retire_store(data: Path, number: int, now: float) -> Path:

@@ -10,24 +10,19 @@ import signal
 import sys
 from collections.abc import Sequence
 from contextlib import AsyncExitStack, suppress
-from pathlib import Path
 
 from msgspec.structs import replace
 
 from esb.admin.api.addresses import page_address
 from esb.admin.changes.file_watcher import watch_files
-from esb.admin.store.data_folder import save_joins_all_routes, save_worker_count, worker_folder
+from esb.admin.store.data_folder import worker_folder
 from esb.cli.hangup import stop_at_hangup
-from esb.clock import SystemClock, wait_for_event
+from esb.clock import wait_for_event
 from esb.config.locations import save_last_good
-from esb.config.model import Config, RouteSpec, SourceSpec
+from esb.config.model import Config
 from esb.config.tools.describe import describe_inputs
-from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.tasks import watched_tasks
-from esb.errors import StoreError
 from esb.features.canary.promotion import PROMOTION_CHECK_S
-from esb.features.workers.retired_stores import count_contents, find_orphan_stores, read_checkpoints, retire_store
-from esb.features.workers.worker_group import WorkerGroup
 from esb.features.workers.workers_api import WorkersClient, serve_workers_api
 from esb.hooks import call_hook, esb_cli
 
@@ -37,15 +32,13 @@ FIRST_RESTART_S, MAX_RESTART_S = 0.5, 30.0
 """Seconds before a dead worker is restarted: at first, and at most."""
 STEADY_S = 30.0
 """After so many seconds a worker counts as stable, and its next restart is quick again."""
-NO_NODE = "-"
-"""A node name that no node has."""
 EXIT_INVALID_CONFIG = 2
 """The exit code of a worker with an invalid configuration. A worker that has never run is then not restarted."""
 
 
 def worker_config(config: Config, number: int, count: int) -> Config:
     """The configuration of one worker, with its own store and admin socket and shared ports. Number 0 and numbers above
-    the count are retired workers: they accept nothing, and deliver what they have."""
+    the count are retired workers: they open no port, and serve the routes that their stores have."""
     folder = worker_folder(config.data_folder, number)
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
     data = config.data_folder if number == 0 else folder
@@ -53,47 +46,7 @@ def worker_config(config: Config, number: int, count: int) -> Config:
         config.bus, data=str(data), admin=f"unix:{folder / 'admin.sock'}", admin_key=None, page_url=page_address(config)
     )
     listeners = {name: replace(item, shared=True) for name, item in config.listeners.items()}
-    routes = config.routes
-    if not 1 <= number <= count:
-        routes = {name: replace(route, sources=_internal_sources(route)) for name, route in routes.items()}
-    return replace(config, bus=settings, listeners=listeners, routes=routes)
-
-
-def _internal_sources(route: RouteSpec) -> tuple[SourceSpec, ...]:
-    """The sources of a retired worker's route: only those run that read events from the store itself."""
-    return tuple(
-        source if "subscription" in source.traits else replace(source, node=NO_NODE) for source in route.sources
-    )
-
-
-def find_retired_workers(data: Path, count: int) -> list[int]:
-    """The numbers of the stores that belong to no worker and still have content. Empty stores are moved aside."""
-    numbers, now = [], SystemClock().now()
-    for number, folder in find_orphan_stores(data, count).items():
-        try:
-            if content := count_contents(folder, now):
-                log.info("the store in %s has no worker; its deliveries are finished first: %s", folder, content)
-                numbers.append(number)
-            else:
-                log.info("the store in %s is empty and was moved to %s", folder, retire_store(data, number, now))
-        except StoreError as error:
-            log.error("%s", error)
-            numbers.append(number)
-    return numbers
-
-
-def copy_source_positions(data: Path, count: int) -> None:
-    """Gives the workers the source positions from a run without workers, so that a timer can catch up on the runs it
-    missed."""
-    group = WorkerGroup(0, count, data)
-    try:
-        places_of_source = read_checkpoints(data)
-    except StoreError as error:
-        log.error("the positions of the sources cannot be read: %s", error)
-        return
-    for source, place in places_of_source.items():
-        if group.read_checkpoint(source) is None:
-            group.save_checkpoint(source, place)
+    return replace(config, bus=settings, listeners=listeners)
 
 
 async def _promote_canaries(workers: WorkersClient) -> None:
@@ -104,14 +57,13 @@ async def _promote_canaries(workers: WorkersClient) -> None:
 
 
 class Supervisor:
-    """Runs the workers of one bus. `words` are the arguments that every worker gets."""
+    """Runs the workers of one bus. `numbers` include the retired ones; `words` are the arguments that each gets."""
 
-    def __init__(self, config: Config, count: int, words: Sequence[str]) -> None:
+    def __init__(self, config: Config, count: int, numbers: Sequence[int], words: Sequence[str]) -> None:
         self._config = config
         self._count = count
         self._words = words
-        copy_source_positions(config.data_folder, count)
-        self._numbers = [*range(1, count + 1), *find_retired_workers(config.data_folder, count)]
+        self._numbers = numbers
         self._processes: dict[int, asyncio.subprocess.Process] = {}
         self._stopping = asyncio.Event()
         self._code = 0
@@ -127,10 +79,6 @@ class Supervisor:
         }
         workers = WorkersClient(sockets)
         async with AsyncExitStack() as stack:
-            self._config.data_folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-            save_worker_count(self._config.data_folder, self._count)
-            if find_stores(self._config.data_folder).keys() <= {0}:
-                save_joins_all_routes(self._config.data_folder)
             address = await stack.enter_async_context(serve_workers_api(self._config, workers))
             await asyncio.to_thread(save_last_good, self._config)
             log.info("bus %s is running with %d workers, admin API at %s", self._config.bus.name, self._count, address)

@@ -14,12 +14,16 @@ import msgspec
 from msgspec import Raw, Struct
 from msgspec.structs import replace
 
-from esb.admin.store.data_folder import joins_all_routes
+from esb.admin.changes.store_moves import log_left_stores
+from esb.admin.store.saved_owners import read_saved_owners
 from esb.admin.store.source_positions import read_all_positions
-from esb.config.model import Config
+from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.engine.bus import Bus
 from esb.engine.cluster import Cluster, ClusterContext
 from esb.engine.ingress.source_runner import SourceState
+from esb.engine.register.owners import Owners
+from esb.engine.register.placing import place_routes
+from esb.engine.reload import ChangeSteps
 from esb.engine.slots import Setup
 from esb.engine.store.records import SenderStatus
 from esb.engine.store.staged.released_keys import claim_key
@@ -39,7 +43,7 @@ from esb.features.workers.message_forwarding import (
     WorkerRequest,
 )
 from esb.features.workers.news_socket import NewsSocket
-from esb.features.workers.ownership import Ownership, describe_routes_apart
+from esb.features.workers.ownership import Ownership, describe_divided_groups
 from esb.features.workers.shared_limits import SharedLimits
 from esb.features.workers.worker_group import WorkerGroup
 from esb.plugin.sources import Accept, PlanResult, RefusedRows, Share
@@ -111,7 +115,7 @@ class AllWorkers:
         status = await self._store.sources.sender_status(uid)
         if status is not None:
             return status
-        others = await asyncio.gather(*(self._status_at(number, uid) for number in self._workers.others))
+        others = await asyncio.gather(*(self._status_at(number, uid) for number in self._workers.find_all_others()))
         return next((item for item in others if item is not None), None)
 
     async def checkpoint(self, source: str, name: str) -> bytes | None:
@@ -139,8 +143,10 @@ class AllWorkers:
 def join_workers(setup: Setup, cluster: Cluster, context: ClusterContext) -> Cluster:
     """The cluster of a worker. With a broker each worker is a node too, and the node has the members and the state."""
     config, services, store, group = setup.running.config, setup.running.services, setup.store, setup.parts[WorkerGroup]
-    ownership = setup.parts.add(Ownership(config, group.count, joins_all=joins_all_routes(group.folder)))
-    _warn_of_routes_apart(config, group)
+    saved = read_saved_owners(group.folder) or Owners()
+    owners = place_routes(saved, config, group.count, setup.clock.now())
+    _record_owners(group, config, saved, owners)
+    ownership = setup.parts.add(Ownership(config, group.count, owners))
     has_broker = config.bus.broker != "embedded"
     stores = AllWorkers(store, group)
     services.checkpoint_reader, services.checkpoint_writer = stores.checkpoint, stores.save_checkpoint
@@ -148,6 +154,7 @@ def join_workers(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clu
     cluster = replace(
         cluster,
         placement=WorkerPlacement(group, ownership, has_broker=has_broker),
+        runs_source=partial(_runs_source, group, ownership),
         limits=SharedLimits(group, setup.clock),
         forwarding=MessageForwarding(group, ownership, store),
     )
@@ -161,18 +168,52 @@ def join_workers(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clu
     )
 
 
-def apply_config(bus: Bus, config: Config) -> None:
-    """Computes the owners for a new configuration, and publishes its hash."""
-    bus.parts[Ownership].apply(config)
-    bus.parts[Membership].apply_config(config)
-    _warn_of_routes_apart(config, bus.parts[WorkerGroup])
+def _runs_source(group: WorkerGroup, ownership: Ownership, route: RouteSpec, source: SourceSpec) -> bool:
+    """A retired worker reads the events in its store, and runs those sources of its routes that need one process. The
+    other workers listen for it."""
+    if 1 <= group.number <= group.count or "subscription" in source.traits:
+        return True
+    return source.runs_on_one_node and ownership.group_owners.get(route.name) == group.number
 
 
-def _warn_of_routes_apart(config: Config, group: WorkerGroup) -> None:
-    if group.number == 1 and group.count > 1 and not joins_all_routes(group.folder):
-        warning = describe_routes_apart(config)
-        if warning:
-            log.warning("%s", warning)
+def change_owners(bus: Bus, config: Config) -> ChangeSteps:
+    """The steps that place the routes of a new configuration, and publish its hash."""
+    return ChangeSteps(
+        before_swap=partial(_switch_owners, bus, config),  # the swap chooses the sources by them
+        after_swap=partial(bus.parts[Membership].apply_config, config),
+    )
+
+
+def _switch_owners(bus: Bus, config: Config) -> None:
+    group = bus.parts[WorkerGroup]
+    ownership = bus.parts[Ownership]
+    before = ownership.owners
+    owners = place_routes(before, config, group.count, bus.clock.now())
+    _record_owners(group, config, before, owners)
+    ownership.apply(config, owners)
+    _renew_leases(bus, before, owners)
+    if group.number == 1 and owners != before:
+        counting = asyncio.to_thread(log_left_stores, before, owners, config, bus.clock.now())
+        bus.tasks.start(counting, name="memory in other stores")
+
+
+def _renew_leases(bus: Bus, before: Owners, owners: Owners) -> None:
+    """A source that one worker runs follows its route to another store."""
+    for state in bus.inbound.sources:
+        name = state.route.name
+        if state.spec.runs_on_one_node and before.routes[name].place != owners.routes[name].place:
+            state.changed.set()
+
+
+def _record_owners(group: WorkerGroup, config: Config, before: Owners, owners: Owners) -> None:
+    """Each worker saves the record before it stores a message by it."""
+    if owners != before:
+        try:
+            group.save_owners(owners)
+        except OSError as error:
+            log.error("the stores of the routes cannot be recorded; the next start computes them again: %s", error)
+    if group.number == 1 and owners.apart:
+        log.warning("%s", describe_divided_groups(config, owners))
 
 
 class RefusalRequest(Struct, frozen=True, tag="refused"):
@@ -188,7 +229,7 @@ def share_refusals(bus: Bus) -> None:
 
     async def read_all(source: str, returned: RefusedRows | None) -> RefusedRows | None:
         found, request = await read(source, returned), RefusalRequest(source, returned)
-        for number in () if source in group.shared_sources else group.others:
+        for number in () if source in group.shared_sources else group.find_all_others():
             with suppress(Busy, StoreError):
                 found = await group.request(number, request, RefusedRows | None) or found  # type: ignore[arg-type]
         return found

@@ -11,13 +11,14 @@ from pathlib import Path
 from typing import Any, TypeVar
 from uuid import uuid4
 
+import msgspec
 from msgspec import Raw
 
 from esb.admin.store.data_folder import worker_folder
 from esb.config.durable_write import fsync_file, fsync_folder, open_descriptor, try_lock
 from esb.config.sealed_files import seal_for
 from esb.engine.register.matching import REGISTER_OWNER
-from esb.engine.register.owners import key_owner, source_message_owner
+from esb.engine.register.owners import OWNERS_NAME, Owners, key_owner, source_message_owner
 from esb.engine.store.shared_checkpoints import read_shared_checkpoint, shared_file
 from esb.engine.store.sqlite.locations import find_stores
 from esb.features.workers.rpc import WorkerClient, serve
@@ -46,8 +47,12 @@ class WorkerGroup:
         self.handlers: dict[type, Callable[..., Awaitable[object]]] = {}
 
     def find_retired(self) -> list[int]:
-        """The other workers that only deliver what a store of an earlier run still has."""
+        """The other workers whose stores are from a run without workers, or with more of them."""
         return sorted(find_stores(self.folder).keys() - {self.number, *self.others})
+
+    def find_all_others(self) -> list[int]:
+        """The other workers, with the retired ones."""
+        return [*self.others, *self.find_retired()]
 
     def store_folder(self, number: int) -> Path:
         """The folder of a worker's store."""
@@ -111,8 +116,12 @@ class WorkerGroup:
         fsync_file(part)  # else a power cut can leave the new name without its content
         is_first = not path.exists()
         part.rename(path)
-        if is_first or source == REGISTER_OWNER:  # an older register could give a name to another source
+        if is_first or source in (REGISTER_OWNER, OWNERS_NAME):  # older ones would point to the wrong memory
             fsync_folder(path.parent)
+
+    def save_owners(self, owners: Owners) -> None:
+        """Saves the record as a checkpoint, so that it is encrypted and backed up like one."""
+        self.save_checkpoint(OWNERS_NAME, msgspec.json.encode(owners))
 
     def read_checkpoint(self, source: str) -> bytes | None:
         """The saved position of a source; None when no worker has saved one. Raises StoreError without its key."""

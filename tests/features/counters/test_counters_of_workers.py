@@ -19,8 +19,7 @@ from esb.admin.store.data_folder import worker_folder
 from esb.features.counters import numbers
 from esb.features.counters.owner import CounterCall, CounterClient, LocalOwner, WorkerOwner, find_counter_store
 from esb.features.counters.requests import Count, serve
-from esb.features.workers.retired_stores import count_contents
-from esb.features.workers.supervisor import find_retired_workers
+from esb.features.workers.retired_stores import count_contents, retire_empty_stores
 from esb.features.workers.worker import RequestHandler
 from esb.features.workers.worker_group import WorkerGroup
 from esb.plugin.targets import NotAttempted
@@ -31,7 +30,7 @@ async def test_a_store_that_counted_before_there_were_workers_stays_the_owner(tm
     async with opened(tmp_path) as old, opened(worker_folder(tmp_path, 1)) as new:
         assert find_counter_store(tmp_path) == 1
         await old.write(lambda transaction: serve(transaction, Count([b"a"], ["n"])))
-        assert (find_retired_workers(tmp_path, 1), count_contents(tmp_path, NOW).has_counters) == ([0], True)
+        assert (retire_empty_stores(tmp_path, 1, NOW), count_contents(tmp_path, NOW).has_counters) == ([0], True)
         owner = WorkerOwner(new, WorkerGroup(1, 1, tmp_path))
         client = CounterClient(owner, new, lambda name, state, reason: healths.append(state))
         with pytest.raises(NotAttempted, match="worker 0"):

@@ -15,7 +15,7 @@ from support.ports import free_port
 from support.store_builders import opened, rows_of
 from support.waiting import until
 
-from esb.admin.store.data_folder import joins_all_routes
+from esb.admin.store.data_folder import save_worker_count
 from esb.clock import SystemClock
 from esb.engine.register.owners import key_owner
 
@@ -80,7 +80,6 @@ async def test_new_workers_keep_the_order_behind_a_topic(tmp_path: Path) -> None
         await until(lambda: len(books.arrivals) == len(keys))
         assert arrived(books) == keys
         assert "W318" not in bus.tail()
-    assert joins_all_routes(tmp_path / "var")
 
 
 async def test_older_workers_lose_nothing_repeat_nothing_and_warn(tmp_path: Path) -> None:
@@ -91,7 +90,7 @@ async def test_older_workers_lose_nothing_repeat_nothing_and_warn(tmp_path: Path
     old = [f"old-{number:04}" for number in range(8)]
     new = [f"new-{number:04}" for number in range(8)]
     async with opened(tmp_path / "var/workers/1", SystemClock()):
-        pass
+        save_worker_count(tmp_path / "var", 2)
     async with books.serving():
         async with two_workers(tmp_path, text.replace("ORDER", 'order_by = "all"\npaused = "upgrade"'), port):
             await post(port, old)

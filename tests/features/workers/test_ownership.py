@@ -12,9 +12,9 @@ from support.small_configs import registry, written
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.config.route_groups import group_routes
-from esb.engine.register.owners import source_message_owner
+from esb.engine.register.owners import Owners, source_message_owner
+from esb.engine.register.placing import place_routes
 from esb.features.workers.ownership import Ownership
-from esb.features.workers.supervisor import NO_NODE, worker_config
 from esb.features.workers.worker_group import SourceShare, WorkerGroup
 from esb.plugin.registry import load_plugins
 from esb.plugin.sources import Incoming
@@ -107,20 +107,6 @@ def test_the_events_of_a_topic_that_keeps_their_order_are_published_by_one_worke
     assert "c" not in found
 
 
-def test_a_store_without_a_worker_still_gives_its_events_to_their_subscribers_r28(tmp_path: Path) -> None:
-    found = config_text(
-        tmp_path,
-        """
-        [route.a]
-        from = [{ memory = "a" }, { topic = "order.*" }]
-        to = ["topic:order.created", "first"]
-        """,
-    )
-    gone, there = (worker_config(found, number, 2).routes["a"].sources for number in (3, 1))
-    assert [source.node for source in there] == [None, None]
-    assert [source.node for source in gone] == [NO_NODE, None]
-
-
 def test_routes_that_hand_messages_to_a_route_with_once_share_an_owner_r27(tmp_path: Path) -> None:
     found = group_routes(
         config_text(
@@ -144,10 +130,9 @@ def test_routes_that_hand_messages_to_a_route_with_once_share_an_owner_r27(tmp_p
 
 
 def test_a_message_has_one_owner_by_its_group_its_key_or_its_claim_r2_r27(tmp_path: Path) -> None:
-    owners = Ownership(
-        config_text(
-            tmp_path,
-            """
+    config = config_text(
+        tmp_path,
+        """
             [route.line]
             from = { memory = "line" }
             to = ["first"]
@@ -159,9 +144,8 @@ def test_a_message_has_one_owner_by_its_group_its_key_or_its_claim_r2_r27(tmp_pa
             from = { memory = "free" }
             to = ["plain"]
             """,
-        ),
-        5,
     )
+    owners = Ownership(config, 5, place_routes(Owners(), config, 5, 0.0))
     messages = [Incoming(body=b"", once=f"k{n}", claim=f"c{n}") for n in range(50)]
     assert len({owners.owner_before_planning("line", item) for item in messages}) == 1
     assert {owners.owner_before_planning("keyed", item) for item in messages} == {None}, "known when it is planned"

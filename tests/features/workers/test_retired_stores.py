@@ -9,8 +9,8 @@ from support.store_builders import NOW, accept, opened, settle
 
 from esb.admin.store.data_folder import worker_folder
 from esb.engine.store.sqlite.locations import find_stores
-from esb.features.workers.retired_stores import count_contents
-from esb.features.workers.supervisor import copy_source_positions, find_retired_workers
+from esb.features.workers.retired_stores import count_contents, retire_empty_stores
+from esb.features.workers.store_assignment import copy_source_positions
 from esb.features.workers.worker_group import WorkerGroup
 
 DAY = 86_400.0
@@ -28,7 +28,7 @@ async def test_a_store_without_a_worker_is_kept_while_it_has_deliveries_keys_or_
         assert (found.waiting, found.held, found.keys, found.journeys) == (0, 1, 1, 1)
         assert count_contents(folder, NOW + 400 * DAY).keys == 0
         assert count_contents(folder, NOW + 400 * DAY), "a dead letter waits for a person for ever"
-    assert find_retired_workers(tmp_path, 1) == [2]
+    assert retire_empty_stores(tmp_path, 1, NOW) == [2]
     assert find_stores(tmp_path) == {2: folder}
 
 
@@ -36,7 +36,7 @@ async def test_an_empty_store_is_archived_with_its_accounts_r28(tmp_path: Path) 
     for folder in (tmp_path, worker_folder(tmp_path, 1), worker_folder(tmp_path, 2)):
         async with opened(folder):
             pass
-    assert find_retired_workers(tmp_path, 1) == []
+    assert retire_empty_stores(tmp_path, 1, NOW) == []
     assert find_stores(tmp_path) == {1: worker_folder(tmp_path, 1)}
     assert {
         path.name.partition("-")[0] for path in (tmp_path / "retired").glob("*/") if (path / "esb.db").exists()

@@ -444,7 +444,7 @@ async def test_the_store_of_a_removed_worker_is_drained(tmp_path: Path) -> None:
         assert await crew.running_bus.balanced()
 
 
-async def test_a_group_is_gathered_in_one_worker_and_sent_when_that_worker_is_removed_r21_r27(
+async def test_a_group_is_gathered_in_one_worker_and_completed_when_that_worker_is_removed_r21_r27(
     tmp_path: Path,
 ) -> None:
     crew = Crew(tmp_path, 2)
@@ -463,9 +463,10 @@ async def test_a_group_is_gathered_in_one_worker_and_sent_when_that_worker_is_re
     async def came() -> bool:
         return bool(arrived(crew.one))
 
-    async with crew.running():
+    async with crew.running() as session:
+        await crew.post(session, "both", key="half", n=2)
         await until(came)
-        assert [[body["key"] for body in group] for group in arrived(crew.one)] == [["half"]]
+        assert [[body["key"] for body in group] for group in arrived(crew.one)] == [["half", "half"]]
         assert await crew.running_bus.balanced()
 
 

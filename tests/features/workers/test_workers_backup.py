@@ -13,9 +13,8 @@ from support.store_builders import NOW, accept, check_books, opened, rows_of
 
 from esb.admin.store.backup import refuse_unfinished_restore
 from esb.admin.store.data_folder import (
-    joins_all_routes,
+    JOINED_MARK,
     read_worker_count,
-    save_joins_all_routes,
     save_worker_count,
     worker_folder,
 )
@@ -139,12 +138,12 @@ async def test_a_store_that_has_moved_goes_on_wherever_it_is_now(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("joins_all", [False, True])
-async def test_restored_workers_keep_their_routes_r27(tmp_path: Path, joins_all: bool) -> None:
+@pytest.mark.parametrize("has_mark", [False, True])
+async def test_restored_workers_keep_their_routes_r27(tmp_path: Path, has_mark: bool) -> None:
     async with AsyncExitStack() as stack:
         await crew(stack, tmp_path / "var")
-    if joins_all:
-        save_joins_all_routes(tmp_path / "var")
+    if has_mark:
+        (tmp_path / "var" / JOINED_MARK).touch()
     back_up_all(tmp_path / "var", tmp_path / "copy", NOW)
     restore_all(tmp_path / "copy", tmp_path / "new", LATER)
-    assert joins_all_routes(tmp_path / "new") == joins_all
+    assert (tmp_path / "new" / JOINED_MARK).exists() == has_mark

@@ -1,0 +1,39 @@
+"""Reads the record of owners from a data folder, and derives it for stores that have none."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import msgspec
+
+from esb.admin.store.data_folder import JOINED_MARK, read_worker_count
+from esb.config.locations import bus_data_folder
+from esb.config.model import Config
+from esb.engine.register.owners import OWNERS_NAME, Owners
+from esb.engine.register.placing import derive_from_hashes, derive_from_single_store
+from esb.engine.store.shared_checkpoints import read_shared_checkpoint
+from esb.engine.store.sqlite.locations import find_stores
+
+LoadLast = Callable[[], Config | None]
+"""Loads the configuration that ran last; None if it is unknown or the present one."""
+
+
+def read_saved_owners(data: Path) -> Owners | None:
+    """The record that workers have saved. Raises StoreError without its key."""
+    saved = read_shared_checkpoint(data, OWNERS_NAME)
+    return None if saved is None else msgspec.json.decode(saved, type=Owners)
+
+
+def read_owners(config: Config, load_last: LoadLast = lambda: None) -> Owners:
+    """The places that the routes had in the last run. Raises StoreError."""
+    data = bus_data_folder(config.data_folder)
+    stores = find_stores(data)
+    if not stores:
+        return Owners()
+    if stores.keys() == {0}:  # a record can only be from a start that ended before any worker ran
+        return derive_from_single_store([load_last() or config, config])
+    saved = read_saved_owners(data)
+    if saved is not None:
+        return saved
+    return derive_from_hashes(load_last() or config, read_worker_count(data), has_mark=(data / JOINED_MARK).exists())

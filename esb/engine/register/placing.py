@@ -1,0 +1,132 @@
+"""Gives each route its place among the stores of one machine. A group stays in its store; a hash places only new ones.
+
+The functions are pure and count no rows, so a plan and all workers agree without a lock. They take bound
+configurations."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Iterable
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.config.earlier_groups import earlier_worker_groups
+from esb.config.model import Config
+from esb.config.route_groups import RouteGroup, find_worker_groups
+from esb.engine.register.owners import FormerPlace, Owners, Place, RoutePlaces, group_owner
+from esb.engine.store.outbox.idempotency import SOURCE_ID_LIFETIME_S
+
+_NOWHERE: Final = Place()
+_UNPLACED: Final = RoutePlaces(_NOWHERE, key_lifetime_s=0.0)
+
+
+def list_groups(config: Config) -> list[RouteGroup]:
+    """The groups of routes whose messages must meet in one store."""
+    return list({group.routes[0]: group for group in find_worker_groups(config).values()}.values())
+
+
+def place_routes(owners: Owners, config: Config, count: int, now: float) -> Owners:
+    """Returns the record for a configuration that runs with `count` workers. A second call changes nothing."""
+    places = dict.fromkeys(config.routes, Place(count=count))
+    resources = dict(owners.resources)
+    apart = []
+    for group in list_groups(config):
+        if is_apart(owners, config, group):
+            apart.append(_digest(config, group))
+            places |= {route: Place(store) for route, store in owners.find_stores(group.routes).items()}
+        else:
+            store = _choose_store(owners, group, count)
+            places |= dict.fromkeys(group.routes, Place(store))
+            resources |= dict.fromkeys(group.resources, store)
+    routes = dict(owners.routes)
+    for name, place in places.items():
+        moved = _move(routes.get(name, _UNPLACED), place, now)
+        routes[name] = _with_lifetime(moved, config, name)
+    return Owners(routes, resources, tuple(sorted(apart)))
+
+
+def is_apart(owners: Owners, config: Config, group: RouteGroup) -> bool:
+    """Whether an earlier release has divided the group among stores, and it has not changed since."""
+    if _digest(config, group) not in owners.apart:
+        return False
+    return all(owners.routes[name].place != _NOWHERE for name in group.routes)
+
+
+def _digest(config: Config, group: RouteGroup) -> str:
+    strict = [name for name in group.routes if config.is_strict(name)]
+    return hashlib.sha256(msgspec.json.encode([group.routes, sorted(group.resources), strict])).hexdigest()
+
+
+def _choose_store(owners: Owners, group: RouteGroup, count: int) -> int:
+    """Of several stores, that with the state of most routes wins: open groups cannot be finished elsewhere."""
+    known = {name: owners.resources[name] for name in group.resources if name in owners.resources}
+    candidates = {*known.values(), *owners.find_stores(group.routes).values()}
+
+    def weigh(store: int) -> tuple[int, int]:
+        own = [name for name, number in known.items() if number == store]
+        return sum(name.startswith("route ") for name in own), len(own)
+
+    return max(sorted(candidates), key=weigh, default=group_owner(group.resources[0], count))
+
+
+def _move(route: RoutePlaces, place: Place, now: float) -> RoutePlaces:
+    keys_until = now + route.key_lifetime_s
+    left = FormerPlace(route.place, keys_until, ids_until=max(keys_until, now + SOURCE_ID_LIFETIME_S))
+    live = [item for item in (*route.former, left) if item.ids_until > now]
+    return replace(route, place=place, former=tuple(item for item in live if item.place not in (place, _NOWHERE)))
+
+
+def _with_lifetime(route: RoutePlaces, config: Config, name: str) -> RoutePlaces:
+    return replace(route, key_lifetime_s=max(route.key_lifetime_s, float(config.routes[name].once_for)))
+
+
+def release_group(owners: Owners, group: RouteGroup, now: float) -> Owners:
+    """Returns the record in which a group has no store, so that it is placed like a new one."""
+    released = {name: _move(owners.routes[name], _NOWHERE, now) for name in owners.find_stores(group.routes)}
+    resources = {name: store for name, store in owners.resources.items() if name not in group.resources}
+    return replace(owners, routes=owners.routes | released, resources=resources)
+
+
+def keep_stores(owners: Owners, stores: Collection[int]) -> Owners:
+    """Returns the record without the places in other stores than these."""
+
+    def exists(place: Place) -> bool:
+        return place.store is None or place.store in stores
+
+    routes = {}
+    for name, route in owners.routes.items():
+        former = tuple(item for item in route.former if exists(item.place))
+        routes[name] = replace(route, place=route.place if exists(route.place) else _NOWHERE, former=former)
+    resources = {name: store for name, store in owners.resources.items() if store in stores}
+    return replace(owners, routes=routes, resources=resources)
+
+
+def derive_from_single_store(configs: Iterable[Config]) -> Owners:
+    """The record of a bus that has run without workers: store 0 has everything of these configurations."""
+    routes: dict[str, RoutePlaces] = {}
+    resources: dict[str, int] = {}
+    for config in configs:
+        for name in config.routes:
+            routes[name] = _with_lifetime(routes.get(name, RoutePlaces(Place(0), 0.0)), config, name)
+        for group in list_groups(config):
+            resources |= dict.fromkeys(group.resources, 0)
+    return Owners(routes, resources)
+
+
+def derive_from_hashes(config: Config, count: int, *, has_mark: bool) -> Owners:
+    """The record of `count` workers that have run this configuration before 0.9, when each start computed it."""
+    places = dict.fromkeys(config.routes, Place(count=count))
+    resources: dict[str, int] = {}
+    for name, group in earlier_worker_groups(config, has_mark).items():
+        store = group_owner(group.resources[0], count)
+        places[name] = Place(store)
+        resources |= dict.fromkeys(group.resources, store)
+
+    def is_divided(group: RouteGroup) -> bool:
+        return len({store for name in group.routes for store in places[name].stores}) > 1
+
+    routes = {name: RoutePlaces(place, float(config.routes[name].once_for)) for name, place in places.items()}
+    apart = sorted(_digest(config, group) for group in list_groups(config) if is_divided(group))
+    return Owners(routes, resources, tuple(apart))

@@ -1,0 +1,99 @@
+"""Decides before the workers start which stores run, and which routes each of them has."""
+
+from __future__ import annotations
+
+import logging
+import sqlite3
+from itertools import chain
+from pathlib import Path
+from typing import Final
+
+from esb.admin.changes.store_moves import log_left_stores
+from esb.admin.store.data_folder import read_worker_count, save_worker_count
+from esb.admin.store.saved_owners import LoadLast, read_owners
+from esb.config.model import Config
+from esb.config.route_groups import RouteGroup
+from esb.engine.register.naming import bind_offline
+from esb.engine.register.owners import Owners
+from esb.engine.register.placing import is_apart, keep_stores, list_groups, place_routes, release_group
+from esb.engine.store.memory_kinds import count_memory
+from esb.engine.store.reader import query_store
+from esb.engine.store.sqlite.locations import find_stores
+from esb.errors import StoreError
+from esb.features.workers.retired_stores import describe_orphan_stores, read_checkpoints, retire_empty_stores
+from esb.features.workers.worker_group import WorkerGroup
+
+log = logging.getLogger("esb")
+
+_SHARED_MEMORY: Final = frozenset({"positions", "pauses"})
+"""The kinds of memory that all workers know."""
+_UNFINISHED_ROUTES: Final = """SELECT route FROM message WHERE stage <> '' UNION SELECT route FROM state
+UNION SELECT route FROM held_group WHERE n > 0
+UNION SELECT m.route FROM delivery d JOIN message m ON m.id = d.message WHERE d.state IN ('due', 'forwarded')"""
+
+
+def assign_stores(config: Config, count: int, now: float, load_last: LoadLast = lambda: None) -> list[int]:
+    """Saves the owners for `count` workers, and returns the numbers of all stores that need a process.
+
+    No bus may run. After a kill at any moment, the next call has the same result. Raises StoreError."""
+    data = config.data_folder
+    config = bind_offline(config)
+    before = read_owners(config, load_last)
+    copy_source_positions(data, count)
+    numbers = [*range(1, count + 1), *retire_empty_stores(data, count, now)]
+    before = keep_stores(before, numbers)
+    if count != read_worker_count(data) or 1 not in find_stores(data):
+        before = _release_idle_groups(before, config, now)
+    owners = place_routes(before, config, count, now)
+    log_left_stores(before, owners, config, now)
+    WorkerGroup(0, count, data).save_owners(owners)
+    save_worker_count(data, count)  # last, because stores without a record are understood by the old count
+    for folder, text in describe_orphan_stores(config, owners, now).items():
+        log.info("%s: %s", folder, text)
+    return numbers
+
+
+def copy_source_positions(data: Path, count: int) -> None:
+    """Gives the workers the source positions from a run without workers, so that a timer can catch up on the runs it
+    missed."""
+    group = WorkerGroup(0, count, data)
+    try:
+        places_of_source = read_checkpoints(data)
+    except StoreError as error:
+        log.error("the positions of the sources cannot be read: %s", error)
+        return
+    for source, place in places_of_source.items():
+        if group.read_checkpoint(source) is None:
+            group.save_checkpoint(source, place)
+
+
+def _release_idle_groups(owners: Owners, config: Config, now: float) -> Owners:
+    """Lets the groups that remember nothing spread over another number of workers."""
+    folders = find_stores(config.data_folder)
+    for group in list_groups(config):
+        stores = {*owners.find_stores(group.routes).values(), *map(owners.resources.get, group.resources)}
+        used = [folder for number, folder in folders.items() if number in stores]
+        if not is_apart(owners, config, group) and all(_is_idle(group, folder, now) for folder in used):
+            owners = release_group(owners, group, now)
+    return owners
+
+
+def _is_idle(group: RouteGroup, folder: Path, now: float) -> bool:
+    """The order of events is not counted, so their publishers always stay."""
+    if any(name.startswith(("topic ", "events for ")) for name in group.resources):
+        return False
+    try:
+        return not query_store(folder, _has_memory, group, now)
+    except StoreError:
+        return False
+
+
+def _has_memory(db: sqlite3.Connection, group: RouteGroup, now: float) -> bool:
+    targets = [name.removeprefix("target ") for name in group.resources if name.startswith("target ")]
+    counts = chain(
+        (count_memory(db, "route", name, now) for name in group.routes),
+        (count_memory(db, "target", name, now) for name in targets),
+    )
+    if any(found.keys() - _SHARED_MEMORY for found in counts):
+        return True
+    return any(route in group.routes for (route,) in db.execute(_UNFINISHED_ROUTES))

@@ -1,0 +1,139 @@
+"""Another number of workers has the result of a plain restart, and a change that joins two stores says so (R27)."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+
+import pytest
+from support.store_builders import accept, opened
+from support.waiting import until
+
+from esb import Incoming
+from esb.admin.changes.store_moves import plan_left_stores
+from esb.admin.store.data_folder import save_worker_count, worker_folder
+from esb.admin.store.saved_owners import read_owners, read_saved_owners
+from esb.config.loader import load
+from esb.config.model import Config
+from esb.engine.bus import Bus, open_bus
+from esb.engine.register.owners import Place, group_owner
+from esb.engine.reload import switch_config
+from esb.features.workers.backup import back_up_all, restore_all
+from esb.features.workers.store_assignment import assign_stores
+from esb.features.workers.supervisor import worker_config
+from esb.features.workers.worker_group import WorkerGroup
+from esb.plugin.registry import load_plugins
+from esb.testing.harness import Double, with_doubles, write_config
+
+pytestmark = pytest.mark.slow
+
+HEAD = 'esb = 2\n[defaults]\nowner = "tests@example.org"\n[target.out]\nmemory = "out"\n'
+LINES = """[route.lines]
+from = [{ memory = "lines" }, { memory = "polled", placement = "one node" }, { topic = "line" }]
+do = [{ read = "json" }, { gather = "{body.order}", until = { count = "4", max_age = "1d" } }, { write = "json" }]
+to = ["out"]
+"""
+FIRST = next(name for name in "abcdefgh" if group_owner(f"target {name}", 2) == 1)
+SECOND = next(name for name in "stuvwxyz" if group_owner(f"target {name}", 2) == 2)
+ORDERED = "".join(
+    f'[target.{name}]\nmemory = "{name}"\norder_by = "all"\npaused = "test"\n' for name in (FIRST, SECOND)
+)
+
+
+def route(name: str, *targets: str) -> str:
+    return f'[route.{name}]\nfrom = {{ memory = "{name}" }}\nto = {list(targets)}\n'
+
+
+def loaded(folder: Path, text: str) -> Config:
+    return load(write_config(folder, HEAD + text, {}), load_plugins())
+
+
+@asynccontextmanager
+async def workers(config: Config, count: int) -> AsyncIterator[dict[int, Bus]]:
+    async with AsyncExitStack() as stack:
+        buses = {}
+        for number in assign_stores(config, count, time.time()):
+            group = WorkerGroup(number, count, config.data_folder)
+            opening = open_bus(worker_config(config, number, count), load_plugins(), workers=group, durable=False)
+            buses[number] = await stack.enter_async_context(opening)
+        yield buses
+
+
+async def send(bus: Bus, name: str, **fields: object) -> None:
+    await bus.inbound.inject(name, Incoming(body=json.dumps(fields).encode()))
+
+
+async def test_a_group_is_completed_over_workers_a_rename_and_the_way_back(tmp_path: Path) -> None:
+    out = Double("out")
+    config = with_doubles(loaded(tmp_path, LINES), {"out": out})
+    async with open_bus(config, load_plugins(), durable=False) as bus:
+        await send(bus, "lines", order="A", n=1)
+    async with workers(config, 2) as buses:
+        await send(buses[2], "lines", order="A", n=2)
+        assert [state.name for state in buses[0].inbound.sources] == ["route.lines.1", "route.lines.2"]
+    renamed = LINES.replace("[route.lines]", '[route.items]\nwas = "lines"')
+    config = with_doubles(loaded(tmp_path, renamed), {"out": out})
+    async with workers(config, 3) as buses:
+        await send(buses[3], "lines", order="A", n=3)
+    async with workers(config, 1) as buses:
+        await send(buses[1], "lines", order="A", n=4)
+        await until(lambda: out.bodies)
+    assert [[line["n"] for line in json.loads(body)] for body in out.bodies] == [[1, 2, 3, 4]]
+
+
+async def test_only_a_group_without_memory_goes_to_a_new_worker(tmp_path: Path) -> None:
+    config = loaded(tmp_path, ORDERED + route("busy", FIRST) + route("idle", SECOND))
+    async with open_bus(config, load_plugins(), durable=False) as bus:
+        await send(bus, "busy")
+    for _ in range(2):  # as after a kill before a worker has started
+        assert assign_stores(config, 2, time.time()) == [1, 2, 0]
+        assert read_saved_owners(config.data_folder).find_stores(config.routes) == {"busy": 0, "idle": 2}
+
+
+@pytest.mark.parametrize("is_live", [True, False], ids=["apply", "start"])
+async def test_a_join_is_named_by_the_plan_and_the_log(tmp_path: Path, caplog, is_live: bool) -> None:
+    apart = ORDERED + route("orders", FIRST) + route("notes", SECOND)
+    before = loaded(tmp_path, apart)
+    after = loaded(tmp_path, apart + route("both", FIRST, SECOND))
+    warning = f"target {SECOND} leaves behind: 1 order key, 1 waiting delivery; this change joins the stores"
+    async with workers(before, 2) as buses:
+        await send(buses[1], "notes")
+        [left] = plan_left_stores(before, after, time.time())
+        assert (left.stored, left.folder.name) == (SECOND, "2")
+        if is_live:
+            for number, bus in buses.items():
+                await switch_config(bus, worker_config(after, number, 2), bus.registry)
+            await until(lambda: warning in caplog.text)
+    assign_stores(after, 2, time.time())
+    assert caplog.text.count(warning) == 1
+    assert set(read_owners(after).find_stores(after.routes).values()) == {1}
+
+
+async def test_spread_keys_are_named_when_another_route_begins_to_send_to_theirs(tmp_path: Path) -> None:
+    keyed = '[route.keyed]\nfrom = [{ memory = "k" }, { route = true }]\nonce = "{header.id}"\nto = ["out"]\n'
+    before = loaded(tmp_path, keyed)
+    async with workers(before, 2):
+        [left] = plan_left_stores(before, loaded(tmp_path, keyed + route("front", "route:keyed")), time.time())
+    assert (left.stored, left.kinds) == ("keyed", ("keys",))
+
+
+async def test_an_upgrade_with_an_edit_and_fewer_workers_moves_nothing_through_a_kill_and_a_restore(
+    tmp_path: Path,
+) -> None:
+    last = loaded(tmp_path, ORDERED + route("orders", SECOND))
+    config = loaded(tmp_path, ORDERED + route("orders", FIRST, SECOND))
+    data = config.data_folder
+    async with opened(worker_folder(data, 1)), opened(worker_folder(data, 2)) as store:
+        await accept(store, SECOND)
+    save_worker_count(data, 2)
+    assign_stores(config, 1, 0.0, lambda: last)
+    owners = read_owners(config)
+    assert owners.routes["orders"].place == Place(2)
+    save_worker_count(data, 2)  # as after a kill between the record and the count
+    assign_stores(config, 1, 1.0)
+    back_up_all(data, tmp_path / "copy", 2.0)
+    restore_all(tmp_path / "copy", tmp_path / "new", 3.0)
+    assert read_saved_owners(tmp_path / "new") == owners
