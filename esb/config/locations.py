@@ -280,14 +280,11 @@ def decode_companion_files(content: bytes) -> Mapping[str, bytes]:
 
 
 def decode_names(content: bytes) -> Names:
-    """The names with which a stored configuration has run last."""
-    return msgspec.msgpack.decode(content, type=StoredConfig).names
-
-
-def replace_names(content: bytes, names: Names) -> bytes:
-    """The stored configuration with other names."""
-    stored = msgspec.msgpack.decode(content, type=StoredConfig)
-    return msgspec.msgpack.encode(msgspec.structs.replace(stored, names=names))
+    """The names with which a stored configuration has run last. A damaged one must not stop a start from the files."""
+    try:
+        return msgspec.msgpack.decode(content, type=StoredConfig).names
+    except msgspec.DecodeError:
+        return Names()
 
 
 def lacks_included_companions(content: bytes, config: Config) -> bool:

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.config.loader import load
-from esb.config.locations import decode_names, encode_config, lacks_included_companions, replace_names, restore_config
+from esb.config.locations import decode_names, encode_config, lacks_included_companions, restore_config
 from esb.config.model import Config
 from esb.config.names.binding import bind
 from esb.config.route_graph import RouteGraph
@@ -142,7 +142,7 @@ class PlanRegistry:
             body = await asyncio.to_thread(encode_config, config)
             await self._store.write(partial(save_definition, name=config.hash, kind="table", body=body))
         elif decode_names(stored) != config.names:
-            body = replace_names(stored, config.names)
+            body = await asyncio.to_thread(encode_config, config)
             await self._store.write(partial(replace_definition, name=config.hash, body=body))
 
     def activate(self, config: Config, services: BusServices, planners: RoutePlanners) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
 from esb.engine.register.naming import bind_offline
 from esb.engine.reload import switch_config
+from esb.engine.store.config_changes import replace_definition
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import StoreError
 from esb.plugin.registry import load_plugins
@@ -92,6 +94,13 @@ async def test_a_rename_that_is_saved_but_not_committed_does_no_harm(sales: Rena
         await sales.sell()
 
 
+async def test_a_damaged_copy_of_the_running_configuration_stops_no_start(sales: RenamedSales) -> None:
+    for _ in range(2):
+        async with start(sales) as bus:
+            await sales.sell()
+            await bus.store.write(partial(replace_definition, name=bus.config.hash, body=b"damaged"))
+
+
 async def test_a_new_store_has_only_the_new_names(sales: RenamedSales) -> None:
     sales.write(*RENAMED)
     for _ in range(2):
@@ -126,7 +135,7 @@ owner = "a"
 memory = "erp"
 {section("route", route)}from = {{ memory = "lines" }}
 once = "{{body.n}}"
-do = [{{ read = "json" }}, {{ gather = "all", until = {{ count = "3", max_age = "1d" }} }}, {{ write = "json" }}]
+do = [{{ read = "json" }}, {{ gather = "all", until = {{ count = "3", max_age = "10m" }} }}, {{ write = "json" }}]
 to = ["erp"]
 """
     registry = load_plugins()
@@ -141,3 +150,13 @@ async def test_keys_and_an_open_group_outlast_two_renames(tmp_path: Path, routes
             await bus.settled()
         assert [result.duplicate for result in results] == [True] * line + [False]
     assert list(map(json.loads, bus.targets["erp"].bodies)) == [[{"n": 0}, {"n": 1}, {"n": 2}]]
+
+
+async def test_a_late_was_strands_no_member_of_a_group(tmp_path: Path) -> None:
+    sent = []
+    for number, route in enumerate(("a", "b", "b<a", "b", "b")):
+        async with start_gathering(tmp_path, route) as bus:
+            await bus.send(route[0], json.dumps({"n": number}))
+            await bus.settled()
+        sent += [[line["n"] for line in json.loads(body)] for body in bus.targets["erp"].bodies]
+    assert sent == [[0], [1], [2, 3, 4]]
