@@ -167,16 +167,20 @@ async def _explain_body(
     from esb.clock import SystemClock
     from esb.dry_run.explain import example_message, explain
     from esb.dry_run.replan import open_watched_replanner
+    from esb.engine.register.naming import bind_offline
 
+    today = today if at is None else bind_offline(today)
+    names = today.names
     async with _open_config_at(today, at) as config:
-        require_known("route", route, config.routes)
+        require_known("route", route, [names.shown("route", stored) for stored in config.routes])
+        route = names.stored("route", route)
         clock = SystemClock()
         async with open_watched_replanner(config, registry, clock, {route}) as rerun:
             message = example_message(route, body, headers, clock.now(), name)
             if steps:
                 redactor = Redactor(config).with_pasted(message.body or b"", config)
-                return await explain_steps(rerun, message, redactor)
-            return await explain(rerun, message)
+                return await explain_steps(rerun, message, redactor, names)
+            return await explain(rerun, message, names=names)
 
 
 @asynccontextmanager

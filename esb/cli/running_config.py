@@ -17,6 +17,7 @@ from esb.cli.client import NoResponse, call_http
 from esb.cli.output import CommandError
 from esb.cli.terminal import print_line
 from esb.config.model import Config
+from esb.engine.register.naming import bind_offline
 from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import EsbError
@@ -61,7 +62,7 @@ def open_planned_config(
     wanted = config.hash if len(plan) >= 8 and requested_plan(running.config, config).hash.startswith(plan) else None
     wanted = wanted or _find_applied(plan, config)
     if wanted == config.hash:
-        yield config, registry
+        yield bind_offline(config), registry
         return
     with tempfile.TemporaryDirectory(prefix="esb-plan-") as folder:
         loaded = None if wanted is None else load_stored_config(wanted, config, registry, Path(folder))

@@ -114,7 +114,7 @@ def _explain(
     listener.add_findings()
     writer.lines += [_made_line(result, handed, names) for handed in result.inner]
     writer.lines += outcomes.lines()
-    writer.lines += _changing_steps(config, route)
+    writer.lines += _changing_steps(config, route, names)
     writer.lines += _guess_lines(config, result.guesses, mask)
     parts = f"{'the first ' if result.cut else ''}{counted(outcomes.count, 'row')}"
     parts_made = "" if not outcomes.count else f"{parts} made: " if result.reason else parts
@@ -144,17 +144,17 @@ def _guess_lines(config: Config, guesses: Sequence[MadeGuess], mask: Mask) -> It
             yield ExplainLine("guess", place, mask.text(f"{guess.meaning}; {guess.remedy}"))
 
 
-def _changing_steps(config: Config, route: CompiledRoute) -> Iterator[ExplainLine]:
+def _changing_steps(config: Config, route: CompiledRoute, names: Names) -> Iterator[ExplainLine]:
     """A line for each step and each next route that may change another system, also if this message does not get
     there."""
     for at, step in enumerate(route.steps):
         if changed := describe_changes(config, step.spec):
             condition = "" if step.condition is None else ", under its if"
             yield ExplainLine("writes", f"step {route.step_name(at)}", ", ".join(changed) + condition)
-    written = config.names.shown("route", route.spec.name)
-    for name, changed in describe_handovers(config.written, config.written.routes[written]).items():
+    for name, changed in describe_handovers(config, route.spec).items():
         if changed:
-            yield ExplainLine("writes", f"route {name}", ", ".join(changed))
+            targets = ", ".join(names.shown("target", target) for target in changed)
+            yield ExplainLine("writes", f"route {names.shown('route', name)}", targets)
 
 
 def _build_mask(replanner: Replanner, row: OpenMessage, hide: Iterable[str] = ()) -> Mask:

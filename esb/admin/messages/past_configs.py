@@ -26,6 +26,7 @@ from esb.config.sections.expressions import build_environment
 from esb.config.with_plugins import load_config_plugins, load_definition
 from esb.dry_run.replan import Replanner, open_watched_replanner
 from esb.engine.bus import Bus
+from esb.engine.register.naming import bind_offline
 from esb.engine.routing.content_router import CaseDecision, Router, build_router
 from esb.engine.routing.step_runner import DecisionLog
 from esb.engine.store.config_changes import read_history
@@ -111,7 +112,8 @@ class PastConfigs(Struct, frozen=True):
         try:
             if self.bus is not None:
                 return await load_config(self.bus)
-            return await asyncio.to_thread(load, self.config.file, self.registry), self.registry
+            on_disk = await asyncio.to_thread(load, self.config.file, self.registry)
+            return await asyncio.to_thread(bind_offline, on_disk), self.registry
         except ConfigError as error:
             raise ConfigUnavailable(f"the configuration on disk is invalid: {error}") from error
 

@@ -7,8 +7,8 @@ from typing import TypedDict
 from esb.admin.api.merge_rules import Earliest, Identity
 from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store_access import Query
-from esb.config.model import Config, SourceSpec, TopicSpec
-from esb.config.sections.topics import local_subscriptions, remote_subscriptions
+from esb.config.model import Config, TopicSpec
+from esb.config.sections.topics import local_subscriptions, remote_subscriptions, show_subscription
 from esb.engine.bus import Bus
 from esb.engine.store.staged import topic_events
 from esb.message.topic_names import topic_matches
@@ -20,12 +20,6 @@ class SubscriptionLag(TypedDict):
     route: str
     lag: int | None
     oldest: Earliest[str | None]
-
-
-def show_subscription(config: Config, source: SourceSpec) -> str:
-    """The name of a subscription for people. One without a name of its own follows a rename of its route."""
-    name = str(source.name)
-    return config.names.shown("route", name) if source.is_named_after_route else name
 
 
 async def list_lag(config: Config, query: Query, bus: Bus | None) -> list[SubscriptionLag]:

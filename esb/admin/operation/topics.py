@@ -6,12 +6,12 @@ from typing import TypedDict
 
 from esb.admin.api.merge_rules import Earliest, Identity
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag, show_subscription
+from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_parsing import BadRequest, check_name, parse_action, parse_past_time
 from esb.admin.request_types import NoParameters, ReplayEventsRequest
 from esb.admin.serializers import WithNext, format_time
 from esb.config.model import TopicSpec
-from esb.config.sections.topics import local_subscriptions, publications
+from esb.config.sections.topics import local_subscriptions, publications, show_subscription
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.staged import topic_events

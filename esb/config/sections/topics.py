@@ -160,3 +160,9 @@ def _check_remote_subscription(config: Config, source: SourceSpec, prefix: str, 
     if source.options.start != "new":
         message = f"{prefix}a subscription to another bus can begin with new events only"
         diagnostics.add((*source.place, "start"), "E606", message, "remove start", key=True)
+
+
+def show_subscription(config: Config, source: SourceSpec) -> str:
+    """The name of a subscription for people. One without a name of its own follows a rename of its route."""
+    name = str(source.name)
+    return config.names.shown("route", name) if source.is_named_after_route else name

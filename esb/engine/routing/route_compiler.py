@@ -33,7 +33,7 @@ from esb.config.request_inputs import InputFinder
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.sections.overwrites import takes_repeats
 from esb.config.sections.part_keys import has_order, is_streamed, mentions_body, part_keys, part_once, part_order
-from esb.config.sections.topics import local_subscriptions
+from esb.config.sections.topics import local_subscriptions, show_subscription
 from esb.config.sender_properties import find_sender_properties
 from esb.config.ways import BY_STEPS, BY_TARGETS, OUTSIDE_TO, links_of, reads_before_sending, requests_of, targets_of
 from esb.config.writes import ONWARD_EDGES, may_change
@@ -296,7 +296,7 @@ class RouteCompiler:
             for route, source in local_subscriptions(self._config)
             if topic_matches(source.options.topic, name)
         ]
-        subscribers = [str(source.name) for _, source in subscriptions]
+        subscribers = [show_subscription(self._config, source) for _, source in subscriptions]
         partition_by = self._config.topics.get(name, TopicSpec()).partition_by
         return CompiledTopic(
             name=name,
