@@ -21,6 +21,7 @@ from esb.admin.held.running_release import in_batches
 from esb.engine.bus import Bus
 from esb.engine.store.outbox.ages import age_reader
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
+from esb.engine.store.outbox.moved_targets import with_moved
 from esb.engine.store.outbox.outdated_marks import set_mark
 from esb.engine.store.outbox.record_keys import Write
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
@@ -86,7 +87,6 @@ class OutdatedWatch:
             for name, planner in bus.planners.all().items()
             if planner.route.targets & self.places.keys.keys() and list_orders(planner.spec)
         ]
-        self._names = json.dumps(list(self.places.keys)), json.dumps(self.places.routes)
         self._fillings = {
             name: IndexFilling(bus.store.query, bus.store.write, self.places.records, name) for name in self.places.keys
         }
@@ -118,16 +118,22 @@ class OutdatedWatch:
                 await self._store.write(partial(self._mark, items=outdated))
         return work
 
+    def _list_names(self, db: sqlite3.Connection) -> tuple[str, str]:
+        """The watched targets and routes, as JSON."""
+        targets = with_moved(db, self.places.config, self.places.keys)
+        return json.dumps(targets), json.dumps(self.places.routes)
+
     def _read_counts(self, db: sqlite3.Connection) -> tuple[object, object]:
         """Figures that change with the held items, and figures that change with each delivery."""
-        if not (groups := db.execute(_GROUPS, self._names).fetchall()):
+        names = self._list_names(db)
+        if not (groups := db.execute(_GROUPS, names).fetchall()):
             return None, None
         everything = db.execute("SELECT sum(n), (SELECT max(rowid) FROM action) FROM held_group").fetchone()
-        return (groups, everything), db.execute(_TOTALS, self._names[:1]).fetchall()
+        return (groups, everything), db.execute(_TOTALS, names[:1]).fetchall()
 
     def _read_held(self, db: sqlite3.Connection, among: Sequence[_Item] = ()) -> list[_Item]:
         where, rows = (f"h.id {_LISTED}", [json.dumps([item.row for item in among])]) if among else ("1", [])
-        targets, routes = self._names
+        targets, routes = self._list_names(db)
         return sorted(map(_Item._make, db.execute(_HELD.format(where), (*rows, targets, *rows, routes))))
 
     async def _follow_held(self) -> None:

@@ -6,11 +6,14 @@ import json
 import sqlite3
 import time
 from collections.abc import Iterator, Sequence
+from itertools import product
 from typing import Final, NamedTuple
 
+from esb.config.model import Config
 from esb.engine.store.encryption.statements import any_form
 from esb.engine.store.outbox.ages import Age, age_reader
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
+from esb.engine.store.outbox.moved_targets import with_moved
 from esb.engine.store.outbox.value_index import has_later_message
 from esb.groups import group_pairs
 
@@ -43,7 +46,8 @@ class Key(NamedTuple):
 class KeyOrder:
     """Serves one search in one store."""
 
-    def __init__(self) -> None:
+    def __init__(self, config: Config) -> None:
+        self._config = config
         self._expires = 0.0
         self._newest: dict[tuple[Key, str], list[int]] = {}
         self._lines: dict[str, tuple[int, dict[str, list[int]]]] = {}
@@ -67,8 +71,8 @@ class KeyOrder:
             self._newest.clear()
             self._lines.clear()
             self._expires = time.monotonic() + CACHE_S
-        for key in keys:
-            rows = self._read_newest(db, key, target) if key.name else self._read_line(db, key, target, after=age[0])
+        for key, name in product(keys, with_moved(db, self._config, [target])):
+            rows = self._read_newest(db, key, name) if key.name else self._read_line(db, key, name, after=age[0])
             if has_later_message(db, rows, age):
                 return key
         return None

@@ -40,7 +40,7 @@ class LaterMessages:
         self._values = NewerValues(config)
         self.guard = None if request.get("overwrite") or request.get("keep_newer") is False else self._values
         self._guarded = set(self._values.exact_targets)
-        self._order = KeyOrder()
+        self._order = KeyOrder(self._config)
         self._other_orders: dict[OtherStore, KeyOrder] | None = None
 
     def add_repeated(self, db: sqlite3.Connection, rows: Sequence[int], select: SelectRows) -> None:
@@ -52,7 +52,7 @@ class LaterMessages:
 
     def _find_other_orders(self, db: sqlite3.Connection) -> Mapping[OtherStore, KeyOrder]:
         if self._other_orders is None:
-            self._other_orders = {store: KeyOrder() for store in list_other_stores(db, self._config)}
+            self._other_orders = {store: KeyOrder(self._config) for store in list_other_stores(db, self._config)}
         return self._other_orders
 
     def mark_outdated(self, db: sqlite3.Connection, compared: Compared) -> Compared:

@@ -26,6 +26,7 @@ from esb.engine.store.outbox.ages import Age, age_reader, original_of, read_orig
 from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_TO_RECIPIENT, is_request
 from esb.engine.store.outbox.home_records import read_claims
 from esb.engine.store.outbox.missed_corrections import MissedCorrections
+from esb.engine.store.outbox.moved_targets import follow_move, with_moved
 from esb.engine.store.outbox.other_values import HOME_MOVED, OtherValues, add_others
 from esb.engine.store.outbox.outdated_marks import has_mark, was_overwritten
 from esb.engine.store.outbox.record_keys import RecordKeys, Write
@@ -160,7 +161,8 @@ class NewerValues:
             if stored.row in replanned:
                 _, order_key, body, values = replanned[stored.row]
                 values = {**stored.values, **values}
-                after = self.records.of_output(stored.target, values, body, own_age, order_key or stored.order_key)
+                target = self._receiver_of(db, stored)
+                after = self.records.of_output(target, values, body, own_age, order_key or stored.order_key)
                 writes[stored.row] = after or before
                 if [(it.key, it.detail) for it in before] != [(it.key, it.detail) for it in writes[stored.row]]:
                     with_other_keys.add(stored.row)
@@ -170,7 +172,7 @@ class NewerValues:
         for row, own in writes.items():
             delivery = deliveries[row]
             if delivery.state != "delivered" and not is_request(delivery.nr):
-                writes[row] = self.records.targets[delivery.target].widen(own)
+                writes[row] = self.records.targets[self._receiver_of(db, delivery)].widen(own)
         others = self.others.judge(db, chain.from_iterable(writes.values()))
         # New deliveries are judged in their order: a newer value behind them in the line is no obstacle.
         behind = set(writes)
@@ -186,7 +188,9 @@ class NewerValues:
             if _are_equal(verdicts):
                 behind.remove(row)
                 continue
-            if delivery.line is not None and not are_new:  # only a request, another line or store can have passed it
+            if (
+                _keeps_position(delivery, self._receiver_of(db, delivery)) and not are_new
+            ):  # only a request, another line or store can have passed it
                 verdicts = add_others(own, [it if it.has_arrived else NEWER for it in verdicts], others)
             finding = _sum_up(_name(delivery), verdicts, is_held=delivery.state != "delivered")
             trusts_mark = not are_new and row not in with_other_keys and (finding is None or finding.doubt)
@@ -230,7 +234,7 @@ class NewerValues:
         A held request fails its whole message, a dead letter blocks its line, and nobody attends to a subscriber.
         """
         config = self.records.config
-        target = config.targets[delivery.target]
+        target = config.targets[self._receiver_of(db, delivery)]
         if config.is_strict(delivery.route):
             return finding._replace(is_weak=False)
         if target.is_unordered and delivery.state != "delivered":
@@ -240,18 +244,23 @@ class NewerValues:
         if is_request(delivery.nr):
             return finding._replace(is_weak=True)
         if not is_new:
-            return finding._replace(is_weak=delivery.line is not None)
+            return finding._replace(is_weak=_keeps_position(delivery, target.name))
         source = unpack_values(select_value(db, _SOURCE, (delivery.message,)))
         return finding._replace(is_weak=UNATTENDED_KEY in source and ("event" in source or not target.overwrites))
 
     def _read_guarded(self, db: sqlite3.Connection, rows: Sequence[int], *, are_new: bool) -> list[Any]:
-        cursor = db.execute(_TO_JUDGE, (json.dumps(rows), json.dumps(self.targets), are_new))
-        return [
-            it
-            for it in map(_CELLS.read, cursor)
-            # A request to a collection would hold its whole message for the value of any other record.
-            if (it.target in self.exact_targets if is_request(it.nr) else self._is_guarded(it.target, it.order_key))
-        ]
+        targets = with_moved(db, self.records.config, self.targets)
+        found = db.execute(_TO_JUDGE, (json.dumps(rows), json.dumps(targets), are_new)).fetchall()
+        return [it for it in map(_CELLS.read, found) if self._is_judged(db, it)]
+
+    def _is_judged(self, db: sqlite3.Connection, delivery: Any) -> bool:
+        target = self._receiver_of(db, delivery)
+        if is_request(delivery.nr):  # one to a collection would hold its message for the value of any other record
+            return target in self.exact_targets
+        return self._is_guarded(target, delivery.order_key)
+
+    def _receiver_of(self, db: sqlite3.Connection, delivery: Any) -> str:
+        return follow_move(db, self.records.config, delivery.target)
 
     def _is_guarded(self, target: str, order_key: str | None) -> bool:
         """False for a delayed delivery, which has no line because it is meant to come after later ones."""
@@ -268,9 +277,10 @@ class NewerValues:
         The index lacks the values that an older release has pruned. While all later values are stored, the mark says
         nothing: the correction may have another key.
         """
-        if not writes or not was_overwritten(db, original, writes[0].target):
+        targets = with_moved(db, self.records.config, [writes[0].target]) if writes else []
+        if not any(was_overwritten(db, original, target) for target in targets):
             return False
-        if not _has_pruned_since(db, writes[0].target, age):
+        if not any(_has_pruned_since(db, target, age) for target in targets):
             return False
         verdicts = self._index_of_originals.judge(db, [write._replace(age=age) for write in writes], ignored)
         return all(verdict.kind == "newer" for verdict in verdicts)
@@ -292,7 +302,7 @@ class NewerValues:
         outdated = {}
         for delivery in self._read_guarded(db, rows, are_new=True):
             received_row = age_of(delivery.message)[0]
-            if received_row <= ends.get(f"target {delivery.target}", 0):
+            if received_row <= ends.get(f"target {self._receiver_of(db, delivery)}", 0):
                 outdated[delivery.id] = Outdated(id=_name(delivery), newer="", doubt=HOME_MOVED)
         return outdated
 
@@ -392,6 +402,11 @@ def _describe_doubt(target: str) -> Guess:
         is_notice=True,
         is_information=True,
     )
+
+
+def _keeps_position(delivery: Any, target: str) -> bool:
+    """Whether it stays before the waiting values of its line. A moved one goes behind those of its new target."""
+    return delivery.line is not None and delivery.target == target
 
 
 def _unless_delivered(delivery: Any) -> tuple[int, ...]:

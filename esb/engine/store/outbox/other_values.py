@@ -8,9 +8,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import cache, cached_property, partial
 from typing import Final
 
+from esb.config.model import Config
 from esb.config.route_groups import find_home_groups
 from esb.engine.store.outbox.accounting import PRUNED_PREFIX, hour_of
 from esb.engine.store.outbox.home_records import Claim, read_claims
+from esb.engine.store.outbox.moved_targets import with_moved
 from esb.engine.store.outbox.other_stores import OtherStore, find_age, list_other_stores, read_time
 from esb.engine.store.outbox.record_keys import RecordKeys, Write
 from esb.engine.store.outbox.value_index import NEWER, ValueIndex, Verdict, keys_of
@@ -81,7 +83,7 @@ class OtherValues:
             times = {write: time_of(write.age[0]) for write in writes}
             try:
                 with store.reading() as other:
-                    found = [*_find_later(other, index, times), *_find_pruned(other, times)]
+                    found = [*_find_later(other, index, times), *_find_pruned(other, self._records.config, times)]
             except StoreError:
                 found = [(write, Verdict("unknown", doubt=UNREADABLE)) for write in writes]
             for write, verdict in found:
@@ -110,12 +112,13 @@ def _find_later(other: sqlite3.Connection, index: ValueIndex, times: Mapping[Wri
     return [(write, verdict) for write, verdict in zip(asked, verdicts, strict=True) if verdict is not NEWER]
 
 
-def _find_pruned(other: sqlite3.Connection, times: Mapping[Write, float]) -> Findings:
+def _find_pruned(other: sqlite3.Connection, config: Config, times: Mapping[Write, float]) -> Findings:
     """A store keeps the keys of pruned values only for its own older items."""
 
     @cache
     def has_pruned(target: str, hour: int) -> bool:
-        return bool(select_value(other, _PRUNED_SINCE, {"target": target, "hour": hour}))
+        names = with_moved(other, config, [target])
+        return any(select_value(other, _PRUNED_SINCE, {"target": name, "hour": hour}) for name in names)
 
     for write, at in times.items():
         if has_pruned(write.target, hour_of(at)):

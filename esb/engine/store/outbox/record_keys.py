@@ -27,6 +27,7 @@ from esb.config.sections.overwrites import (
     takes_repeats,
 )
 from esb.engine.store.outbox.ages import Age
+from esb.engine.store.outbox.moved_targets import follow_move
 from esb.engine.store.outbox.transaction import read_deliveries
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
@@ -301,7 +302,7 @@ class RecordKeys:
         self, db: sqlite3.Connection, delivery: StoredDelivery, age: Age, wanted: Collection[str] = ()
     ) -> list[Write]:
         """Returns the writes of a stored delivery or request. With `wanted` it may leave out rows of other keys."""
-        records = self.targets.get(delivery.target)
+        records = self.targets.get(follow_move(db, self.config, delivery.target))
         if records is None:
             return []
         is_list = LISTED_KEY in delivery.values

@@ -18,6 +18,7 @@ from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import idempotency, joined_counts, ordering, transitions
 from esb.engine.store.outbox.facts import is_request
+from esb.engine.store.outbox.moved_targets import follow_move
 from esb.engine.store.outbox.newer_values import NewerValues, Outdated, Planned
 from esb.engine.store.outbox.outdated_marks import set_mark
 from esb.engine.store.outbox.outdated_sagas import find_outdated_saga
@@ -219,7 +220,7 @@ def reenter(
             ids = _add(transaction, item, act, release)
         else:
             overtaken = read_delivery(transaction.db, item.row) if item.row in outdated else None
-            if guard and overtaken and (overtaken.is_held or guard.takes_lists(overtaken.target)):
+            if guard and overtaken and _stays_back(transaction.db, overtaken, guard):
                 guard.left_alone.append(overtaken.id)
                 ids = ""
             else:
@@ -232,6 +233,10 @@ def reenter(
     if guard and guard.targets:
         guard.hold_outdated(transaction, due=[])
     return results
+
+
+def _stays_back(db: sqlite3.Connection, outdated: FoundDelivery, guard: NewerValues) -> bool:
+    return outdated.is_held or guard.takes_lists(follow_move(db, guard.records.config, outdated.target))
 
 
 def _find_obstacles(db: sqlite3.Connection, items: Sequence[Item], guard: NewerValues) -> dict[int, Outdated]:

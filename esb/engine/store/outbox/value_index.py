@@ -19,13 +19,14 @@ from functools import cache, lru_cache
 from hashlib import blake2b
 from itertools import takewhile
 from operator import itemgetter
-from typing import Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 from urllib.parse import unquote
 from zlib import crc32
 
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.outbox.ages import Age, age_reader
+from esb.engine.store.outbox.moved_targets import with_moved
 from esb.engine.store.outbox.ordering import last_row
 from esb.engine.store.outbox.record_keys import NO_KEY, WHOLE_LIST, RecordKeys, Write
 from esb.engine.store.outbox.transaction import iter_deliveries, read_deliveries
@@ -49,21 +50,23 @@ AND {opened("d.order_key")} <> '{ANY_KEY}')"""
 IS_INDEXED: Final = """EXISTS (SELECT 1 FROM indexed_delivery i WHERE i.delivery = d.id AND i.way <> 'pending'
 AND (i.stamp = :stamp OR NOT EXISTS (SELECT 1 FROM body WHERE id = coalesce(d.edited, d.body))))"""
 IS_PENDING: Final = "d.id IN (SELECT delivery FROM indexed_delivery WHERE way = 'pending')"
+AT_TARGET: Final = "target IN (SELECT value FROM json_each(:targets))"
+"""The row belongs to the target, or to one that was moved to it."""
 ENTRY_CELLS: Final = "age, delivery, name, detail, line, fields, route, content"
 
 _WORD: Final = re.compile(r"\w+")
 _KEYS: Final = "(SELECT value FROM json_each(:keys))"
 _UNINDEXED: Final = f"""SELECT d.id, iif({NAMES_RECORD}, d.order_key, NULL) AS key, d.state FROM delivery d
-WHERE {{}} AND +d.message >= :since AND +d.target = :target
+WHERE {{}} AND +d.message >= :since AND +d.{AT_TARGET}
 AND (:keys IS NULL OR d.order_key IN {_KEYS} OR {NAMES_RECORD} IS NOT 1) AND NOT {IS_INDEXED}"""
 _BY_ORDER_KEY: Final = f"SELECT key, delivery FROM indexed_delivery WHERE way = 'key' AND key IN {_KEYS}"
-_LAST_AMONG: Final = f"""SELECT d.id, d.state FROM delivery d WHERE d.id IN (SELECT value FROM json_each(?))
-AND +d.target = ? AND +d.message >= ? AND {MAY_ARRIVE} ORDER BY +d.message DESC"""
+_LAST_AMONG: Final = f"""SELECT d.id, d.state FROM delivery d WHERE d.id IN (SELECT value FROM json_each(:rows))
+AND +d.{AT_TARGET} AND +d.message >= :since AND {MAY_ARRIVE} ORDER BY +d.message DESC"""
 _NEWEST: Final = f"""SELECT key, {ENTRY_CELLS} FROM newest_value
-WHERE target = :target AND key IN {_KEYS} AND age > :age ORDER BY age"""
-_ANY_NEWEST: Final = "SELECT name FROM newest_value WHERE target = ? AND age > ? LIMIT 1"
-_ANY_LATER: Final = f"""SELECT d.id, d.message FROM delivery d WHERE d.message >= ? AND +d.target = ?
-AND (d.order_key IS NOT NULL OR ?) AND {MAY_ARRIVE} ORDER BY d.message DESC"""
+WHERE {AT_TARGET} AND key IN {_KEYS} AND age > :age ORDER BY age"""
+_ANY_NEWEST: Final = f"SELECT name FROM newest_value WHERE {AT_TARGET} AND age > :age LIMIT 1"
+_ANY_LATER: Final = f"""SELECT d.id, d.message FROM delivery d WHERE d.message >= :since AND +d.{AT_TARGET}
+AND (d.order_key IS NOT NULL OR :replaces) AND {MAY_ARRIVE} ORDER BY d.message DESC"""
 _FATE: Final = f"""SELECT CASE WHEN d.state = 'delivered' THEN 'arrived' WHEN NOT {MAY_ARRIVE} THEN 'unsent'
 WHEN d.order_key IS NULL AND d.due = d.since AND d.note = '' AND NOT d.maybe_sent THEN 'unsent'
 WHEN d.state IN ('due', 'forwarded') OR d.line IS NOT NULL THEN 'waiting' ELSE 'unsure' END
@@ -148,10 +151,12 @@ def pack_age(age: Age) -> bytes:
     return struct.pack(f">{len(age)}Q", *age)
 
 
-def describe_target(records: RecordKeys, target: str) -> dict[str, object]:
-    """Returns the parameters of NAMES_RECORD and IS_INDEXED."""
+def describe_target(db: sqlite3.Connection, records: RecordKeys, target: str) -> dict[str, Any]:
+    """Returns the parameters of AT_TARGET, NAMES_RECORD and IS_INDEXED."""
     own = records.targets[target]
-    return {"target": target, "stamp": own.stamp, "has_record_lines": own.has_record_lines}
+    targets = with_moved(db, records.config, [target])
+    stamp = crc32(" ".join(targets[1:]).encode(), own.stamp)  # a watermark from before a move lacks the moved rows
+    return {"targets": json.dumps(targets), "stamp": stamp, "has_record_lines": own.has_record_lines}
 
 
 def read_entries(
@@ -254,6 +259,7 @@ class _TargetValues:
         self._records = records
         self._target = target
         self._depth = depth
+        self._parameters: dict[str, Any] = {}
         self._stored: dict[str, list[Entry]] = {}
         """The rows of `newest_value` for the last question by key, the oldest first."""
         self._entries: dict[str, list[Entry]] = {}
@@ -303,10 +309,12 @@ class _TargetValues:
                     yield key, entry
 
     def _judge_without_key(self, db: sqlite3.Connection, age: Age, ignored: Collection[int]) -> Verdict:
-        name = select_value(db, _ANY_NEWEST, (self._target, pack_age(age)))
+        replaces = self._records.targets[self._target].replaces
+        parameters = {**self._parameters, "age": pack_age(age), "since": age[0], "replaces": replaces}
+        name = select_value(db, _ANY_NEWEST, parameters)
         if name is None:
             age_of = age_reader(db)
-            rows = db.execute(_ANY_LATER, (age[0], self._target, self._records.targets[self._target].replaces))
+            rows = db.execute(_ANY_LATER, parameters)
             later = next((row for row, message in rows if row not in ignored and age_of(message) > age), None)
             if later is None:
                 return NEWER
@@ -315,6 +323,7 @@ class _TargetValues:
 
     def load(self, db: sqlite3.Connection, writes: Sequence[Write]) -> None:
         """Reads the index last, because deliveries may move into it meanwhile."""
+        self._parameters = describe_target(db, self._records, self._target)
         oldest = min(write.age for write in writes)
         keys = {key for write in writes for key in keys_of(write)}
         if self._depth:
@@ -325,7 +334,7 @@ class _TargetValues:
         for key in keys:
             self._read_key(db, key, {*indexed.get(key, ()), *self._unread.get(key, ())} - self.read_rows, oldest[0])
         by_digest = {digest(key): key for key in keys}
-        parameters = {"target": self._target, "keys": _list_forms(db, by_digest), "age": pack_age(oldest)}
+        parameters = {**self._parameters, "keys": _list_forms(db, by_digest), "age": pack_age(oldest)}
         self._stored = {}
         for key, *cells in db.execute(_NEWEST, parameters):
             self._stored.setdefault(by_digest[key], []).append(Entry(*cells))
@@ -334,7 +343,7 @@ class _TargetValues:
         """Reads the last of these deliveries, which have one order key."""
         if not rows:
             return
-        found = db.execute(_LAST_AMONG, (json.dumps(list(rows)), self._target, since)).fetchall()
+        found = db.execute(_LAST_AMONG, {**self._parameters, "rows": json.dumps(list(rows)), "since": since}).fetchall()
         self._read(db, dict(found[:MAX_READ_OF_KEY]))
         others = found[MAX_READ_OF_KEY:]
         if others:
@@ -359,10 +368,9 @@ class _TargetValues:
             mark = Watermark.read(db, self._target)
             self._last = mark.last
             is_shorter = last - mark.last <= last_message - since
-            uses_mark = is_shorter and mark.covers(self._records.targets[self._target].stamp, since)
+            uses_mark = is_shorter and mark.covers(self._parameters["stamp"], since)
             conditions = [*conditions, IS_PENDING] if uses_mark else ["d.message >= :since"]
-        parameters = describe_target(self._records, self._target)
-        parameters |= {"since": since, "after": self._last - LATE_ROWS}
+        parameters = {**self._parameters, "since": since, "after": self._last - LATE_ROWS}
         parameters["keys"] = None if self._keys is None else _list_forms(db, self._keys)
         states = {}
         recent = set()

@@ -17,10 +17,12 @@ from esb.config.route_graph import RouteGraph
 from esb.config.ways import receivers_of
 from esb.engine.store.encryption.statements import any_form
 from esb.engine.store.outbox.ages import Age, age_reader
+from esb.engine.store.outbox.moved_targets import follow_move
 from esb.engine.store.outbox.ordering import last_row
 from esb.engine.store.outbox.record_keys import RecordKeys, Write
 from esb.engine.store.outbox.transaction import RunTransaction, Transaction
 from esb.engine.store.outbox.value_index import (
+    AT_TARGET,
     ENTRY_CELLS,
     IS_INDEXED,
     LATE_ROWS,
@@ -56,10 +58,10 @@ _SAVE: Final = BulkInsert(f"newest_value (target, key, {ENTRY_CELLS})")
 _HAS_KEY: Final = f"d.state = 'delivered' AND {NAMES_RECORD}"
 _ENLIST: Final = f"""INSERT OR REPLACE INTO indexed_delivery (delivery, stamp, way, key)
 SELECT d.id, :stamp, iif({_HAS_KEY}, 'key', 'pending'), iif({_HAS_KEY}, d.order_key, NULL) FROM delivery d
-WHERE {{}} AND +d.target = :target AND NOT {IS_INDEXED}"""
+WHERE {{}} AND +d.{AT_TARGET} AND NOT {IS_INDEXED}"""
 _DELIVERED: Final = f"""SELECT d.id, d.message, d.size, {NAMES_RECORD} AS has_key FROM indexed_delivery i
 CROSS JOIN delivery d ON d.id = i.delivery WHERE i.way = 'pending' AND i.key IS NULL AND i.delivery > :after
-AND d.message >= :since AND d.target = :target AND d.state = 'delivered' ORDER BY i.delivery LIMIT {PAGE_ROWS}"""
+AND d.message >= :since AND d.{AT_TARGET} AND d.state = 'delivered' ORDER BY i.delivery LIMIT {PAGE_ROWS}"""
 _STILL_PENDING: Final = f"SELECT delivery FROM indexed_delivery WHERE delivery IN {_ROWS} AND +way = 'pending'"
 _NOTE_SAVED: Final = """INSERT OR REPLACE INTO indexed_delivery (delivery, stamp, way)
 SELECT value, ?, 'values' FROM json_each(?)"""
@@ -70,7 +72,7 @@ WHERE new.id > ? AND old.id < new.id)"""
 _OF_MESSAGES: Final = f"delivery IN (SELECT id FROM delivery WHERE message IN {_ROWS})"
 _TARGETS: Final = f"SELECT DISTINCT target FROM delivery WHERE message IN {_ROWS}"
 _TO_SAVE: Final = f"""SELECT d.id, d.message, d.state, iif(m.body IS NULL, 0, d.size) AS size
-FROM delivery d CROSS JOIN message m ON m.id = d.message WHERE d.message IN {_ROWS} AND +d.target = :target
+FROM delivery d CROSS JOIN message m ON m.id = d.message WHERE d.message IN {_ROWS} AND +d.{AT_TARGET}
 AND d.message >= :since AND {MAY_ARRIVE}
 AND NOT ({IS_INDEXED} AND (SELECT way FROM indexed_delivery WHERE delivery = d.id) = 'values')"""
 _HELD: Final = f"""SELECT iif(target = '', id, (SELECT message FROM delivery WHERE id = held.id)) AS message FROM held
@@ -115,7 +117,7 @@ class IndexFilling:
         target = self._target
         since = min(write.age[0] for write in writes)
         self._wanted = {key for write in writes for key in keys_of(write)}
-        parameters = {**describe_target(self._records, target), "since": since}
+        parameters = {**await self._query(describe_target, self._records, target), "since": since}
         mark: Watermark = await self._query(_move_watermark, target, parameters["stamp"], since)
         last: int = await self._query(last_row)
         for after in range(mark.last - LATE_ROWS, last, PAGE_ROWS):
@@ -154,7 +156,7 @@ class IndexFilling:
     def _add(self, transaction: Transaction, page: _Page) -> bool:
         """Returns False, and saves no entries, if one of their deliveries was erased or pruned meanwhile."""
         db = transaction.db
-        parameters = describe_target(self._records, self._target)
+        parameters = describe_target(db, self._records, self._target)
         db.execute(_ENLIST.format(f"d.id IN {_ROWS}"), {**parameters, **_listed(page.with_key)})
         read = [*page.small, *page.large]
         if len(select_rows(db, "delivery", _STILL_PENDING, _listed(read))) < len(read):
@@ -215,11 +217,11 @@ class IndexPruning:
         if not self._records.targets:
             return unsaved
         age_of = age_reader(db)
-        for (target,) in db.execute(_TARGETS, _listed(messages)).fetchall():
-            if target not in self._records.targets:
-                continue
+        names = db.execute(_TARGETS, _listed(messages)).fetchall()
+        targets = {follow_move(db, self._records.config, name) for (name,) in names}
+        for target in sorted(targets & self._records.targets.keys()):
             oldest = self._find_oldest(db, target, messages)
-            parameters = {**describe_target(self._records, target), **_listed(messages), "since": oldest[0]}
+            parameters = {**describe_target(db, self._records, target), **_listed(messages), "since": oldest[0]}
             states = {}
             room = PAGE_BYTES
             for row, message, state, size in select_rows(db, "id, message, state, size", _TO_SAVE, parameters):
@@ -247,7 +249,8 @@ class IndexPruning:
     def _find_needless(self, db: sqlite3.Connection) -> list[int]:
         rows = []
         for (target,) in db.execute("SELECT DISTINCT target FROM newest_value").fetchall():
-            oldest = pack_age(self._find_oldest(db, target, pruned=()))
+            receiver = follow_move(db, self._records.config, target)
+            oldest = pack_age(self._find_oldest(db, receiver, pruned=()))
             rows += [row for (row,) in db.execute(_NEEDLESS, (target, oldest))]
         return rows
 
