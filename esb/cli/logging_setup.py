@@ -15,7 +15,7 @@ import re
 import sys
 import time
 import zlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any, Final
 
@@ -24,6 +24,7 @@ import msgspec
 from esb.cli.terminal import escape_document
 from esb.engine.routing.purpose import is_live_record
 from esb.errors import EsbError
+from esb.message.part_names import Names, PartKind
 from esb.redaction import printable
 
 FIELDS: Final = {
@@ -35,6 +36,7 @@ FIELDS: Final = {
     "code": "error.code",
 }
 _SUBJECTS: Final = {"route": "esb.route", "target": "esb.target", "message": "esb.message_id"}
+_KINDS: Final[Mapping[str, PartKind]] = {"esb.route": "route", "esb.target": "target"}
 _PLACEHOLDER: Final = re.compile(r"%%|(?:\b(route|target|message) )?%")
 _COMPONENT: Final = re.compile(r"(route|target)[. ]([^. ]+)")
 _TRACEPARENT: Final = re.compile(r"[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-")
@@ -136,6 +138,54 @@ def _encode(fields: Mapping[str, Any]) -> str:
         return msgspec.json.encode(fields).decode()
     except UnicodeEncodeError:  # a file name that is not UTF-8
         return json.dumps(fields)
+
+
+class WrittenNames(logging.Filter):
+    """Gives a renamed route or target its written name, in the fields of a record and in the arguments that name it.
+
+    No text is searched, because users and partners word many of them."""
+
+    def __init__(self, read_names: Callable[[], Names]) -> None:
+        super().__init__()
+        self._read_names = read_names
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        names = self._read_names()
+        if names and record.name.partition(".")[0] == "esb":  # elsewhere, a route may be that of a lorry
+            _show_arguments(record, names)
+            _show_fields(record.__dict__, names)
+        return True
+
+
+def _show_arguments(record: logging.LogRecord, names: Names) -> None:
+    """The arguments of `route %s` and `target %s`, and the component with which a line begins."""
+    if not (isinstance(record.msg, str) and isinstance(record.args, tuple) and record.args):
+        return
+    arguments = list(record.args)
+    subjects = dict(_read_format(record.name, record.msg)[1])
+    for at, value in enumerate(arguments):
+        kind = _KINDS.get(subjects.get(at, ""))
+        if kind and isinstance(value, str):
+            arguments[at] = names.shown(kind, value)
+    first = arguments[0]
+    if record.msg.startswith("%s") and isinstance(first, str) and first == record.__dict__.get("component"):
+        arguments[0] = names.in_text(first)
+    record.args = tuple(arguments)
+
+
+def _show_fields(extra: dict[str, Any], names: Names) -> None:
+    for kind in _KINDS.values():
+        if extra.get(kind):
+            extra[kind] = names.shown(kind, str(extra[kind]))
+    if extra.get("component"):
+        extra["component"] = names.in_text(str(extra["component"]))
+
+
+def log_written_names(read_names: Callable[[], Names]) -> None:
+    """From now on, the log shows the names of the running configuration."""
+    for handler in logging.getLogger().handlers:
+        if isinstance(handler, LossyHandler):
+            handler.addFilter(WrittenNames(read_names))
 
 
 class LossyHandler(logging.StreamHandler):  # type: ignore[type-arg]

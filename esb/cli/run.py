@@ -30,7 +30,7 @@ from esb.admin.store.data_folder import check_path_length
 from esb.cli.cli_part import require_workers
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.hangup import stop_at_hangup
-from esb.cli.logging_setup import configure_logging
+from esb.cli.logging_setup import configure_logging, log_written_names
 from esb.cli.options import config_option
 from esb.cli.output import CommandError, as_command_errors
 from esb.cli.terminal import print_line, print_text
@@ -304,12 +304,17 @@ async def _run_bus(
             log.warning("the plugin %s was not loaded: %s", plugin.name, plugin.refused)
     for problem in check_rules(config, time.time()).errors:
         log.warning("the bus starts although it does not pass its rules: %s", problem)
+
+    def prepare(bus: Bus) -> None:
+        log_written_names(lambda: bus.config.names)
+        set_files_notice(bus, notice)
+
     async with AsyncExitStack() as stack:
         bus = await stack.enter_async_context(
             open_bus(
                 config,
                 registry,
-                before_start=lambda bus: set_files_notice(bus, notice),
+                before_start=prepare,
                 counters=metrics,
                 workers=group,
                 adapt_config=adapt_config,

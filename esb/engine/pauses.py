@@ -192,7 +192,7 @@ class Pauses:
         else:
             self._set_route_pause(name, reason, until)
         extra = {"component": f"{scope}.{name}", "event": "operator.paused"}
-        log.info("%s %s is paused by %s: %s", scope, name, by or "an operator", reason, extra=extra)
+        log.info("%s is paused by %s: %s", self._describe(scope, name), by or "an operator", reason, extra=extra)
         await _wait_for_commit([write], "paused")
 
     async def resume(self, scope: str, name: str, *, by: str = "") -> None:
@@ -208,8 +208,11 @@ class Pauses:
             self._accept_moves_unless_paused(scope, name)
             writes.append(self._resume(scope, name, by=by, pause_store=self.store))
         extra = {"component": f"{scope}.{name}", "event": "operator.resumed"}
-        log.info("%s is resumed by %s", f"{scope} {name}".rstrip(), by or "an operator", extra=extra)
+        log.info("%s is resumed by %s", self._describe(scope, name), by or "an operator", extra=extra)
         await _wait_for_commit(writes, "resumed")
+
+    def _describe(self, scope: str, name: str) -> str:
+        return self._config.names.in_text(f"{scope} {name}".rstrip())
 
     def refuse_after_restore(self, route: str) -> None:
         """Raises Closing while a restore pauses the route; for a route without a source, while it pauses anything."""

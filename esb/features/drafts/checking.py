@@ -149,7 +149,7 @@ def _build_text(bus: Bus, draft: Draft, disk: dict[str, str]) -> str:
     if disk != bus.config.file_texts:
         raise ConfigError(Problem(DraftOutdated.code, "a change on disk waits", "an admin must apply it first"))
     route, text = (
-        write_form_route(bus.config, bus.registry, draft.template, draft.route, draft.fields),
+        write_form_route(bus.config.written, bus.registry, draft.template, draft.route, draft.fields),
         disk[draft.file],
     )
     return text.rstrip() + with_line_ends(f"\n\n{route}", text)

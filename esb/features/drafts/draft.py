@@ -122,7 +122,8 @@ async def delete_draft(control: ControlBus, draft: Draft) -> None:
 async def finish_draft(control: ControlBus, draft: Draft) -> None:
     """Deletes a written draft whose text runs, unless it was edited since. The journal gets its record if a start or a
     watcher has applied the file."""
-    route = ApprovedRoute(name=draft.route, author=draft.author, approver=draft.approver, at=control.current_time)
+    stored = control.config.names.stored("route", draft.route)
+    route = ApprovedRoute(name=stored, author=draft.author, approver=draft.approver, at=control.current_time)
     row = queries.DraftRow(f"route.{route.name}", "route", 1, msgspec.json.encode(route))
     running = control.config.hash
     applied = AppliedEdits(

@@ -149,7 +149,7 @@ async def _check_form(bus: Bus, draft: Draft) -> list[Problem]:
         found += [item for item in problems if item.place in wrong] if found else problems
         if not wrong:
             break
-        fields = {name: choose_stand_in(spec.params[name], bus.config) for name in wrong - {ROUTE_FIELD}}
+        fields = {name: choose_stand_in(spec.params[name], bus.config.written) for name in wrong - {ROUTE_FIELD}}
         route = f"route-{draft.id}" if ROUTE_FIELD in wrong else draft.route
         draft = replace(draft, route=route, fields=draft.fields | fields)
     return found

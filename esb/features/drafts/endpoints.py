@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_types import OnBehalf
 from esb.features.drafts import applying, editing, own_routes, requests, viewing
 
+_endpoint: Final = partial(Endpoint, has_written_names=True)
 DRAFT_ENDPOINTS: Final = (
-    Endpoint(
+    _endpoint(
         method="GET",
         path="/drafts",
         role="editor",
@@ -18,7 +20,7 @@ DRAFT_ENDPOINTS: Final = (
         request=OnBehalf,
         ask="first",
     ),
-    Endpoint(
+    _endpoint(
         method="GET",
         path="/drafts/routes",
         role="editor",
@@ -27,7 +29,7 @@ DRAFT_ENDPOINTS: Final = (
         request=OnBehalf,
         ask="first",
     ),
-    Endpoint(
+    _endpoint(
         method="GET",
         path="/drafts/show",
         role="editor",
@@ -36,7 +38,7 @@ DRAFT_ENDPOINTS: Final = (
         request=requests.DraftRequest,
         ask="first",
     ),
-    Endpoint(
+    _endpoint(
         method="GET",
         path="/drafts/plan",
         role="editor",
@@ -47,7 +49,7 @@ DRAFT_ENDPOINTS: Final = (
         request=requests.DraftPlanRequest,
         ask="first",
     ),
-    Endpoint(
+    _endpoint(
         method="POST",
         path="/drafts/playground",
         role="admin",
@@ -58,7 +60,7 @@ DRAFT_ENDPOINTS: Final = (
         request=requests.DraftMessage,
         ask="first",
     ),
-    Endpoint(
+    _endpoint(
         method="POST",
         path="/drafts/open",
         role="admin",
@@ -67,7 +69,7 @@ DRAFT_ENDPOINTS: Final = (
         request=requests.OpenRequest,
         ask="first",
     ),
-    Endpoint(
+    _endpoint(
         method="POST",
         path="/drafts/save",
         role="admin",
@@ -76,7 +78,7 @@ DRAFT_ENDPOINTS: Final = (
         request=requests.SaveRequest,
         ask="first",
     ),
-    Endpoint(
+    _endpoint(
         method="POST",
         path="/drafts/merge",
         role="admin",
@@ -85,7 +87,7 @@ DRAFT_ENDPOINTS: Final = (
         request=requests.RevisionRequest,
         ask="first",
     ),
-    Endpoint(
+    _endpoint(
         method="POST",
         path="/drafts/submit",
         role="editor",
@@ -94,7 +96,7 @@ DRAFT_ENDPOINTS: Final = (
         request=requests.FormRequest,
         ask="first",
     ),
-    Endpoint(
+    _endpoint(
         method="POST",
         path="/drafts/reject",
         role="editor",
@@ -103,7 +105,7 @@ DRAFT_ENDPOINTS: Final = (
         request=requests.RevisionRequest,
         ask="first",
     ),
-    Endpoint(
+    _endpoint(
         method="POST",
         path="/drafts/discard",
         role="editor",
@@ -112,7 +114,7 @@ DRAFT_ENDPOINTS: Final = (
         request=requests.RevisionRequest,
         ask="first",
     ),
-    Endpoint(
+    _endpoint(
         method="POST",
         path=applying.APPLY_PATH,
         role="editor",
@@ -122,7 +124,7 @@ DRAFT_ENDPOINTS: Final = (
         ask="first",
         in_workers=applying.apply_in_workers,
     ),
-    Endpoint(
+    _endpoint(
         method="POST",
         path=applying.WRITE_PATH,
         role="admin",
@@ -131,7 +133,7 @@ DRAFT_ENDPOINTS: Final = (
         request=requests.DraftApplyRequest,
         ask="first",
     ),
-    Endpoint(
+    _endpoint(
         method="POST",
         path=applying.CLOSE_PATH,
         role="admin",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final, Literal, TypedDict
 
 import msgspec
+from msgspec.structs import replace
 
 from esb.admin.api.members import Members
 from esb.admin.control_bus import ControlBus
@@ -44,7 +45,8 @@ async def list_own_routes(control: ControlBus, request: OnBehalf) -> OwnRoutes:
     if not (own := [item for item in routes if actor_of(request) in (item.author, item.approver)]):
         return {"routes": []}
     status: BusStatus = await Members(control).read("/status")
-    return {"routes": [_describe(item, status, control.config) for item in own]}
+    shown = [replace(item, name=control.config.names.shown("route", item.name)) for item in own]
+    return {"routes": [_describe(item, status, control.config.written) for item in shown]}
 
 
 def _describe(route: ApprovedRoute, status: BusStatus, config: Config) -> OwnRoute:

@@ -127,7 +127,8 @@ async def list_drafts(control: ControlBus, request: OnBehalf) -> DraftList:
 
 
 def _describe_form(bus: Bus, template: str) -> TemplateForm:
-    spec, choices = bus.config.templates[template], {"target": list(bus.config.targets), "boolean": ["true", "false"]}
+    spec = bus.config.templates[template]
+    choices = {"target": list(bus.config.written.targets), "boolean": ["true", "false"]}
     fields: list[FormField] = [
         {
             "name": name,

@@ -105,7 +105,7 @@ def check_policy(config: Config, now: float) -> Verdict:
     except ConfigError as error:
         return Verdict(error.problems)
     today = datetime.fromtimestamp(now, bus_time_zone(config)).date()
-    return _apply_waivers(policy, _find_breaches(config, policy), today)
+    return _apply_waivers(policy, _find_breaches(config.written, policy), today)
 
 
 def list_worsened(config: Config, before: Config) -> list[Problem]:
@@ -114,6 +114,8 @@ def list_worsened(config: Config, before: Config) -> list[Problem]:
         policy = read_policy(config)
     except ConfigError as error:
         return list(error.problems)
+    config = config.written
+    before = before.written
     earlier, found = {item.at: item for item in list_checked(before)}, []
     for item in list_checked(config):
         for rule in policy.rules:

@@ -62,7 +62,8 @@ def targets_of(table: Table, before: bytes = b"") -> list[str]:
     config = table.config
     names = targets_behind(config, dependent_routes(table))
     if before and table.kind == "routing" and (at := (file := table.read(before)).column_index("to")) is not None:
-        names |= {name for record in file.rows for name in NAME_SEPARATOR.split(record.cells[at])}
+        written = {name for record in file.rows for name in NAME_SEPARATOR.split(record.cells[at])}
+        names |= {config.names.stored("target", name) for name in written}
     return sorted(names & config.targets.keys())
 
 

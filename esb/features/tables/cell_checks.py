@@ -34,7 +34,7 @@ _ABOUT: Final[Mapping[str, Mapping[str, str]]] = {
 
 
 def _recipients(config: Config) -> list[str]:
-    routes = [f"route:{name}" for name, route in config.routes.items() if route.from_route]
+    routes = [f"route:{name}" for name, route in config.written.routes.items() if route.from_route]
     return [*config.raw_values.get("target", ()), *routes, *(TOPIC_PREFIX + name for name in config.topics)]
 
 
@@ -106,7 +106,7 @@ class _RowCheck:
         self._mark = table.decimal_mark
         self._recipients = dict.fromkeys(_recipients(table.config))
         self._seen: dict[object, int] = {}
-        is_first = "on" in use.options and table.config.routes[str(use.place[1])].match == "first"
+        is_first = "on" in use.options and table.route_of(use).match == "first"
         self._is_unique = use.kind == "lookup" or is_first
 
     def find_faults(self, row: Mapping[str, str], number: int) -> Iterator[Fault]:

@@ -50,7 +50,7 @@ def _read_rules(table: Table, use: TableUse, rows: Sequence[Row]) -> Iterator[Ru
 def _running_decision(table: Table, use: TableUse) -> Decision | None:
     name = str(use.place[1])
     if use.kind == "routing":
-        return table.config.routes[name].decision
+        return table.route_of(use).decision
     return table.config.decisions[name] if use.kind == "decision" else None
 
 
@@ -95,7 +95,7 @@ def find_matching_rows(table: Table, rows: Sequence[Row], typed: Mapping[str, st
     decision = replace(running, rules=rules)
     finder = RuleFinder(decision, ConfigFormat(table.config.format), zone)
     values = [_read_typed(table, running, name, typed.get(name, "").strip()) for name in running.when]
-    if table.kind == "routing" and table.config.routes[running.name].missing is not None:
+    if table.kind == "routing" and table.route_of(table.use).missing is not None:
         _require_values(decision, values)
     limit = 1 if running.match == "first" else MAX_NAMED_ROWS
     try:

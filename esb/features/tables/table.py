@@ -8,7 +8,7 @@ from decimal import Decimal
 from functools import cached_property
 from typing import Final
 
-from esb.config.model import CaseSpec, Config
+from esb.config.model import CaseSpec, Config, RouteSpec
 from esb.config.person_names import listed_names
 from esb.config.policies.opening_hours import split_closed_days
 from esb.config.sections.case_file import CASE_COLUMNS
@@ -119,6 +119,7 @@ class Table(TableFile):
 
     def __init__(self, config: Config, uses: Sequence[TableUse], content: bytes, routes: Sequence[str]) -> None:
         self.config = config
+        self._written = config.written
         self.uses = uses
         self.routes = routes
         self.editors = listed_names(config, (name for use in uses for name in use.options.get("editors", ())))
@@ -144,10 +145,14 @@ class Table(TableFile):
         """Also gives the rows of a table that has no file."""
         use = self.use
         if not use.file:
-            return self._as_file([_WRITTEN_COLUMNS, *map(_case_cells, self.config.routes[str(use.place[1])].cases)])
+            return self._as_file([_WRITTEN_COLUMNS, *map(_case_cells, self.route_of(use).cases)])
         if use.options.get("sql") and use.place[1] not in self.config.lookups:
             return self._as_file([key_columns(use)])
         return super().read(content)
+
+    def route_of(self, use: TableUse) -> RouteSpec:
+        """The route of a routing table, with the names that the table has."""
+        return self._written.routes[str(use.place[1])]
 
     def columns_of(self, use: TableUse) -> list[str]:
         """The columns as one use spells them."""
@@ -157,7 +162,7 @@ class Table(TableFile):
         """The key under which the uses of a row are counted."""
         if use.kind == "routing" and use.options.get("when"):
             is_running = id <= len(self.rows) and self.key_of(self.rows[id - 1][1]) == self.key_of(cells)
-            return self.config.routes[str(use.place[1])].cases[id - 1].name if is_running else ""
+            return self.route_of(use).cases[id - 1].name if is_running else ""
         row = {name: cell.strip() for name, cell in zip(self.columns_of(use), cells, strict=True)}
         if use.kind == "routing":
             return row.get("name") or row.get("key", "")

@@ -172,7 +172,8 @@ def _select_rows(content: DraftRows, searched: Table | DraftRows, request: RowsR
 async def _add_uses(control: ControlBus, table: Table, rows: Sequence[RowJson]) -> None:
     for use in table.uses if table.kind != "holidays" else ():
         keys = [table.use_key(use, row["id"], row["cells"]) for row in rows]
-        request: UseRequest = {"table": f"{use.place[0]}.{use.place[1]}", "keys": keys}
+        section = table.config.names.stored_part(f"{use.place[0]}.{use.place[1]}")
+        request: UseRequest = {"table": section, "keys": keys}
         others = await Members(control).ask(find_endpoint("POST", "/tables/uses"), request)
         for response in (await count_uses(control, request), *others.answers.values()):
             for key, row in zip(keys, rows, strict=True):

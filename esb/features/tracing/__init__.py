@@ -27,7 +27,7 @@ def esb_slots(setup: Setup) -> AbstractAsyncContextManager[None] | None:
 
         logging.getLogger("esb").error("no spans are sent: tracing needs %s", install_hint("otel"))
         return None
-    return _fill_slots(setup.slots, open_tracer(config, config.bus.tracing))
+    return _fill_slots(setup.slots, open_tracer(setup.running, config.bus.tracing))
 
 
 @asynccontextmanager

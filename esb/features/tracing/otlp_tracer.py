@@ -26,7 +26,9 @@ from urllib3.util import create_urllib3_context
 
 from esb.config.model import Config, Tracing
 from esb.engine.peers import read_node_name
+from esb.engine.running_config import RunningConfig
 from esb.errors import Unavailable
+from esb.message.part_names import Names
 from esb.network.egress import check_url_egress
 from esb.network.tls import VERIFY_FLAGS
 from esb.redaction import Secrets
@@ -79,8 +81,14 @@ class Span:
 class Tracer:
     """Starts spans of the SDK. It uses no current span: one task works for many messages."""
 
-    def __init__(self, provider: TracerProvider) -> None:
+    def __init__(self, provider: TracerProvider, running: RunningConfig) -> None:
         self._tracer = provider.get_tracer("esb")
+        self._running = running
+
+    @property
+    def names(self) -> Names:
+        """Spans have the written names of routes and targets."""
+        return self._running.config.names
 
     def start(
         self, name: str, kind: SpanKind, parent: Mapping[str, str], attributes: Attributes, link: Span | None = None
@@ -129,8 +137,9 @@ class ReportingExporter(SpanExporter):
 
 
 @asynccontextmanager
-async def open_tracer(config: Config, settings: Tracing) -> AsyncIterator[Tracer]:
+async def open_tracer(running: RunningConfig, settings: Tracing) -> AsyncIterator[Tracer]:
     """A tracer whose spans a thread sends. The remaining ones are sent at the end. Raises SecretMissing."""
+    config = running.config
     exporter = _make_exporter(config, settings)
     resource = Resource.create(
         {"service.name": config.bus.name, "process.pid": os.getpid(), "host.name": read_node_name()}
@@ -142,7 +151,7 @@ async def open_tracer(config: Config, settings: Tracing) -> AsyncIterator[Tracer
     # The library would log each invalid `tracestate` of a sender with its text.
     logging.getLogger("opentelemetry.trace.span").setLevel(logging.ERROR)
     try:
-        yield Tracer(provider)
+        yield Tracer(provider, running)
     finally:
         exporter.is_closing = True
         await asyncio.to_thread(provider.shutdown)

@@ -76,14 +76,16 @@ class TracedGrouping:
         return results
 
     def _start(self, row: StoredDelivery, link: Span | None) -> Span:
+        names = self._tracer.names
+        target = names.shown("target", row.target)
         attributes: dict[str, str | int] = {
-            "esb.route": row.route,
-            "esb.target": row.target,
+            "esb.route": names.shown("route", row.route),
+            "esb.target": target,
             "messaging.message.id": row.uid,
             "esb.delivery_id": row.id,
             "esb.attempt": row.attempts + 1,
         }
-        span = self._tracer.start(f"deliver {row.target}", "producer", row.headers, attributes, link)
+        span = self._tracer.start(f"deliver {target}", "producer", row.headers, attributes, link)
         row.trace_headers = span.headers
         return span
 
@@ -149,8 +151,9 @@ class TracedAccept:
         """The span, and the message with its context in place of the sender's."""
         headers = {name.lower(): value for name, value in message.headers.items()}
         parent = {name: headers.pop(name) for name in TRACE_HEADERS if name in headers}
-        attributes = {"esb.route": self._route, "esb.source": self._source}
-        span = self._tracer.start(f"accept {self._route}", "consumer", parent, attributes)
+        route = self._tracer.names.shown("route", self._route)
+        attributes = {"esb.route": route, "esb.source": self._source}
+        span = self._tracer.start(f"accept {route}", "consumer", parent, attributes)
         return span, replace(message, headers={**headers, **span.headers})
 
 
@@ -178,15 +181,17 @@ class TracingWrapper(AcceptWrapper, frozen=True, kw_only=True):
             return await work
 
     def _start_span(self, operation: str, message: Incoming) -> Span:
-        return self.tracer.start(f"{operation} {self.route}", "internal", message.headers, {"esb.route": self.route})
+        route = self.tracer.names.shown("route", self.route)
+        return self.tracer.start(f"{operation} {route}", "internal", message.headers, {"esb.route": route})
 
 
 @contextmanager
 def trace_stage(tracer: Tracer, block: AbstractContextManager[None], row: OpenMessage) -> Iterator[None]:
     """Runs one step of the staged work on a message in a span."""
     name = _SPAN_NAMES.get(Stage.parse(row.stage).kind, "plan")
-    attributes = {"esb.route": row.route, "messaging.message.id": row.uid}
-    with ending(tracer.start(f"{name} {row.route}", "internal", row.headers, attributes)), block:
+    route = tracer.names.shown("route", row.route)
+    attributes = {"esb.route": route, "messaging.message.id": row.uid}
+    with ending(tracer.start(f"{name} {route}", "internal", row.headers, attributes)), block:
         yield
 
 

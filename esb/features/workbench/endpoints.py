@@ -108,7 +108,7 @@ async def _find_earlier(control: ControlBus, request: SaveRequest) -> Draft | No
     return draft
 
 
-_post: Final = partial(Endpoint, method="POST", role="admin", ask="first")
+_post: Final = partial(Endpoint, method="POST", role="admin", ask="first", has_written_names=True)
 WORKBENCH_ENDPOINTS: Final = (
     _post(
         path="/workbench/open",
