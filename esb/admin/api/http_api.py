@@ -252,7 +252,7 @@ class AdminApi:
         require_role(principal_of(request), "viewer")
         status = await read_status(self._control, {})
         gauges = [gauge for part in call_hook(esb_status) for gauge in await part.gauges(self._control, status)]
-        body = self._metrics.render(status, gauges)
+        body = self._metrics.render(status, gauges, self._control.names)
         return web.Response(body=body, headers={"Content-Type": "text/plain; version=0.0.4; charset=utf-8"})
 
     async def _serve_openapi(self, request: web.Request) -> web.Response:

@@ -75,6 +75,12 @@ def _show_part(names: Names, part: str) -> str:
     return ".".join([kind, *rest])
 
 
+def show_subject(names: Names, subject: str) -> str:
+    """The subject of an alert's incident: a component, or `login.ROUTE`."""
+    kind, _, route = subject.partition(".")
+    return f"login.{names.shown('route', route)}" if kind == "login" else _show_part(names, subject)
+
+
 def _in_first_word(show: Callable[[Names, str], str]) -> NameMark:
     def show_first(names: Names, text: str) -> str:
         first, space, rest = text.partition(" ")
@@ -90,6 +96,7 @@ GroupName = Annotated[str, NameMark(_show_group, beside="target")]
 ScopedName = Annotated[str, NameMark(show_scoped, beside="scope")]
 PartName = Annotated[str, NameMark(_show_part)]
 """A component, such as `target.erp` or `drift.orders`."""
+SubjectName = Annotated[str, NameMark(show_subject)]
 RouteAndMore = Annotated[str, _in_first_word(show_source)]
 PartAndMore = Annotated[str, _in_first_word(_show_part)]
 """An identity of several words, of which only the first is a name."""

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import collections
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from copy import copy
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TypedDict
 
 from msgspec import Struct
 from prometheus_client import CollectorRegistry, Counter, Metric, Summary, generate_latest
 
+from esb.admin.api.name_fields import RouteName, SubjectName, TargetName, translate_names
+from esb.admin.monitoring.status import BusStatus
 from esb.admin.monitoring.status_gauges import status_gauges
 from esb.admin.monitoring.timed_counter import TimedCounter
+from esb.message.part_names import NO_NAMES, Names
 from esb.redaction import printable
-
-if TYPE_CHECKING:
-    from esb.admin.monitoring.status import BusStatus
 
 
 def failed_logins_counter(registry: CollectorRegistry | None = None) -> Counter:
@@ -82,9 +83,25 @@ class Metrics:
     def stalled(self, name: str, seconds: float, /) -> None:
         self._stalls.labels(printable(name)).observe(seconds)
 
-    def render(self, status: BusStatus, gauges: Iterable[Metric] = ()) -> bytes:
-        """The counters, the gauges of a status, and further gauges, in the text format."""
-        return write_metrics([*self.registry.collect(), *status_gauges(status), *gauges])
+    def render(self, status: BusStatus, gauges: Iterable[Metric] = (), names: Names = NO_NAMES) -> bytes:
+        """The counters, the gauges of a status, and further gauges, in the text format and with the written names."""
+        of_status = status_gauges(translate_names(status, BusStatus, names))
+        return write_metrics([*_show_names(self.registry.collect(), names), *of_status, *_show_names(gauges, names)])
+
+
+class _Labels(TypedDict):
+    """The labels that name a route or a target."""
+
+    route: RouteName
+    target: TargetName
+    subject: SubjectName
+
+
+def _show_names(metrics: Iterable[Metric], names: Names) -> Iterator[Metric]:
+    for metric in metrics:
+        shown = copy(metric)
+        shown.samples = [item._replace(labels=translate_names(item.labels, _Labels, names)) for item in metric.samples]
+        yield shown
 
 
 class _Collected(Struct, frozen=True):

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import Annotated, NotRequired, TypedDict, cast
 
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
-from esb.admin.api.name_fields import NameMark, PartName, RouteName, TargetName
+from esb.admin.api.name_fields import NameMark, PartName, RouteName, SubjectName, TargetName
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.backlog import OpenGroups
 from esb.admin.monitoring.connections import ConnectionStatus, PoolStatus, list_pools, read_connection_states
@@ -124,7 +124,7 @@ class HeldCounts(TypedDict):
 
 class IncidentJson(TypedDict):
     name: Identity[str]
-    subject: str
+    subject: SubjectName
     condition: str
     severity: str
     summary: str

@@ -7,6 +7,7 @@ import sqlite3
 from collections import Counter
 
 from esb.admin.api.merge_rules import Identity, Latest
+from esb.admin.api.name_fields import SubjectName
 from esb.admin.serializers import format_time
 from esb.admin.store.dead_letter_queries import group_dead_letters
 from esb.admin.store.held_causes import MAX_CAUSES, CauseNames, name_cause
@@ -18,7 +19,7 @@ class HeldCause(CauseNames):
     """`id` is a hash, because the name of a group has words of its reason. The names are those of the newest item."""
 
     id: Identity[str]
-    subject: str
+    subject: SubjectName
     condition: str
     count: int
     last: Latest[str]

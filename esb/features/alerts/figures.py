@@ -12,11 +12,12 @@ from typing import Final, TypedDict
 import msgspec
 
 from esb.admin.api.merge_rules import Identity
+from esb.admin.api.name_fields import RouteName, TargetName
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.client_certificates import find_certificate_uses
 from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
-from esb.admin.serializers import NamedCount, format_time
+from esb.admin.serializers import format_time
 from esb.admin.store import disk_usage
 from esb.admin.store.route_figures import read_volumes
 from esb.config.head import bus_time_zone
@@ -33,8 +34,18 @@ WEEKS: Final = 4
 """The earlier weeks with which the volume of an hour is compared."""
 
 
+class TargetCount(TypedDict):
+    name: Identity[TargetName]
+    count: int
+
+
+class RouteCount(TypedDict):
+    name: Identity[RouteName]
+    count: int
+
+
 class Volume(TypedDict):
-    name: Identity[str]
+    name: Identity[RouteName]
     hours: dict[str, int]
 
 
@@ -51,8 +62,8 @@ class IncidentCopies(TypedDict):
 
 
 class AlertFigures(TypedDict):
-    failed: list[NamedCount]
-    refused_logins: list[NamedCount]
+    failed: list[TargetCount]
+    refused_logins: list[RouteCount]
     volumes: list[Volume]
     certificates: list[CertificateEnd]
     disk_full: list[str]

@@ -12,6 +12,7 @@ from typing import Any, Final
 from msgspec import UNSET, Struct, UnsetType, convert, to_builtins
 
 from esb.admin.api.addresses import page_address
+from esb.admin.api.name_fields import show_subject
 from esb.admin.messages.waiting_reasons import code_title
 from esb.admin.serializers import format_time
 from esb.admin.store.held_causes import MAX_CAUSES
@@ -116,7 +117,7 @@ def describe_incident(
         bus=config.bus.name,
         environment=config.environment or UNSET,
         incident=incident.id,
-        subject=incident.subject,
+        subject=show_subject(config.names, incident.subject),
         severity=leading.severity,
         title=leading.title,
         also=list_other_titles(incident),
@@ -125,7 +126,7 @@ def describe_incident(
         since=format_time(incident.opened),
         resolved=None if incident.resolved is None else format_time(incident.resolved),
         owners=list_owners(findings, config),
-        routes=[RouteContact(item.name, item.owner, item.contact, item.runbook) for item in routes],
+        routes=[RouteContact(config.names.shown("route", it.name), it.owner, it.contact, it.runbook) for it in routes],
         next="" if is_end else leading.command,
         link=page_link(config, leading.page),
     )

@@ -18,10 +18,10 @@ MAX_GROUPS: Final = 10
 MAX_REASON_CHARS: Final = 500
 
 
-async def read_refusals(members: Members, incident: AlertIncident) -> list[str]:
+async def read_refusals(members: Members, incident: AlertIncident, shown_subject: str) -> list[str]:
     """The masked reasons of the largest groups of refusals that the incident is about. Other reasons of a message may
     quote its payload. A failure to read them does not hold up the notification."""
-    scope, _, name = incident.subject.partition(".")
+    scope, _, name = shown_subject.partition(".")
     kinds = {finding.kind for finding in incident.findings}
     groups = []
     for queue in (queue for kind, queue in HELD_QUEUES if kind in kinds):

@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.admin.api.members import Members
+from esb.admin.api.name_fields import show_subject
 from esb.admin.control_bus import create_control_bus
 from esb.clock import sleep_or_event
 from esb.config.model import Config
@@ -40,6 +41,7 @@ from esb.features.alerts.records import (
 from esb.features.alerts.refusals import read_refusals
 from esb.features.alerts.trends import Trends
 from esb.groups import batched
+from esb.message.part_names import Names
 
 log = logging.getLogger("esb.alerts")
 
@@ -82,6 +84,7 @@ class AlertWatcher:
     def __init__(self, bus: Bus, read: ReadGroup) -> None:
         self._bus = bus
         self._read = read
+        self._names = bus.config.names
         self._trends = Trends()
         self._findings: dict[FindingKey, Finding] = {}
         self._incidents: dict[str, AlertIncident] = {}
@@ -141,10 +144,15 @@ class AlertWatcher:
     async def _check_figures(self) -> None:
         status, figures = await self._read("/status"), await self._read("/alerts/figures")
         config, now = self._bus.config, self._bus.clock.now()
+        if config.names != self._names:  # the trends have the earlier names, and these responses may have them too
+            self._names = config.names
+            self._trends = Trends()
+            await self._check_figures()
+            return
         lacking = self._adopt_copies(figures["copies"])
         self._trends.add(status, figures, now, max((item.spec.over for item in config.alerts.values()), default=0.0))
-        seen, self._causes = Observation(config, status, figures, self._trends, now), figures["causes"]
-        found, undecided = check_conditions(seen)
+        seen, self._causes = Observation(config.written, status, figures, self._trends, now), figures["causes"]
+        found, undecided = _check_with_stored_names(seen, config.names)
         dated = date_findings(found, self._findings, now, is_partial=seen.is_partial)
         self._findings = {item.key: item for item in dated}
         updated = update_incidents(self._incidents.values(), self._findings.values(), undecided, config, now)
@@ -213,9 +221,18 @@ class AlertWatcher:
             config.channels[notice.channel],
         )
         if channel.reasons and notice.event != "resolved":
-            reasons = await read_refusals(Members(create_control_bus(self._bus)), incident)
+            reasons = await read_refusals(Members(create_control_bus(self._bus)), incident, notification.subject)
             notification = replace(notification, reasons=reasons)
         await send_notification(notification, channel, self._bus.services.secrets, config.folder, self._bus.clock.now())
+
+
+def _check_with_stored_names(seen: Observation, names: Names) -> tuple[list[Finding], set[FindingKey]]:
+    """Subjects and routes get their stored names, so that an incident outlasts a rename."""
+    found, undecided = check_conditions(seen)
+    subject_of = partial(show_subject, names.inverse)
+    route_of = partial(names.stored, "route")
+    stored = [replace(it, subject=subject_of(it.subject), routes=tuple(map(route_of, it.routes))) for it in found]
+    return stored, {(alert, subject_of(subject), kind) for alert, subject, kind in undecided}
 
 
 def _is_active(incident: AlertIncident) -> bool:

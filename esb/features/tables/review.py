@@ -8,8 +8,9 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
+from esb.admin.api.name_fields import translate_names
 from esb.admin.changes.config_plan import DEFAULT_LAST, count_waiting, impact_json
-from esb.admin.changes.impact_view import hide_in_impact
+from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
 from esb.admin.changes.impact_words import MAX_SHOWN, count_tested, describe_fields, describe_impact
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_names import name_messages
@@ -130,10 +131,11 @@ async def _add_effects(
     stores = list(find_stores(bus.cluster.workers.folder).values())
     comparison = await asyncio.to_thread(ImpactComparison, running_replanner(bus), changed, MAX_NAMED)
     routes = await asyncio.to_thread(with_feeding_routes, bus.config, table.routes)
-    impact = impact_json(
-        await asyncio.to_thread(compare_newest, comparison, stores, request.get("last", DEFAULT_LAST), routes)
-    )
-    review["impact"] = impact = hide_in_impact(impact) if request.get("withhold") else impact
+    compared = await asyncio.to_thread(compare_newest, comparison, stores, request.get("last", DEFAULT_LAST), routes)
+    impact = impact_json(compared, control.names)
+    if request.get("withhold"):
+        impact = hide_in_impact(impact)
+    review["impact"] = translate_names(impact, ImpactJson, control.names.inverse)  # the endpoint translates it back
     review["summary"] = list(describe_impact(impact))
     if bus.cluster.node.is_clustered:
         review["summary"].append("messages that other machines have accepted were not tested")

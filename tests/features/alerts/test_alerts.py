@@ -580,3 +580,22 @@ async def test_the_recipe_of_the_manual_alerts_when_a_confirmation_is_missing(
         assert await bus.events(3 * HOUR) + await bus.events(59 * MINUTE) == []
         assert await bus.events(2 * MINUTE) + await bus.events(2 * MINUTE) == events
         assert all(b"confirmation is missing" in request.body for request in hook.seen)
+
+
+@pytest.mark.slow
+async def test_an_incident_outlasts_a_rename_and_is_told_under_the_new_names() -> None:
+    async with watched('held = 1\nroutes = ["orders"]' + AT_ONCE) as bus:
+        await bus.send(Rejected("target erp is closed"))
+        [opened] = await bus.check()
+        text = bus.bus.config.file.read_text().replace('["orders"]', '["sales"]').replace('["erp"]', '["sap"]')
+        text = text.replace("[route.orders]", '[route.sales]\nwas = "orders"')
+        await bus.harness.apply_config(text.replace("[target.erp]", '[target.sap]\nwas = "erp"'))
+        assert await bus.check(MINUTE) == []
+        [reminder] = await bus.check(DAY)
+        assert reminder["incident"] == opened["incident"]
+        assert reminder["owners"] == opened["owners"]
+        assert (reminder["subject"], reminder["routes"][0]["name"]) == ("target.sap", "sales")
+        assert reminder["reasons"] == ["target erp is closed"]
+        assert reminder["causes"] == opened["causes"] != []
+        [listed] = (await group_reader(bus.bus)("/alerts"))["incidents"]
+        assert "erp" not in json.dumps(listed)
