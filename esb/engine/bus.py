@@ -251,6 +251,7 @@ class Bus:
             pool=self.planners.pool,
             has_shared_keys=self.cluster.has_shared_keys,
             forwarding=self.cluster.forwarding,
+            other_stores=self.cluster.other_stores,
             choose_planner=self.slots.planner_choice.choose_planner,
             send_unsaved=self._send_unsaved,
         )

@@ -20,6 +20,7 @@ from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.delivery.sender import Sender
 from esb.engine.delivery.target_limits import TargetLimits
 from esb.engine.ingress.forwarding import Forwarding
+from esb.engine.ingress.other_stores import NoOtherStores, OtherStores
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.peers import Notice, Peers
 from esb.engine.register.matching import Register
@@ -117,6 +118,7 @@ class Cluster(Struct, frozen=True, kw_only=True):
     placement: Placement
     limits: TargetLimits
     forwarding: Forwarding
+    other_stores: OtherStores = NoOtherStores()
     runs_source: Callable[[RouteSpec, SourceSpec], bool] = lambda route, source: True
     """Whether this process may run a source at all."""
     group_register: GroupRegister = GroupRegister()

@@ -13,6 +13,8 @@ from esb.engine.cluster import Cluster
 from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.ingress.forwarding import NoForwarding
 from esb.engine.ingress.ingress_context import ClosableAccept, IngressContext
+from esb.engine.ingress.other_stores import NoOtherStores
+from esb.engine.ingress.reply_waiter import ReplyWaiter
 from esb.engine.ingress.source_runner import SourceRunner, SourceState, run_source, sources_of
 from esb.engine.ingress.stored_problems import StoredProblems
 from esb.engine.metrics import NullCounters
@@ -158,6 +160,12 @@ class Inbound:
             context = replace(context, choose_planner=partial(self._slots.planner_choice.choose_planner, compared=True))
         return self._make_acceptor(route, reply, context, source)
 
+    def reply_waiter(self, route: str) -> ReplyWaiter:
+        """Waits for replies to the stored messages of a route, whose repeats another worker has got."""
+        spec = self._running.config.routes.get(route)
+        reply = spec.sources[0].reply if spec is not None and spec.sources else ReplySpec()
+        return ReplyWaiter(self._context, reply, self._planners.current)
+
     def acceptor_for_node(self, route: str, source: str, reply: ReplySpec) -> ClosableAccept:
         """Accepts messages that another node received."""
         return self._make_acceptor(route, reply, replace(self._context, is_from_node=True), source)
@@ -185,6 +193,7 @@ class Inbound:
                 self._context,
                 counters=NullCounters(),
                 forwarding=NoForwarding(),
+                other_stores=NoOtherStores(),
                 mark=mark,
                 has_shared_keys=lambda route: False,
                 choose_planner=lambda planner, message, size: planner,

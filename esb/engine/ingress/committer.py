@@ -84,6 +84,7 @@ class Committer:
         self._preparer = preparer
         self._context = context
         self._store = context.store
+        self._look_up = context.other_stores.look_up
         self._wrapper = context.wrapper
         self._reply_waiter = reply_waiter
 
@@ -95,6 +96,7 @@ class Committer:
         worker = self._context.forwarding.owner_after_planning(self._route, message, acceptance.key)
         if worker is not None:
             return await self._forward_planned(worker, message, acceptance)
+        [acceptance] = await self._look_up([acceptance])
         if self._reply_waiter is None:
             storing = self._store.accept(acceptance)
             stored = await self._wrapper.wrap("commit", message, storing)
@@ -175,11 +177,11 @@ class Committer:
         """Queues the commits of the messages from `first` up to the next error; none where senders wait for a reply."""
         if not batch.keeps_order:
             acceptances = cast(list[Acceptance], batch.prepared)
-            commits = self._store.enqueue_all(acceptances)
+            commits = self._store.enqueue_all(await self._look_up(acceptances))
             batch.queued.extend(zip(acceptances, commits, strict=True))
         elif self._reply_waiter is None:
             acceptances = await self._make_ready(batch, first)
-            commits = self._store.enqueue_in_order(acceptances)
+            commits = self._store.enqueue_in_order(await self._look_up(acceptances))
             batch.queued.extend(zip(acceptances, commits, strict=True))
             if self._wrapper.needs_single_messages:
                 wrap_commit = partial(self._wrapper.wrap, "commit")
@@ -293,6 +295,7 @@ class Committer:
             if self._context.may_reject(message):
                 raise
             quarantined = await self._preparer.prepare_quarantined(message, error, started)
+            [quarantined] = await self._look_up([quarantined])
             stored = await self._store.accept(quarantined)
         notify_stored(message)
         return Accepted(id=stored.uid, duplicate=stored.duplicate)
@@ -320,6 +323,8 @@ class Committer:
         The callback asks the store unless the outcome is known. Of a quarantined message only the store knows whether
         some targets get it all the same.
         """
+        if stored.elsewhere is not None:
+            return self._context.other_stores.outcome_of(stored.elsewhere)
         if message.stage or stored.duplicate or stored.state == "quarantined":
             return partial(self._context.wait_planned, stored.uid)
         if stored.state == "open" and not message.reason:

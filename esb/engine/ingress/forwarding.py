@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Protocol
 
 from msgspec import Struct
 
-from esb.engine.store.records import Acceptance
 from esb.engine.store.staged.stages import Progress
 from esb.errors import Busy
 from esb.plugin.sources import Accepted, Incoming, PlanResult
-
-Repeats = Mapping[int, str | Incoming]
-"""By the index of a message: the uid that it repeats, or the message to quarantine because it has another body."""
 
 
 class Forwarding(Protocol):
@@ -34,16 +30,8 @@ class Forwarding(Protocol):
         """Returns the other worker that must accept a planned message, given its idempotency key."""
         ...
 
-    async def with_stored_key(self, acceptance: Acceptance, /) -> Acceptance:
-        """Gives the planned message the idempotency key of format 1, if the owner of that key has stored it."""
-        ...
-
     async def claim_at_owner(self, progress: Progress, /) -> Progress:
         """Claims the key of a released message at the worker that owns it. Raises StoreError while that one is away."""
-        ...
-
-    async def find_repeats(self, route: str, source: str, messages: Sequence[Incoming], /) -> Repeats:
-        """Returns the messages with a position whose ids another worker has stored."""
         ...
 
     async def forward(
@@ -72,17 +60,9 @@ class NoForwarding:
         """None: this process."""
         return None
 
-    async def with_stored_key(self, acceptance: Acceptance) -> Acceptance:
-        """Unchanged: the one store finds both keys."""
-        return acceptance
-
     async def claim_at_owner(self, progress: Progress) -> Progress:
         """Unchanged: its commit claims the key."""
         return progress
-
-    async def find_repeats(self, route: str, source: str, messages: Sequence[Incoming]) -> Repeats:
-        """None: there is no other store."""
-        return {}
 
     async def forward(
         self, owner: int, route: str, source: str, messages: Sequence[Incoming]

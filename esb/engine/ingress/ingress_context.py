@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from esb.clock import Clock
 from esb.engine.ingress.forwarding import Forwarding, NoForwarding
+from esb.engine.ingress.other_stores import NoOtherStores, OtherStores
 from esb.engine.planner_pool.plan_pool import PlanPool
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.probe_mark import ProbeMark
@@ -80,6 +81,8 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     pool: PlanPool
     forwarding: Forwarding = NoForwarding()
     """Leads to the other workers of this machine."""
+    other_stores: OtherStores = NoOtherStores()
+    """Finds the messages of those workers that new ones repeat."""
     is_from_node: bool = False
     """Another node has sent the messages here."""
     mark: ProbeMark | None = None

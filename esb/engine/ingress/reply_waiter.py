@@ -39,6 +39,7 @@ class ReplyWaiter:
     def __init__(self, context: IngressContext, reply: ReplySpec, find_planner: FindPlanner) -> None:
         self._find_planner = find_planner
         self._store = context.store
+        self._other_stores = context.other_stores
         self._await_passed = context.await_passed
         self._pending_replies = context.pending_replies
         self._reply = reply
@@ -61,11 +62,14 @@ class ReplyWaiter:
                 return stored, self._pending_replies.duplicate_reply(stored.uid, stored.state)
             if future.done() and stored.uid == uid:
                 return stored, future.result()
+            message = acceptance.message
+            if stored.elsewhere is not None and (stored.state != "open" or not self._has_skipped_reply(message)):
+                reply = await self._other_stores.wait_for_reply(message.route, stored.elsewhere)
+                return stored, reply
             if stored.duplicate and stored.state != "open":
                 ended_reply = await self._ended_reply(stored)
                 if ended_reply is not None:
                     return stored, ended_reply
-            message = acceptance.message
             immediate = None if message.stage else immediate_reply(self._reply, uid, message, message.made_messages)
             if not stored.duplicate and immediate is not None:
                 return stored, immediate
@@ -75,6 +79,19 @@ class ReplyWaiter:
                 return stored, await self._wait(message, future, is_abandoned)
         renamed = replace(message, uid=stored.uid)
         return stored, await self._wait_for_new_uid(renamed, is_abandoned)
+
+    async def reply_to_repeat(self, uid: str, known_state: str) -> Reply:
+        """Returns the reply to a repeat of a message of this store. The message may have ended since `known_state`."""
+        with self._pending_replies.expect(uid) as future:
+            ending = await self._store.write(lambda transaction: read_end(transaction.db, uid))
+            state, _, saved_reply = ending or (known_state, "", None)
+            if saved_reply is not None:
+                return decode_reply(saved_reply)
+            if state != "open" and not future.done():
+                ended_reply = await self._ended_reply(Stored(uid=uid, state=state))
+                if ended_reply is not None:
+                    return ended_reply
+            return await self._pending_replies.wait(future, uid, self._reply.timeout)
 
     async def _wait(self, message: NewMessage, future: Future[Reply], is_abandoned: Callable[[], bool] | None) -> Reply:
         """Waits for the reply to a stored message.

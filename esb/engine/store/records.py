@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from esb.engine.store.kept_work import Kept
 from esb.engine.store.outbox.facts import PLAN_IN_TURN, TURN_PREFIX, is_request
+from esb.errors import Busy
 from esb.message.built_request import BuiltRequest
 from esb.message.causes import Cause
 from esb.message.exchange import Exchange
@@ -214,6 +215,19 @@ SAVED_ELSEWHERE = Position("", -1)
 the position after the commits."""
 
 
+class FirstElsewhere(Struct, frozen=True):
+    """The message in the store of another `worker` that has the keys of a new one."""
+
+    worker: int
+    match: Literal["duplicate", "conflict", "read again", "reused id"]
+    """It has the idempotency key with the same body or another, or the source message id with the same or another."""
+    uid: str = ""
+    state: str = ""
+    answer: bytes | None = None
+    key: str | None = None
+    """The idempotency key as that store has spelled it."""
+
+
 class Acceptance(Struct, frozen=True, kw_only=True):
     """The commit of one `accept`. `key` is the idempotency key, `sender_key` the sender's own where that is another.
     `source_id` is the source message id, by which a repeated read is recognised. `payload` is the SHA-256 that reveals
@@ -238,6 +252,7 @@ class Acceptance(Struct, frozen=True, kw_only=True):
     only_repeat: bool = False
     may_differ: bool = False  # a repeat of `source_id`, or else of the sender's own key, may have another body
     twins: Sequence[str] = ()  # the other sources that may have brought this message
+    elsewhere: FirstElsewhere | Busy | None = None  # Busy: a store that may have its keys could not be asked
 
 
 class StoredDelivery(Struct):
@@ -317,6 +332,7 @@ class Stored(Struct, frozen=True, kw_only=True):
     message: int = 0
     deliveries: Sequence[StoredDelivery] = ()
     digest: bytes = b""  # for a duplicate: the beginning of the SHA-256 of a body that its id is known with
+    elsewhere: FirstElsewhere | None = None  # for a duplicate of a message in another store
 
 
 class AttemptRecord(Struct, frozen=True, kw_only=True):

@@ -60,6 +60,8 @@ class AcceptResult(Struct, frozen=True, kw_only=True):
     errors: Sequence[Problem] = ()
     status: int = 422
     retry_after: float = RETRY_AFTER_S
+    worker: int | None = None
+    """The worker that has the message, if it is not the one that replies."""
 
 
 def to_forwarded(message: Incoming, body: bytes, file: str = "") -> ForwardedMessage:

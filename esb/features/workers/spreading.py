@@ -10,11 +10,11 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from esb.engine.ingress.acceptor import Acceptor
-from esb.engine.ingress.committer import must_keep_order, notify_stored, refuse_rest
-from esb.engine.ingress.forwarding import NoForwarding, Repeats
+from esb.engine.ingress.committer import must_keep_order, refuse_rest
+from esb.engine.ingress.forwarding import NoForwarding
 from esb.engine.ingress.ingress_context import ClosableAccept
-from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance
-from esb.errors import EsbError, StoreError
+from esb.engine.store.records import SAVED_ELSEWHERE
+from esb.errors import StoreError
 from esb.plugin.sources import Accepted, Incoming
 
 
@@ -24,8 +24,7 @@ def spread_over_workers(acceptor: Acceptor) -> ClosableAccept:
 
 
 class Spreader:
-    """Wraps an `Acceptor`, and has its methods. It forwards the messages of other workers, and leaves out
-    those that another worker has stored already."""
+    """Wraps an `Acceptor`, and has its methods. It forwards the messages of other workers."""
 
     def __init__(self, acceptor: Acceptor) -> None:
         self._acceptor = acceptor
@@ -42,21 +41,7 @@ class Spreader:
         worker = self._forwarding.owner_before_planning(self._route, message)
         if worker is not None:
             return await self._committer.forward_one(worker, message)
-        if message.position is not None and (repeats := await self._find_repeats([message])):
-            [result] = await self._accept_around([message], repeats)
-            if isinstance(result, Exception):
-                raise result
-            return result
-        started = self._context.clock.now()
-        try:
-            acceptance = await self._preparer.prepare(message, started)
-            # The text of a key decides its owner, so it must be settled between the plan and the commit.
-            if acceptance.other_key is not None:
-                acceptance = await self._forwarding.with_stored_key(acceptance)
-            return await self._committer.commit(message, acceptance, started)
-        except EsbError as error:
-            self._context.counters.refused(self._route, error.code)
-            raise
+        return await self._acceptor(message)
 
     async def many_after(
         self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /
@@ -64,9 +49,6 @@ class Spreader:
         # Another worker would commit at once, without a wait for `earlier`.
         if not (self._stays_here(messages) and self._preparer.plans_at_once(messages)):
             await earlier()
-        elif repeats := await self._find_repeats(messages):
-            await earlier()
-            return await self._accept_around(messages, repeats)
         elif (results := await self._acceptor.plan_ahead(messages, earlier)) is not None:
             return results
         return await self.many(messages)
@@ -84,8 +66,6 @@ class Spreader:
         is_spread = len(indexes) > 1 or self._forwarding.is_planned_first(self._route)
         if is_spread and must_keep_order(messages):
             return await self._spread(messages)
-        if not is_spread and None in indexes and (repeats := await self._find_repeats(messages)):
-            return await self._accept_around(messages, repeats)
         # The other workers come first: they plan while this one does.
         workers = sorted(indexes, key=lambda worker: worker is None)
         parts = [[messages[index] for index in indexes[worker]] for worker in workers]
@@ -98,20 +78,6 @@ class Spreader:
         places = [index for worker in workers for index in indexes[worker]]
         results = dict(zip(places, [result for part in found for result in part], strict=True))
         return [results[index] for index in range(len(messages))]
-
-    async def _find_repeats(self, messages: Sequence[Incoming]) -> Repeats:
-        return await self._forwarding.find_repeats(self._route, self._acceptor.name, messages)
-
-    async def _accept_around(self, messages: Sequence[Incoming], repeats: Repeats) -> Sequence[Accepted | Exception]:
-        """Accepts the messages that are no repeats of what other workers have stored."""
-        found = [repeats.get(at, message) for at, message in enumerate(messages)]
-        fresh = iter(await self._accept_here([item for item in found if isinstance(item, Incoming)]))
-        results: list[Accepted | Exception] = []
-        for message, item in zip(messages, found, strict=True):
-            results.append(self._count_repeat(message, item) if isinstance(item, str) else next(fresh))
-            if isinstance(results[-1], Exception) and message.position is not None:
-                return refuse_rest(results, len(messages))
-        return results
 
     async def _spread(self, messages: Sequence[Incoming]) -> Sequence[Accepted | Exception]:
         """Accepts a batch that keeps its order, although several workers own its messages. No target needs their order:
@@ -137,13 +103,4 @@ class Spreader:
         """Plans messages in this worker. The committer still forwards one whose key belongs to another worker."""
         started = self._context.clock.now()
         prepared = await self._preparer.prepare_all(messages, started)
-        if self._forwarding.is_planned_first(self._route):
-            respell = self._forwarding.with_stored_key
-            prepared = [await respell(item) if isinstance(item, Acceptance) else item for item in prepared]
         return await self._committer.commit_all(messages, prepared, started)
-
-    def _count_repeat(self, message: Incoming, uid: str) -> Accepted:
-        """The result of a message that another worker has stored."""
-        notify_stored(message)
-        self._context.counters.duplicate(self._route)
-        return Accepted(id=uid, duplicate=True)

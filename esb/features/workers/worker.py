@@ -24,29 +24,30 @@ from esb.engine.ingress.source_runner import SourceState
 from esb.engine.register.owners import Owners
 from esb.engine.register.placing import place_routes
 from esb.engine.reload import ChangeSteps
+from esb.engine.routing.reply_correlation import encode_reply
 from esb.engine.slots import Setup
 from esb.engine.store.records import SenderStatus
 from esb.engine.store.staged.released_keys import claim_key
 from esb.engine.store.staged.stages import KeyClaim
 from esb.engine.store.store import Store
 from esb.errors import Busy, StoreError
-from esb.features.cluster.forwarded_messages import to_incoming, to_result
+from esb.features.cluster.forwarded_messages import AcceptResult, to_incoming, to_result
 from esb.features.cluster.nodes.member_list import local_member
 from esb.features.cluster.nodes.membership import Membership
 from esb.features.workers.message_forwarding import (
     AcceptRequest,
     CallerGone,
-    KeyRequest,
     MessageForwarding,
-    OutcomeRequest,
     StatusRequest,
     WorkerRequest,
 )
 from esb.features.workers.news_socket import NewsSocket
 from esb.features.workers.ownership import Ownership, describe_divided_groups
+from esb.features.workers.repeats.by_key import KeyRequest
+from esb.features.workers.repeats.finder import OutcomeAtWorker, OutcomeRequest, RepeatFinder, ReplyRequest
 from esb.features.workers.shared_limits import SharedLimits
 from esb.features.workers.worker_group import WorkerGroup
-from esb.plugin.sources import Accept, PlanResult, RefusedRows, Share
+from esb.plugin.sources import Accept, Accepted, PlanResult, RefusedRows, Share
 
 log = logging.getLogger("esb.cluster")
 
@@ -73,7 +74,7 @@ class RequestHandler:
     async def __call__(self, request: Raw) -> Any:
         match self._decode(request):
             case AcceptRequest() as asked:
-                return list(map(to_result, await self._accept_messages(asked)))
+                return list(map(_to_result, await self._accept_messages(asked)))
             case CallerGone(ticket):
                 return self._waiting.pop(ticket, None) is not None
             case OutcomeRequest(uid):
@@ -100,6 +101,14 @@ class RequestHandler:
             return await accept.many(messages)
         finally:
             self._waiting.pop(request.ticket, None)
+
+
+def _to_result(accepted: Accepted | Exception) -> AcceptResult:
+    """The result of a forwarded message. A repeat names the third worker that has its first message."""
+    result = to_result(accepted)
+    if isinstance(accepted, Accepted) and isinstance(accepted.planned, OutcomeAtWorker):
+        return replace(result, worker=accepted.planned.worker)
+    return result
 
 
 class AllWorkers:
@@ -151,12 +160,14 @@ def join_workers(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clu
     stores = AllWorkers(store, group)
     services.checkpoint_reader, services.checkpoint_writer = stores.checkpoint, stores.save_checkpoint
     services.position_reader, services.status_reader = stores.positions, stores.sender_status
+    repeats = RepeatFinder(group, ownership, store)
     cluster = replace(
         cluster,
         placement=WorkerPlacement(group, ownership, has_broker=has_broker),
         runs_source=partial(_runs_source, group, ownership),
         limits=SharedLimits(group, setup.clock),
-        forwarding=MessageForwarding(group, ownership, store),
+        forwarding=MessageForwarding(group, ownership, store, repeats),
+        other_stores=repeats,
     )
     if has_broker:
         return cluster
@@ -242,9 +253,15 @@ def share_refusals(bus: Bus) -> None:
 async def serve_requests(bus: Bus) -> AsyncIterator[None]:
     """Handles the requests of the other workers while the block runs."""
     group = bus.parts[WorkerGroup]
+    group.add_handler(ReplyRequest, partial(_reply_to_repeat, bus))
     handler = RequestHandler(bus.store, bus.inbound.acceptor_for_worker, bus.staged.wait_planned, group.handlers)
     async with group.serve(handler):
         yield
+
+
+async def _reply_to_repeat(bus: Bus, asked: ReplyRequest) -> bytes:
+    waiter = bus.inbound.reply_waiter(asked.route)
+    return encode_reply(await waiter.reply_to_repeat(asked.first.uid, asked.first.state))
 
 
 class WorkerPlacement:

@@ -13,6 +13,7 @@ from esb.admin.control_bus import create_control_bus
 from esb.clock import SystemClock
 from esb.engine.delivery.target_limits import LocalLimits
 from esb.engine.ingress.forwarding import NoForwarding
+from esb.engine.ingress.other_stores import NoOtherStores
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.peers import read_node_name
 from esb.engine.standalone import LocalPlacement, NoPeers, SingleWorker, StandaloneNode
@@ -23,6 +24,7 @@ from esb.features.cluster.nodes.group_node import GroupNode
 from esb.features.cluster.nodes.leases import NodePlacement
 from esb.features.cluster.nodes.membership import Membership
 from esb.features.workers.message_forwarding import MessageForwarding
+from esb.features.workers.repeats.finder import RepeatFinder
 from esb.features.workers.shared_limits import SharedLimits
 from esb.features.workers.worker import WorkerPlacement
 from esb.features.workers.worker_group import WorkerGroup
@@ -35,6 +37,7 @@ PAIRS = [
     (NoPeers, Membership),
     (SingleWorker, WorkerGroup),
     (NoForwarding, MessageForwarding),
+    (NoOtherStores, RepeatFinder),
     (LocalPlacement, NodePlacement),
     (LocalPlacement, WorkerPlacement),
     (LocalLimits, SharedLimits),

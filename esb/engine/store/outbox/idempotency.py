@@ -12,12 +12,12 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from functools import partial
 from itertools import chain, islice
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -36,7 +36,7 @@ from esb.engine.store.outbox.rows import (
     unpack_values,
 )
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import HOP_ID_PREFIX, Acceptance, MessageState, NewBody, Original, Stored
+from esb.engine.store.records import HOP_ID_PREFIX, Acceptance, FirstElsewhere, MessageState, NewBody, Original, Stored
 from esb.engine.store.sqlite import body_table, cursor_table, uid_index
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
 from esb.engine.store.sqlite.selects import Columns, select_value
@@ -91,6 +91,7 @@ _END = f"""SELECT m.state, m.reason, l.answer_body FROM message m LEFT JOIN ledg
 WHERE m.id = {ROW_OF_UID} AND m.state <> 'open'"""
 _ID, _UID, _PARENT, _REASON, _BODY = MESSAGE_CELLS.positions("id", "uid", "parent", "reason", "body")
 _OF_MESSAGE, _DELIVERY_BODY = DELIVERY_CELLS.positions("message", "body")
+_acceptance_of = attrgetter("acceptance")
 
 ScopedKey = tuple[str, str]
 """The name of an entry in the ledger: its scope and its key."""
@@ -187,7 +188,7 @@ def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
     Each other draft gets its outcome: the message that it repeats, or an error.
     """
     _use_stored_spellings(transaction, drafts)
-    _adopt_group_keys(transaction, drafts)
+    _adopt_group_keys(transaction, map(_acceptance_of, drafts))
     drafts = _refuse_unless_repeated(transaction, drafts)
     all_keys = [[] if draft.acceptance is None else keys_of(draft.acceptance) for draft in drafts]
     names: Sequence[ScopedKey] = list(chain.from_iterable(all_keys))
@@ -195,10 +196,10 @@ def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
         names = stored_names(transaction.db, names)
         stored = iter(names)
         all_keys = [list(islice(stored, len(keys))) for keys in all_keys]
-    row_keys = _find_row_keys(transaction, drafts, all_keys)
+    row_keys = _find_row_keys(transaction, map(_acceptance_of, drafts), all_keys)
     known = _known_keys(transaction, names) | row_keys.keys()
-    has_twins = any(draft.acceptance is not None and draft.acceptance.twins for draft in drafts)
-    if known or has_twins or len(set(names)) < len(names):
+    has_others = any(draft.acceptance and (draft.acceptance.twins or draft.acceptance.elsewhere) for draft in drafts)
+    if known or has_others or len(set(names)) < len(names):
         return _register_each(transaction, drafts, all_keys=all_keys, known=known, row_keys=row_keys)
     now = transaction.now
     rows = [_entry(draft, name, now) for draft, keys in zip(drafts, all_keys, strict=True) for name in keys]
@@ -231,7 +232,8 @@ def _register_each(
             fresh.append(draft)
             continue
         names = [row_keys.get(name, name) for name in keys]
-        first = None if known.isdisjoint(keys) else _find_first(transaction, acceptance, names, in_batch)
+        in_ledger = None if known.isdisjoint(keys) else _find_first(transaction, acceptance, names, in_batch)
+        first = in_ledger or _outcome_elsewhere(acceptance)
         if first is None:
             at_twin = _find_at_twins(transaction, acceptance, in_batch)
             if at_twin is None:
@@ -243,10 +245,10 @@ def _register_each(
             rows += [_entry(draft, name, transaction.now) for name in keys]
             continue
         draft.outcome = first
-        if isinstance(first, Conflict):
+        if not isinstance(first, Stored):
             refused.add(draft.future)
             continue
-        if _is_redelivered(transaction, names, in_batch):
+        if _is_redelivered(transaction, first, names, in_batch):
             continue
         if acceptance.duplicate != "answer":
             draft.outcome = _keep_duplicate(transaction, draft, first, acceptance)
@@ -257,6 +259,41 @@ def _register_each(
             rows += [_entry(draft, name, transaction.now) for name in source_ids]
     _SAVE_ENTRIES.insert(transaction.db, rows)
     return fresh
+
+
+def _outcome_elsewhere(acceptance: Acceptance) -> Stored | Conflict | Busy | None:
+    """Returns the outcome of a message according to the other stores. Their message has no row here."""
+    first = acceptance.elsewhere
+    if not isinstance(first, FirstElsewhere):
+        return first
+    if first.match == "conflict":
+        return _key_conflict(first.key)
+    return Stored(uid=first.uid, duplicate=True, state=first.state, answer=first.answer, elsewhere=first)
+
+
+def find_for_other_store(transaction: Transaction, acceptance: Acceptance, worker: int) -> FirstElsewhere | None:
+    """Returns the message of this store, which is that of `worker`, with the keys of one that another store gets."""
+    acceptance = with_stored_spelling(transaction, acceptance)
+    _adopt_group_keys(transaction, [acceptance])
+    names = _names_on_disk(transaction, acceptance)
+    first = _find_first(transaction, acceptance, names, {}) or _find_at_twins(transaction, acceptance, {})
+    if first is None:
+        return None
+    if isinstance(first, Conflict):
+        return FirstElsewhere(worker, "conflict", key=acceptance.key)
+    found = FirstElsewhere(worker, "duplicate", first.uid, first.state, answer=first.answer, key=acceptance.key)
+    if reuses_source_id(transaction.db, acceptance, first):
+        quarantined = find_for_other_store(transaction, _with_digest_in_id(acceptance), worker)
+        return quarantined or replace(found, match="reused id")
+    is_read_again = acceptance.key is None or _is_redelivered(transaction, first, names, {})
+    return replace(found, match="read again") if is_read_again else found
+
+
+def _names_on_disk(transaction: Transaction, acceptance: Acceptance) -> list[ScopedKey]:
+    """Returns the names under which the ledger would have the keys of one acceptance."""
+    keys = stored_names(transaction.db, keys_of(acceptance))
+    row_keys = _find_row_keys(transaction, [acceptance], [keys])
+    return [row_keys.get(name, name) for name in keys]
 
 
 def _find_at_twins(transaction: Transaction, acceptance: Acceptance, in_batch: dict[ScopedKey, Draft]) -> Stored | None:
@@ -287,23 +324,17 @@ def _refuse_unless_repeated(transaction: Transaction, drafts: Sequence[Draft]) -
     for draft in drafts:
         acceptance = draft.acceptance
         if acceptance is not None and acceptance.only_repeat:
-            keys = [stored_name(transaction.db, name) for name in keys_of(acceptance)]
-            row_keys = _find_row_keys(transaction, [draft], [keys])
-            names = [row_keys.get(name, name) for name in keys]
-            if acceptance.duplicate != "answer" or _find_first(transaction, acceptance, names, in_batch={}) is None:
+            in_ledger = _find_first(transaction, acceptance, _names_on_disk(transaction, acceptance), in_batch={})
+            if acceptance.duplicate != "answer" or not (in_ledger or acceptance.elsewhere):
                 draft.outcome = OverLimit("only a repeat is answered now", retry_after=1.0, code="A631")
                 continue
         admitted.append(draft)
     return admitted
 
 
-def _adopt_group_keys(transaction: Transaction, drafts: Sequence[Draft]) -> None:
-    """Copies the idempotency keys of these drafts into the ledger, where another node has them: see `adopt_key`."""
-    keyed = []
-    for draft in drafts:
-        acceptance = draft.acceptance
-        if acceptance is not None and acceptance.key is not None:
-            keyed.append((acceptance.message, acceptance.key))
+def _adopt_group_keys(transaction: Transaction, acceptances: Iterable[Acceptance | None]) -> None:
+    """Copies the idempotency keys of messages into the ledger, where another node has them: see `adopt_key`."""
+    keyed = [(item.message, item.key) for item in acceptances if item is not None and item.key is not None]
     nodes = find_key_nodes(transaction.db) if keyed else ()
     if not nodes:
         return
@@ -389,18 +420,18 @@ def _row_key(source: str, row: int) -> str:
 
 
 def _find_row_keys(
-    transaction: Transaction, drafts: Sequence[Draft], all_keys: Sequence[Sequence[ScopedKey]]
+    transaction: Transaction, acceptances: Iterable[Acceptance | None], all_keys: Sequence[Sequence[ScopedKey]]
 ) -> dict[ScopedKey, ScopedKey]:
     """Finds the source message ids that are saved as `SOURCE;ROW`, and returns these keys by their `SOURCE:ID`.
 
     Notes the uids that were not found in the transaction, so that the insert does not look them up again.
     """
     with_source_id = []
-    for draft, keys in zip(drafts, all_keys, strict=True):
-        if keys and draft.acceptance is not None:
+    for acceptance, keys in zip(acceptances, all_keys, strict=True):
+        if keys and acceptance is not None:
             scope, _ = keys[0]
             if scope == SOURCE_ID_SCOPE:
-                with_source_id.append((draft.acceptance, keys[0]))
+                with_source_id.append((acceptance, keys[0]))
     uids = [acceptance.source_uid for acceptance, _ in with_source_id if acceptance.source_uid]
     rows: defaultdict[str, list[int]] = defaultdict(list)
     for uid, row in uid_index.find_entries(transaction.db, transaction.uid_filter.maybe_known(uids)):
@@ -511,15 +542,34 @@ def quarantine_if_reused(transaction: Transaction, draft: Draft) -> bool:
     """
     acceptance = draft.acceptance
     first = draft.outcome
-    if acceptance is None or acceptance.source_id is None or acceptance.may_differ:
+    if acceptance is None or not isinstance(first, Stored) or not first.duplicate or first.is_own_message:
         return False
-    if not isinstance(first, Stored) or not first.duplicate or first.is_own_message:
+    if not reuses_source_id(transaction.db, acceptance, first):
         return False
-    if not has_other_body(transaction.db, acceptance.message.body, acceptance.payload, first):
+    draft.acceptance = _with_digest_in_id(acceptance)
+    uid = draft.acceptance.message.uid
+    _set_uid(draft, position=0, uid=uid)
+    remedy = "release it if it is new; a plugin whose repeats differ must set may_differ"
+    reason = f"conflict with another body: message {first.uid} had the same id at the source; {remedy}"
+    _end_message(transaction, draft, position=0, state="quarantined", reason=reason, cause="conflict")
+    draft.outcome = Stored(uid=uid, is_own_message=True, state="quarantined", message=draft.messages[0][_ID])
+    return True
+
+
+def reuses_source_id(db: sqlite3.Connection, acceptance: Acceptance, first: Stored) -> bool:
+    """Whether a message has the source message id of `first`, but a body that may not differ and does."""
+    if first.elsewhere is not None:
+        return first.elsewhere.match == "reused id"
+    if acceptance.source_id is None or acceptance.may_differ:
         return False
+    return has_other_body(db, acceptance.message.body, acceptance.payload, first)
+
+
+def _with_digest_in_id(acceptance: Acceptance) -> Acceptance:
+    """Returns a message that has reused a source message id as it is quarantined."""
     source_id = f"{acceptance.source_id}/{acceptance.payload.hex()}"
     uid = uid_of_source_id(acceptance.message.route, source_id)
-    draft.acceptance = replace(
+    return replace(
         acceptance,
         message=replace(acceptance.message, uid=uid),
         source_id=source_id,
@@ -528,13 +578,8 @@ def quarantine_if_reused(transaction: Transaction, draft: Draft) -> bool:
         key=None,
         other_key=None,
         sender_key=None,
+        elsewhere=None,
     )
-    _set_uid(draft, position=0, uid=uid)
-    remedy = "release it if it is new; a plugin whose repeats differ must set may_differ"
-    reason = f"conflict with another body: message {first.uid} had the same id at the source; {remedy}"
-    _end_message(transaction, draft, position=0, state="quarantined", reason=reason, cause="conflict")
-    draft.outcome = Stored(uid=uid, is_own_message=True, state="quarantined", message=draft.messages[0][_ID])
-    return True
 
 
 def has_other_body(db: sqlite3.Connection, new: NewBody, digest: bytes, first: Stored) -> bool:
@@ -554,11 +599,15 @@ def has_other_body(db: sqlite3.Connection, new: NewBody, digest: bytes, first: S
     return not is_same_json(db, old, new)
 
 
-def _is_redelivered(transaction: Transaction, keys: Sequence[ScopedKey], in_batch: Mapping[ScopedKey, Draft]) -> bool:
+def _is_redelivered(
+    transaction: Transaction, first: Stored, keys: Sequence[ScopedKey], in_batch: Mapping[ScopedKey, Draft]
+) -> bool:
     """Whether a source repeats a message that it has not acknowledged yet.
 
     The repeat completes the first read and is no duplicate.
     """
+    if first.elsewhere is not None:
+        return first.elsewhere.match != "duplicate"
     name = keys[0]
     scope, _ = name
     if scope != SOURCE_ID_SCOPE:
@@ -581,9 +630,13 @@ def _conflict(transaction: Transaction, name: ScopedKey, first: int) -> Conflict
     """Returns the error for a key that the message in the row `first` has used with another body."""
     _, stored_key = name
     key = cipher_of(transaction.db).open_text(stored_key)
-    error = Conflict(f"the key {key!r:.80} was already used with another payload")
+    error = _key_conflict(key)
     error.first_row = first
     return error
+
+
+def _key_conflict(key: str | None) -> Conflict:
+    return Conflict(f"the key {key!r:.80} was already used with another payload")
 
 
 def _entry(draft: Draft, name: ScopedKey, now: float) -> KeyRow:

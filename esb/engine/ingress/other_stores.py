@@ -1,0 +1,43 @@
+"""Recognises the repeats of messages that the store of another worker has."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Protocol
+
+from esb.engine.store.records import Acceptance, FirstElsewhere
+from esb.errors import Busy
+from esb.plugin.sources import PlanResult
+from esb.plugin.targets import Reply
+
+
+class OtherStores(Protocol):
+    """The other stores of this machine, for the worker that commits a message."""
+
+    async def look_up(self, acceptances: Sequence[Acceptance], /) -> Sequence[Acceptance]:
+        """Returns the acceptances of one source with their `elsewhere`. Queue their commits at once, to keep order."""
+        ...
+
+    def outcome_of(self, first: FirstElsewhere, /) -> Callable[[], Awaitable[PlanResult]]:
+        """Returns the callback `Accepted.planned` for a repeat of this message."""
+        ...
+
+    async def wait_for_reply(self, route: str, first: FirstElsewhere, /) -> Reply:
+        """Returns the reply for a repeat of this message. Raises Busy or StoreError while its worker is away."""
+        ...
+
+
+class NoOtherStores:
+    """The null object for a bus that runs in one process."""
+
+    async def look_up(self, acceptances: Sequence[Acceptance]) -> Sequence[Acceptance]:
+        """Unchanged: the commit finds each repeat."""
+        return acceptances
+
+    def outcome_of(self, first: FirstElsewhere) -> Callable[[], Awaitable[PlanResult]]:
+        """Raises Busy: there is no other worker."""
+        raise Busy(f"there is no worker {first.worker}")
+
+    async def wait_for_reply(self, route: str, first: FirstElsewhere) -> Reply:
+        """Raises Busy: there is no other worker."""
+        raise Busy(f"there is no worker {first.worker}")

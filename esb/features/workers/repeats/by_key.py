@@ -1,0 +1,84 @@
+"""The request by which a worker asks the ledger of another one for idempotency keys and source message ids."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.engine.store.outbox.idempotency import MAX_COMPARED_BYTES, find_for_other_store
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import Acceptance, DuplicatePolicy, FirstElsewhere, NewBody, NewMessage
+from esb.engine.store.store import Store
+from esb.message.value_rules import SharedKey
+from esb.plugin.sources import Position
+
+
+class AskedKeys(Struct, frozen=True, kw_only=True):
+    """The fields of an `Acceptance` by which a repeat is recognised."""
+
+    uid: str
+    route: str
+    caller: str
+    body: NewBody
+    key: str | None
+    other_key: str | None
+    is_other_shared: bool
+    is_by_value: bool
+    ignores_spelling: bool
+    sender_key: str | None
+    source: str
+    source_id: str | None
+    source_uid: str
+    payload: bytes
+    duplicate: DuplicatePolicy
+    position: Position | None
+    may_differ: bool
+    twins: Sequence[str]
+
+    def as_acceptance(self) -> Acceptance:
+        """Returns an acceptance without a plan."""
+        message = NewMessage(
+            uid=self.uid, made="source", route=self.route, caller=self.caller, accepted_at=0.0, body=self.body
+        )
+        copied = Acceptance(message=message, **{name: getattr(self, name) for name in _COPIED})
+        return replace(copied, other_key=SharedKey(self.other_key)) if self.is_other_shared else copied
+
+
+_COPIED = [name for name in AskedKeys.__struct_fields__ if name in Acceptance.__struct_fields__]
+
+
+def to_asked(acceptance: Acceptance, *, has_body: bool) -> AskedKeys:
+    """Describes an acceptance for another worker. With `has_body` it must come from `with_compared_body`."""
+    message = acceptance.message
+    return AskedKeys(
+        uid=message.uid,
+        route=message.route,
+        caller=message.caller,
+        body=message.body if has_body else NewBody(size=message.body.size),
+        is_other_shared=type(acceptance.other_key) is SharedKey,
+        **{name: getattr(acceptance, name) for name in _COPIED},
+    )
+
+
+async def with_compared_body(store: Store, acceptance: Acceptance) -> Acceptance:
+    """Returns the acceptance with a body that needs no file of this store. One that is never compared has no bytes."""
+    body = acceptance.message.body
+    content = await store.body_rows.read_new(body) if body.size <= MAX_COMPARED_BYTES else None
+    message = replace(acceptance.message, body=NewBody(data=content, size=body.size))
+    return replace(acceptance, message=message)
+
+
+class KeyRequest(Struct, frozen=True, tag="has_key"):
+    """Asks `worker` for the first message with each of these keys."""
+
+    worker: int
+    messages: Sequence[AskedKeys]
+
+    async def answer(self, store: Store) -> list[FirstElsewhere | None]:
+        """The writer looks them up, so that it sees the commits that are queued."""
+        return await store.write(self._find_all)
+
+    def _find_all(self, transaction: Transaction) -> list[FirstElsewhere | None]:
+        return [find_for_other_store(transaction, item.as_acceptance(), self.worker) for item in self.messages]
