@@ -363,6 +363,8 @@ class Bus:
         for name, (route, source) in self.inbound.local_sources(self.config).items():
             self.inbound.start_source(name, route, source, self.pauses.for_source(route))
         start(self.cluster.membership.run(), name="membership")
+        await self.cluster.node.wait_for_pauses()
+        self.inbound.may_open.set()
 
     async def _name_sources(self, register: Register) -> None:
         """Gives the sources their stored names, by which their pools know them too."""

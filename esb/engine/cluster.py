@@ -83,6 +83,9 @@ class Node(Protocol):
     async def wait_until_unique(self) -> None:
         """Returns when no other process runs a copy of this store. Then the sources start."""
 
+    async def wait_for_pauses(self) -> None:
+        """Returns when this node has the pauses of the nodes that were running before it."""
+
     async def stop_publishing(self) -> None:
         """Closes the way, after the drain."""
 

@@ -3,6 +3,7 @@ only part that accepts messages."""
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 
 from msgspec.structs import replace
@@ -60,6 +61,8 @@ class Inbound:
     ) -> None:
         self.sources = sources
         self.register = RegisterKeeper(running, context.store, planners, cluster)
+        self.may_open = asyncio.Event()
+        """Set when the pauses of the group are known. No source opens before."""
         self._context = context
         self._running = running
         self._planners = planners
@@ -101,8 +104,12 @@ class Inbound:
             worker=self._cluster.workers.number,
         )
         with threads_of(f"source {name}"):
-            state.task = self._tasks.start(run_source(state, runner), name=f"source {name}")
+            state.task = self._tasks.start(self._run_source(state, runner), name=f"source {name}")
         self.sources.append(state)
+
+    async def _run_source(self, state: SourceState, runner: SourceRunner) -> None:
+        await self.may_open.wait()
+        await run_source(state, runner)
 
     def _acceptor_for_source(self, state: SourceState) -> ClosableAccept:
         is_unstored = "unstored" in state.spec.traits and self._context.store.unsaved.is_allowed

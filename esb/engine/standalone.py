@@ -114,6 +114,9 @@ class StandaloneNode:
     async def wait_until_unique(self) -> None:
         """Returns at once: the lock on the store keeps a second process out."""
 
+    async def wait_for_pauses(self) -> None:
+        """Returns at once: the store has them."""
+
     async def stop_publishing(self) -> None:
         """Returns at once: nothing is on its way to a broker."""
 

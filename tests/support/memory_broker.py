@@ -108,6 +108,7 @@ class MemoryBroker:
     connected = True
     lost_queue_count = 0
     has_node_lock = True
+    has_found_others = False
 
     def __init__(self, cluster: Cluster, topology: Topology, node: str) -> None:
         self._node = node

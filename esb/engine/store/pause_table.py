@@ -68,6 +68,14 @@ def read_pauses(db: sqlite3.Connection) -> list[StoredPause]:
     return [StoredPause(*row) for row in db.execute(f"{query} ORDER BY 1, 2")]
 
 
+def read_pause_time(db: sqlite3.Connection, pause: StoredPause) -> float | None:
+    """The time at which a pause was set; None if the journal no longer has it."""
+    for subject, at in db.execute("SELECT object, at FROM action WHERE what = 'pause' ORDER BY rowid DESC"):
+        if subject == f"{pause.scope} {pause.name}":  # SQL cannot compare it in an encrypted store
+            return float(at)
+    return None
+
+
 def past_pauses(
     db: sqlite3.Connection, limit: int = 2000, *, scope: str = "target"
 ) -> dict[str, list[tuple[float, float]]]:

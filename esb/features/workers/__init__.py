@@ -36,10 +36,9 @@ def esb_open(bus: Bus) -> None:
     if bus.cluster.workers.own_folder is not None:
         from esb.features.workers.inherited_pauses import inherit_pauses
         from esb.features.workers.worker import serve_requests, share_refusals
-        from esb.features.workers.worker_group import WorkerGroup
 
         share_refusals(bus)
-        bus.servers.append(inherit_pauses(bus.store, bus.parts[WorkerGroup]))
+        bus.servers.append(inherit_pauses(bus))
         bus.servers.append(serve_requests(bus))
 
 

@@ -6,40 +6,53 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 
+from esb.engine.bus import Bus
+from esb.engine.peers import Notice
 from esb.engine.store.outbox import handed_over
-from esb.engine.store.pause_table import read_pauses
-from esb.engine.store.reader import open_database
+from esb.engine.store.reader import open_database, query_each
 from esb.engine.store.records import StoredPause
-from esb.engine.store.restored_copy import RESTORE_ACTOR
 from esb.engine.store.sqlite import migrations
 from esb.engine.store.sqlite.locations import find_stores
-from esb.engine.store.store import Store
 from esb.errors import StoreError
+from esb.features.cluster.nodes.membership import Membership
+from esb.features.cluster.nodes.pause_notices import read_operator_pauses
 from esb.features.workers.worker_group import WorkerGroup
 
 log = logging.getLogger("esb.cluster")
 
 
 @asynccontextmanager
-async def inherit_pauses(store: Store, group: WorkerGroup) -> AsyncIterator[None]:
-    """Enter it before the bus starts. No member announces the pauses of a run without workers."""
+async def inherit_pauses(bus: Bus) -> AsyncIterator[None]:
+    """Enter it before the bus starts: the other workers may announce their pauses only later."""
+    store = bus.store
     is_new = await store.query(handed_over.read_members) is None
-    if is_new and group.number != 0:
-        for pause in await asyncio.to_thread(_read_earlier_pauses, group):
+    if is_new:
+        earlier = await asyncio.to_thread(_read_earlier_pauses, bus.parts[WorkerGroup])
+        for pause, notice in earlier.items():
             await store.pauses.set_pause(pause.scope, pause.name, reason=pause.reason, until=pause.until, by=pause.by)
+            bus.parts[Membership].member_list.apply_notice(notice)  # so that it keeps its time
     yield
 
 
-def _read_earlier_pauses(group: WorkerGroup) -> list[StoredPause]:
-    """The store of a run without workers stays in place while it has a pause."""
-    folder = find_stores(group.folder).get(0)
-    if folder is None:
-        return []
+def _read_earlier_pauses(group: WorkerGroup) -> dict[StoredPause, Notice]:
+    """A store stays in place while it has a pause."""
     try:
+        folder = _find_earlier_store(group)
+        if folder is None:
+            return {}
         with open_database(folder) as db:
             migrations.add_stand_ins(db)
-            return [pause for pause in read_pauses(db) if pause.by not in ("bus", RESTORE_ACTOR)]
+            return read_operator_pauses(db)
     except StoreError as error:
-        log.error("the pauses of the run without workers cannot be read: %s", error)
-        return []
+        log.error("the pauses of the last run cannot be read: %s", error)
+        return {}
+
+
+def _find_earlier_store(group: WorkerGroup) -> Path | None:
+    """The store with the lowest number that has run, if it comes before this one."""
+    for number, folder in sorted(find_stores(group.folder).items()):
+        if number < group.number and (number == 0 or any(query_each([folder], handed_over.read_members))):
+            return folder
+    return None

@@ -419,6 +419,11 @@ class GroupNode:
         """Returns when no other process runs this node's store, or when the broker does not reply."""
         await self.broker.wait_until_unique()
 
+    async def wait_for_pauses(self) -> None:
+        """Returns when this node has the pauses of the nodes that were running before it."""
+        if self.broker.has_found_others:
+            await self.membership.wait_for_notices()
+
     async def start(self) -> None:
         """Starts all tasks."""
         self._is_started, start_task = True, self._start_task

@@ -15,7 +15,6 @@ from esb.clock import Clock, wait_for_event
 from esb.config.model import Config
 from esb.engine.delivery.flow_control import BY_TIME
 from esb.engine.peers import (
-    CONNECTION_PREFIX,
     MAX_BODY_BYTES,
     WORK_TIMEOUT_S,
     Disconnected,
@@ -30,6 +29,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.store import Store
 from esb.errors import DecodeError, EsbError, describe
 from esb.features.cluster.nodes.member_list import Member, MemberList, MemberState
+from esb.features.cluster.nodes.pause_notices import PAUSE_PREFIXES, read_operator_pauses
 from esb.features.cluster.nodes.store_mark import StoreSuperseded
 from esb.features.cluster.rabbitmq.control_messages import VERSION, News, Reply, Request, decode, encode
 from esb.features.cluster.rabbitmq.interfaces import ControlChannel, ControlMessage
@@ -52,8 +52,8 @@ REPLY_TIMEOUT_S = 3.0
 PROGRESS_DELAY_S = 1.0
 """Seconds after which a node reports that it is working on a request."""
 
-_PAUSE_PREFIXES = {"target": "", "route": "", "connection": CONNECTION_PREFIX}
-"""The scopes of the pauses that hold for the group, and how their names begin in a notice."""
+_ALL_NOTICES = "notices"
+"""Marks the first news of a connection, and the replies to it: they have all notices of their sender."""
 
 
 class PendingRequest(Struct, eq=False):
@@ -108,6 +108,7 @@ class Membership:
         self._pending_requests: dict[str, PendingRequest] = {}
         self._confirmations: dict[str, asyncio.Event] = {}
         self._new_notices: list[Notice] = []
+        self._has_notices = asyncio.Event()
         self._news_due = asyncio.Event()
         self._echo_at = self._saved_at = self._connected_at = 0.0
         self._reported_silent: frozenset[str] = frozenset()
@@ -123,13 +124,26 @@ class Membership:
             self.member_list.load(data)
         if only_workers:
             self.member_list.keep_workers()
+        await self._adopt_pauses()
         self.is_loaded.set()
+
+    async def _adopt_pauses(self) -> None:
+        """Lets the pauses hold for the group that were set while this store ran alone."""
+        pauses = await self._store.query(read_operator_pauses)
+        for notice in pauses.values():
+            known = self.active_notice(notice.scope, notice.name)
+            if known is None or known.automatic:
+                self.member_list.apply_notice(notice)
 
     async def run(self) -> None:
         """Runs until cancelled, then broadcasts that this node stops."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._control_channel.run(), name="control line")
             group.create_task(self._send_news_regularly(), name="news")
+
+    async def wait_for_notices(self) -> None:
+        """Returns when the notices of another member are applied, or after the time for a reply."""
+        await wait_for_event(self._has_notices, REPLY_TIMEOUT_S)
 
     def apply_config(self, config: Config) -> None:
         """Publishes the hash of a new configuration with the next heartbeat."""
@@ -208,8 +222,9 @@ class Membership:
         await self._control_channel.broadcast(kind, body, seconds=NEWS_INTERVAL_S)
 
     async def _send_news(self, news: News) -> None:
+        about = _ALL_NOTICES if news.requests_news else ""
         try:
-            await self._control_channel.broadcast("news", encode(news), seconds=NEWS_INTERVAL_S)
+            await self._control_channel.broadcast("news", encode(news), seconds=NEWS_INTERVAL_S, about=about)
         except Disconnected as error:
             # All notices are sent again at the next connection.
             log.info("a message did not reach the other nodes: %s", error)
@@ -270,6 +285,8 @@ class Membership:
                 self.notice_handlers.get(notice.scope, self._apply_notice)(notice)
         if changed or fresh:
             self._save()
+        if message.about == _ALL_NOTICES:
+            self._has_notices.set()
         if news.requests_news:
             await self._control_channel.reply(
                 message, "news", encode(self._make_news(notices=self.member_list.notices)), seconds=NEWS_INTERVAL_S
@@ -289,15 +306,15 @@ class Membership:
         self, scope: str, name: str, *, reason: str, until: float | None = None, by: str = "", cause: Cause = ""
     ) -> asyncio.Future[None]:
         """Stores a pause and broadcasts it."""
-        if scope in _PAUSE_PREFIXES:
-            subject = _PAUSE_PREFIXES[scope] + name
+        if scope in PAUSE_PREFIXES:
+            subject = PAUSE_PREFIXES[scope] + name
             self._publish_notice(Notice(scope, subject, self._clock.now(), True, reason, until, by, cause))
         return self._store.pauses.set_pause(scope, name, reason=reason, until=until, by=by, cause=cause)
 
     def clear_pause(self, scope: str, name: str, *, by: str = "") -> asyncio.Future[None]:
         """Deletes a pause and broadcasts that. An expired pause needs no broadcast: it ends at every node by itself."""
-        if scope in _PAUSE_PREFIXES and by != BY_TIME:
-            self._publish_notice(Notice(scope, _PAUSE_PREFIXES[scope] + name, self._clock.now(), False, by=by))
+        if scope in PAUSE_PREFIXES and by != BY_TIME:
+            self._publish_notice(Notice(scope, PAUSE_PREFIXES[scope] + name, self._clock.now(), False, by=by))
         return self._store.pauses.clear_pause(scope, name, by=by)
 
     def announce(self, scope: str, name: str, reason: str, by: str, *, on: bool = True) -> None:

@@ -226,6 +226,8 @@ class RabbitMQBroker:
         self._changed = asyncio.Event()
         self._started_at: float | None = asyncio.get_running_loop().time()
         self._has_duplicate = self._has_failed = False
+        self.has_found_others = False
+        """Whether other nodes were connected when this one started."""
         self._is_checked = asyncio.Event()
         self.exclusive_locks = ExclusiveLocks(self._changed.set)
         self.permanent_locks = PermanentLocks()
@@ -449,6 +451,8 @@ class RabbitMQBroker:
         self.permanent_locks.on_connected(consuming)
         await self._lock_node_name()
         await self.check_mark()
+        if not self._is_checked.is_set():
+            self.has_found_others = await self._has_other_nodes(consuming)
         self._is_checked.set()
         # This channel is opened before the queues are checked: the check publishes a frame, and a broker short of
         # memory reads nothing more from this connection after its first frame.
@@ -462,6 +466,18 @@ class RabbitMQBroker:
         await self._consumers.start_missing()
         self._health("broker", "up", "")
         log.info("connected to the broker %r", self._server)
+
+    async def _has_other_nodes(self, connection: AbstractConnection) -> bool:
+        """Each node consumes the queue of dead frames, and this one has not begun to."""
+        channel = await connection.channel()
+        try:
+            queue = await channel.declare_queue(
+                self._topology.dead_frame_queue, passive=True, timeout=CONNECT_TIMEOUT_S
+            )
+        except aiormq.exceptions.ChannelNotFoundEntity:
+            return False
+        await channel.close()
+        return bool(queue.declaration_result.consumer_count)
 
     async def _connect(self, name: str) -> AbstractConnection:
         """Connects to the next host of the broker's cluster."""

@@ -1,0 +1,25 @@
+"""Turns stored pauses into notices for the group. A bus that runs alone makes none."""
+
+from __future__ import annotations
+
+import sqlite3
+
+from esb.engine.pauses import BEFORE_ALL
+from esb.engine.peers import CONNECTION_PREFIX, Notice
+from esb.engine.store.pause_table import read_pause_time, read_pauses
+from esb.engine.store.records import StoredPause
+from esb.engine.store.restored_copy import RESTORE_ACTOR
+
+PAUSE_PREFIXES = {"target": "", "route": "", "connection": CONNECTION_PREFIX}
+"""The scopes of the pauses that hold for the group, and how their names begin in a notice."""
+
+
+def read_operator_pauses(db: sqlite3.Connection) -> dict[StoredPause, Notice]:
+    """The pauses that operators have set, each with a notice of that time: a later resume in the group must win."""
+    found = {}
+    for pause in read_pauses(db):
+        if pause.scope in PAUSE_PREFIXES and pause.by not in ("bus", RESTORE_ACTOR):
+            at = read_pause_time(db, pause) or BEFORE_ALL
+            name = PAUSE_PREFIXES[pause.scope] + pause.name
+            found[pause] = Notice(pause.scope, name, at, True, pause.reason, pause.until, pause.by, pause.cause)
+    return found
