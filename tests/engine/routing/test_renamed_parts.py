@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 from support.links import POST, READ, RESPONSE, WAYS, config_text
+from support.pool_comparison import compare_scenario, send_singly
 from support.small_configs import registry
 
 from esb.engine.store import notice_table
@@ -176,3 +177,17 @@ async def test_a_paused_connection_still_holds_its_target() -> None:
         await harness.settled()
         assert harness.bus.pauses.find_paused_connection("target", "middle") == "api"
         assert harness.targets[NEW["middle"]].received == []
+
+
+@pytest.mark.slow
+async def test_a_process_of_the_pool_plans_with_the_same_names(tmp_path) -> None:
+    text = config_with(STEPS["set"], to=RECIPIENTS["from"][0])
+    file = tmp_path / "routes.toml"
+    file.write_text(text)
+
+    async def rename_and_send(harness: Harness) -> list[object]:
+        await harness.apply_config(rename(text))
+        file.write_text(text)  # the second bus starts with it too
+        return await send_singly(harness, "first", [b'{"to": "shop"}', b'{"to": "store"}'])
+
+    assert await compare_scenario(file, rename_and_send) > 0
