@@ -30,7 +30,8 @@ async def _warn(control: ControlBus, target: str) -> None:
     try:
         report = await compare_waiting(control, {"target": target})
     except Exception as error:  # a warning must not end the bus
-        log.info("the waiting deliveries for %s were not compared with the configuration: %s", target, error)
+        shown = control.names.shown("target", target)
+        log.info("the waiting deliveries for %s were not compared with the configuration: %s", shown, error)
         return
     if count_updatable(report):
         advice = f"to update them before the pause ends: {update_command(target)}"

@@ -98,7 +98,8 @@ async def _warn_of_outdated(control: ControlBus, target: str) -> UpdateReport | 
     try:
         report = await compare_waiting(control, {"target": target})
     except EsbError as error:
-        log.warning("the waiting deliveries for %s were not compared with the configuration: %s", target, error)
+        shown = control.names.shown("target", target)
+        log.warning("the waiting deliveries for %s were not compared with the configuration: %s", shown, error)
         return None
     if report["counts"]:
         total = describe_total(translate_names(report, UpdateReport, control.names))

@@ -118,7 +118,8 @@ class MountGuard(Mounts):
     def accept_moves(self) -> None:
         """Takes the present mounts of the lost folders as the right ones."""
         for folder, loss in self._losses.copy().items():
-            log.warning("%s uses %s without its share from now on", self._component, folder)
+            extra = {"component": self._component}
+            log.warning("%s uses %s without its share from now on", self._component, folder, extra=extra)
             self._note(folder, loss.now)
 
     def _compare(self, folder: Path, table: MountTable) -> None:

@@ -108,7 +108,8 @@ class ChangeReview:
             return
         found = await asyncio.to_thread(find_rereading, register, config, exempt, trusts_stores=trusts_stores)
         for route, reason in found.items():
-            log.warning("route %s starts paused: %s", config.names.shown("route", route), reason)
+            shown = config.names.shown("route", route)  # the log knows only the names of the running configuration
+            log.warning("%s starts paused: %s", f"route {shown}", reason)
             await self._pauses.pause_new_route(route, reason, LEFT_BEHIND)
 
     async def end_unused_pauses(self, register: Register, config: Config) -> None:

@@ -10,6 +10,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, Final
 
+from esb.admin.api.name_fields import translate_names
 from esb.admin.changes.waiting_report import PARKED, REPLACED, UpdateReport, describe_report
 from esb.admin.changes.waiting_update import compare_all, update_all
 from esb.admin.control_bus import ControlBus
@@ -93,7 +94,7 @@ async def finish_change(
             )
         else:
             reports = await compare_all(control, targets, dependent_routes(table))
-        for report in reports:
+        for report in translate_names(reports, list[UpdateReport], control.names):
             if change.update and report["counts"].keys() <= REPLACED.keys():
                 notes += describe_report(report)[:1]
             else:
@@ -213,7 +214,8 @@ async def replay_affected(control: ControlBus, request: ChangeAction) -> Finishe
     notes.update(reasons)
     for kind, letter in altered:
         if table.kind != "routing" and (halt := halt_json(letter.target, halts.get(letter.target))):
-            notes.add(f"nothing is replayed to {letter.target} until it works again: {halt['why']}")
+            target = control.names.shown("target", letter.target)
+            notes.add(f"nothing is replayed to {target} until it works again: {halt['why']}")
         else:
             found[kind].append(letter.id)
     for kind, ids in found.items():

@@ -152,7 +152,7 @@ class TracedAccept:
         headers = {name.lower(): value for name, value in message.headers.items()}
         parent = {name: headers.pop(name) for name in TRACE_HEADERS if name in headers}
         route = self._tracer.names.shown("route", self._route)
-        attributes = {"esb.route": route, "esb.source": self._source}
+        attributes = {"esb.route": route, "esb.source": self._tracer.names.shown_part(self._source)}
         span = self._tracer.start(f"accept {route}", "consumer", parent, attributes)
         return span, replace(message, headers={**headers, **span.headers})
 

@@ -156,7 +156,8 @@ class Homes:
         unasked = [row.row for row in rows if not _is_resent_since(row, departure.at)]
         if left := set(await self._store.query(NewerValues(self._running.config).find_left_behind, unasked)):
             await self._store.write(partial(_hold_back, rows=left))
-            log.warning("%s: %d deliveries are held as dead letters: %s", resource, len(left), HOME_MOVED)
+            shown = self._running.config.names.in_text(resource)
+            log.warning("%s: %d deliveries are held as dead letters: %s", shown, len(left), HOME_MOVED)
         return left
 
     async def _on_news(self, body: bytes) -> None:
@@ -202,7 +203,7 @@ class Homes:
         if (wanted := self._choose(group, claim)) not in (None, claim.home):
             holder = await self._lock(resource, len(claim.holders), wanted or "")
             claim = replace(claim, holders=(*claim.holders, holder))
-            log.info("the home of %s is node %s", resource, self.name_of(holder))
+            log.info("the home of %s is node %s", self._running.config.names.in_text(resource), self.name_of(holder))
             with suppress(Disconnected):
                 await self._membership.broadcast("homes", b"")
         if claim.home is not None:
