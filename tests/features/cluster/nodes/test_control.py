@@ -166,11 +166,12 @@ async def test_a_node_remembers_missing_members_and_catches_up_on_their_notices_
         done = await one.type("pause", "target", "erp", "--reason", "maintenance")
         assert done.exit_code == 0
         assert "node b was stopped" in done.stderr
+    async with controlled(tmp_path, broker.url, PLAIN, name, "a") as one:
+        assert known(one) == {"b": True}
     async with controlled(tmp_path, broker.url, PLAIN, name, "b") as two:
         assert known(two) == {"a": False}, "it was gone when that one stopped"
         assert reason(two) == ""
         async with controlled(tmp_path, broker.url, PLAIN, name, "a") as one:
-            assert known(one) == {"b": True}
             assert reason(one) == "maintenance", "kept over its restart"
             await until(lambda: reason(two) == "maintenance")
             await two.ask("/resume", scope="target", name="erp")
