@@ -19,6 +19,7 @@ from support.http_peer import answer, peer
 from support.ports import free_port
 from support.releases import unpack_source
 from support.servers.rabbit import Rabbit
+from support.store_builders import rows_of
 from support.waiting import until
 
 pytestmark = pytest.mark.timeout(600)
@@ -130,3 +131,19 @@ async def test_workers_empty_the_inbox_first_and_report_its_loss(pair: Pair, bro
     code, said = await typed(pair.folder / "home", *losses[0]["command"].split()[1:])
     assert code == 0, said
     assert await pair.losses() == []
+
+
+async def test_the_store_of_a_home_that_gets_workers_goes_on_reading_its_inbox(pair: Pair) -> None:
+    await pair.start("home", *ESB, "run")
+    await pair.start("other", *ESB, "run")
+    await pair.post("other", 1)
+    await until(lambda: pair.received() == [1], pause=0.1)
+    await pair.stop_home()
+    await pair.post("other", 2)
+    await pair.start("home", *ESB, "run", "--workers", "2")
+    await pair.post("home", 3)
+    await pair.post("other", 4)
+    await until(lambda: pair.received() == [1, 2, 3, 4], pause=0.1)
+    assert await pair.losses() == []
+    await pair.stop_home()
+    assert rows_of(pair.folder / "home/var", "SELECT count(*) FROM message") == [(4,)]
