@@ -47,6 +47,7 @@ def test_earlier_messages_are_listed_replayed_and_released_under_the_new_names(t
         [trial] = bus.json("waiting", "replay", "sap", "--through", "now")["deliveries"]
         assert (trial["route"], trial["target"]) == ("sales", "sap")
         replay = ("held", "replay", "--route", "sales", "--all", "--through", "now")
+        assert bus.json(*replay, "--diff")["deliveries"][0]["details"] == ["to sap"]
         assert "sap accepts nothing now" in bus.call(*replay).output
         bus.json("resume", "target", "sap")
         assert bus.json(*replay)["replayed"] == 1

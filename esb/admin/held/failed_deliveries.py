@@ -199,7 +199,8 @@ def _stored_trial(item: StoredItem, sent: Sent, rules: Rules | None, mask: Mask)
     if sent.edited_at and item.letter.ended_at and sent.edited_at > item.letter.ended_at:
         details = ("the edited body",)
     elif rules is not None and rules.inputs.differs_as_stored(sent.request, old, body):
-        details = (f"the stored body, in another text or envelope: {old.target} has changed since",)
+        target = rules.inputs.replanner.config.names.shown("target", old.target)
+        details = (f"the stored body, in another text or envelope: {target} has changed since",)
     trial = _new_trial(item.letter, mask, "changes" if details else "same", details)
     if item.family and sent.state == "delivered":
         owner = _find_owner(item.family, old)
@@ -223,13 +224,13 @@ def _new_trial(letter: DeadLetter, mask: Mask, verdict: Verdict, details: tuple[
     )
 
 
-def _message_trial(letter: DeadLetter, result: ReplanResult, mask: Mask) -> DeliveryTrial:
+def _message_trial(letter: DeadLetter, result: ReplanResult, mask: Mask, config: Config) -> DeliveryTrial:
     """The trial of a message that ended in planning, with all deliveries that would be made of it."""
     if result.state in FAILED_STATES:
         return _new_trial(letter, mask, "fails", (mask.text(f"{result.state}: {result.reason}"),))
     plans = list(result.with_inner())
     outputs = tuple(output_of(new, plan.content(new)) for plan in plans for new in plan.deliveries)
-    names = ", ".join(sorted({output.target for output in outputs}))
+    names = ", ".join(sorted({config.names.shown("target", output.target) for output in outputs}))
     if result.state == "unknown":
         details = [f"what goes out depends on {result.reason}"]
     else:
@@ -244,7 +245,7 @@ def _try_message(item: StoredItem, replanner: Replanner, mask: Mask) -> Delivery
     seen = SeenMessages()
     result = replanner.plan(item.message, seen)
     mask = seen.hidden_by(mask)
-    trial = _message_trial(item.letter, result, mask)
+    trial = _message_trial(item.letter, result, mask, replanner.config)
     trial = replace(trial, edited_body=result.content() if item.letter.edited else None)
     if item.requests is None:
         return trial
@@ -422,12 +423,14 @@ def _check_move(sent: Sent, row: Difference, added: Sequence[Wanted], config: Co
     if rows is None or not targets:
         return
     for name in sorted(set(rows.others) - targets):
-        raise _RowsApart(f"its part also went to {name}, so it is unclear which target takes the place of {row.target}")
+        other, own = (config.names.shown("target", target) for target in (name, row.target))
+        raise _RowsApart(f"its part also went to {other}, so it is unclear which target takes the place of {own}")
     if targets.issubset(rows.others):
         raise _RowsApart("its part has gone to each target that it has now; discard it")
     for one in added:
         if rows.layout and "rows" not in config.targets[one.target].traits:
-            raise _RowsApart(f"it has many rows, and {one.target} takes one message at a time")
+            name = config.names.shown("target", one.target)
+            raise _RowsApart(f"it has many rows, and {name} takes one message at a time")
 
 
 def _check_runs(trial: DeliveryTrial, planned_by: Config, running: Config) -> DeliveryTrial:
@@ -437,7 +440,8 @@ def _check_runs(trial: DeliveryTrial, planned_by: Config, running: Config) -> De
         missing = "this configuration"  # a message is released to the running one
     sender = running.targets.get(trial.target)
     if trial.is_built_otherwise and sender and sender.options != planned_by.targets[trial.target].options:
-        missing = f"this version of {trial.target}"  # the running target would build the old request again
+        # The running target would build the old request again.
+        missing = f"this version of {running.names.shown('target', trial.target)}"
     return trial.untried(f"{missing} is not running yet: esb apply") if missing else trial
 
 
