@@ -272,6 +272,8 @@ class _TargetValues:
         self._since = sys.maxsize
         self._recent: set[int] = set()
         self._last = 0
+        self._version: object = None
+        """The state of the store at the last search for deliveries that the index lacks."""
 
     def judge(self, db: sqlite3.Connection, write: Write, ignored: Collection[int]) -> Verdict:
         """Returns "outdated" if later writes leave nothing of this one, and "newer" if none can have met it."""
@@ -352,6 +354,7 @@ class _TargetValues:
                 self._note(key, entry._replace(detail="", fields="", content="", has_ended=True))
 
     def _read_unindexed(self, db: sqlite3.Connection, since: int, keys: set[str]) -> None:
+        version = (db, select_value(db, "PRAGMA data_version"), db.total_changes)
         last_message = select_value(db, "SELECT coalesce(max(id), 0) FROM message")
         last = last_row(db)
         since = min(max(since, last_message - self._depth), self._since)
@@ -361,6 +364,8 @@ class _TargetValues:
             self.read_rows.clear()
             self._entries.clear()
             begins_anew = True
+        if version == self._version and not begins_anew:
+            return
         conditions = ["d.id > :after"]
         if begins_anew:
             self._unread.clear()
@@ -385,6 +390,7 @@ class _TargetValues:
         self._since = since
         self._recent = recent
         self._last = last
+        self._version = version
 
     def _read(self, db: sqlite3.Connection, states: dict[int, str], most: int = sys.maxsize) -> None:
         for key, entry in read_entries(db, self._records, states, self._keys or ()):
