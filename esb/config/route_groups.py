@@ -1,11 +1,8 @@
 """Finds the routes whose messages depend on each other, because they lead to one order, line or state.
 
 A group is made in two rounds. The **main** resources are found through `to`, and name the group. The **side** resources
-are behind copies, requests and events. They may join groups, but never rename one: its name chooses its worker.
-
-Version 0.7 knew no side resources, and a route that moves leaves its memory behind. So they count only for strict
-routes, unless the caller passes `joins_all`. Homes never do: all nodes must agree, whatever the age of their stores.
-But a route without a home remembers nothing, so it gets one if no other route has to move for that.
+are behind copies, requests and events. They may join groups, but never rename one, because earlier versions have
+chosen its worker by that name.
 """
 
 from __future__ import annotations
@@ -39,16 +36,13 @@ class RouteGroup(Struct, frozen=True):
     """The machine that one of their sources names."""
 
 
-def group_routes(config: Config, *, joins_all: bool = True) -> Mapping[str, str]:
-    """The name of the group of each route whose messages must meet in one worker."""
-    return {route: group.resources[0] for route, group in _find_worker_groups(config, joins_all=joins_all).items()}
-
-
-def find_routes_apart(config: Config) -> list[str]:
-    """The routes that would share a worker with other routes, or get one, by `joins_all`."""
-    kept = {name: group.routes for name, group in _find_worker_groups(config, joins_all=False).items()}
-    joined = _find_worker_groups(config, joins_all=True)
-    return sorted(name for name, group in joined.items() if group.routes != kept.get(name))
+def find_worker_groups(config: Config, only_main: Collection[str] = ()) -> Mapping[str, RouteGroup]:
+    """The group of each route whose messages must meet in one worker. Routes in `only_main` have no side resources."""
+    home_groups = find_home_groups(config)
+    if home_groups:
+        return home_groups
+    main = _main_resources(config, by_overwrites=True, with_state=_keeps_state_in_store(config))
+    return _join(config, main, _without(_side_resources(config), only_main))
 
 
 def find_grouped_by_main_resources(config: Config) -> set[str]:
@@ -107,19 +101,6 @@ def is_read_at_home(source: SourceSpec) -> bool:
 def list_lenient_routes(config: Config) -> list[str]:
     """The routes without `strict`."""
     return [name for name in config.routes if not config.is_strict(name)]
-
-
-def _find_worker_groups(config: Config, *, joins_all: bool) -> Mapping[str, RouteGroup]:
-    return find_worker_groups(config, only_main=() if joins_all else list_lenient_routes(config))
-
-
-def find_worker_groups(config: Config, only_main: Collection[str] = ()) -> Mapping[str, RouteGroup]:
-    """The group of each route whose messages must meet in one worker. Routes in `only_main` have no side resources."""
-    home_groups = find_home_groups(config)
-    if home_groups:
-        return home_groups
-    main = _main_resources(config, by_overwrites=True, with_state=_keeps_state_in_store(config))
-    return _join(config, main, _without(_side_resources(config), only_main))
 
 
 def _without(side: Resources, routes: Collection[str]) -> Resources:

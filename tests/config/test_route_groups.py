@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from support.small_configs import lint_messages, loaded
+from support.small_configs import group_routes, lint_messages, loaded
 
-from esb.config.route_groups import find_home_groups, find_routes_apart, group_routes
+from esb.config.earlier_groups import earlier_worker_groups
+from esb.config.route_groups import find_home_groups
 
 HEAD = """esb = 2
 defaults.owner = "tests@example.org"
@@ -27,8 +28,8 @@ def route(name: str, to: str, step: str = "", source: str = "") -> str:
 @pytest.mark.parametrize("bus", ["", HOMES])
 def test_a_group_keeps_its_name_and_so_its_worker_when_others_join(bus: str) -> None:
     config = loaded(HEAD + STRICT + bus + route("orders", "erp", TAP) + route("notes", "log", TAP))
-    assert find_routes_apart(config) == []
-    assert group_routes(config, joins_all=False) == {"orders": "target erp", "notes": "target erp"}
+    assert earlier_worker_groups(config, has_mark=False) == earlier_worker_groups(config, has_mark=True)
+    assert group_routes(config) == {"orders": "target erp", "notes": "target erp"}
 
 
 def test_a_publisher_joins_no_groups_of_subscribers() -> None:
@@ -61,13 +62,8 @@ def test_routes_at_different_nodes_keep_their_homes_and_get_a_warning() -> None:
 
 def test_without_strict_older_workers_keep_their_routes() -> None:
     config = loaded(HEAD + route("orders", "erp", TAP) + route("notes", "log", TAP) + route("other", "log"))
-    assert group_routes(config, joins_all=False) == {"orders": "target erp"}
-    assert group_routes(config, joins_all=True) == {"orders": "target erp", "notes": "target erp"}
-    assert find_routes_apart(config) == ["notes", "orders"]
-
-
-def test_a_route_that_has_its_worker_and_taps_alone_is_not_apart() -> None:
-    assert find_routes_apart(loaded(HEAD + route("orders", "erp", TAP))) == []
+    assert list(earlier_worker_groups(config, has_mark=False)) == ["orders"]
+    assert group_routes(config) == {"orders": "target erp", "notes": "target erp"}
 
 
 def test_a_route_without_a_home_joins_one_also_without_strict() -> None:

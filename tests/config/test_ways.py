@@ -24,7 +24,7 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held
 from esb.config.loader import load
 from esb.config.route_graph import Edge
-from esb.config.route_groups import find_remembering, group_routes
+from esb.config.route_groups import find_remembering, find_worker_groups
 from esb.config.sections.class_retention import find_classes
 from esb.config.tools.affected_routes import affected_routes, affected_targets
 from esb.config.ways import Link
@@ -83,7 +83,7 @@ async def send(harness: Harness, way: str, failure: str = "") -> None:
 
 @rule(question=ONLY_READS)
 def test_an_order_gets_one_worker(way: str, holds: bool) -> None:
-    assert ("first" in group_routes(loaded(config_text(way, PUT)))) == holds
+    assert ("first" in find_worker_groups(loaded(config_text(way, PUT)))) == holds
 
 
 @rule(question=ONLY_READS)

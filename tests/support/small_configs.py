@@ -14,6 +14,7 @@ from esb.config.loader import (
 from esb.config.model import (
     Config,
 )
+from esb.config.route_groups import find_worker_groups
 from esb.errors import Problem
 from esb.plugin.registry import Registry, load_plugins
 
@@ -81,3 +82,8 @@ def loaded(text: str, *, plugins: Registry | None = None, **files: str) -> Confi
 def find_problems(file: Path, registry: Registry) -> list[Problem]:
     """Returns errors and warnings, ordered by place."""
     return load_with_problems(file, registry, {})[1]
+
+
+def group_routes(config: Config) -> dict[str, str]:
+    """The name of the group of each route that needs one worker."""
+    return {route: group.resources[0] for route, group in find_worker_groups(config).items()}

@@ -7,11 +7,10 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from support.small_configs import registry, written
+from support.small_configs import group_routes, registry, written
 
 from esb.config.loader import load
 from esb.config.model import Config
-from esb.config.route_groups import group_routes
 from esb.engine.register.owners import Owners, source_message_owner
 from esb.engine.register.placing import place_routes
 from esb.features.workers.ownership import Ownership

@@ -27,11 +27,10 @@ from support.analyser import (
 )
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from support.ports import free_port
-from support.small_configs import HEAD, lint_messages, loaded
+from support.small_configs import HEAD, group_routes, lint_messages, loaded
 from support.waiting import until
 
 from esb import Delivery, MaybeSent, Rejected, Unavailable
-from esb.config.route_groups import group_routes
 from esb.testing.harness import open_harness
 
 
