@@ -323,7 +323,7 @@ async def roll_back(
     # Its messages may be planned from files of their own at the same time.
     folder = bus.config.data_folder / "tables" / f"{wanted}-again"
     stored, registry = await load_config(bus, await asyncio.to_thread(restore_config, definition, folder), wanted)
-    config, kept = await asyncio.to_thread(keep_access, running.written, stored.written, registry, restore)
+    config, kept = await asyncio.to_thread(keep_access, running, stored, registry, restore)
     config = await bus.adapt_config(config, wanted) if kept else stored
     earlier, config = config.bus, _for_rollback(running, config, wanted)
     if "bus.egress" in kept:

@@ -210,7 +210,7 @@ async def _compare(bus: Bus, wanted: str, definition: bytes) -> RollbackChanges:
         snapshot = await asyncio.to_thread(restore_config, definition, Path(folder))
         earlier, registry = await config_versions.load_config(bus, snapshot, wanted)
         try:
-            merged, kept = await asyncio.to_thread(keep_access, bus.config.written, earlier.written, registry)
+            merged, kept = await asyncio.to_thread(keep_access, bus.config, earlier, registry)
             earlier, warnings = await bus.adapt_config(merged, wanted) if kept else earlier, []
         except AccessConflict as error:
             kept, warnings = error.names, [error.problems[0].message]

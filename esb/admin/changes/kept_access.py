@@ -7,11 +7,12 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from copy import deepcopy
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 from esb.config.lint.remotes import list_secret_names
 from esb.config.loader import load
 from esb.config.model import Config, Place
+from esb.config.names.renames import find_later_names
 from esb.config.sections.config_files import ConfigFiles
 from esb.config.sections.option_values import leaves
 from esb.config.sections.users import is_person
@@ -20,6 +21,7 @@ from esb.config.toml.diagnostics import Diagnostics, SourceMap
 from esb.config.toml.positions import Positions
 from esb.config.toml.writer import format_document
 from esb.errors import ConfigError, Problem
+from esb.message.part_names import Names, PartKind
 from esb.plugin.component import Kind
 from esb.plugin.registry import Registry
 
@@ -66,8 +68,13 @@ def keep_access(
 ) -> tuple[Config, list[str]]:
     """Returns that configuration, and the names of the settings that keep their present values, such as `user.ann`.
     The settings in `restore` get their earlier values. Raises ConfigError when it cannot run so."""
-    now, written = _read_values(running, registry), _read_values(earlier, registry)
-    shared = {use[:2] for item in (*running.connections.values(), *earlier.connections.values()) for use in item.uses}
+    names = find_later_names(running, earlier)
+    earlier = earlier.written
+    now = _with_names(_read_values(running, registry), names)
+    now_expanded = _with_names(running.raw_values, names)
+    written = _read_values(earlier, registry)
+    shared = {names.stored_place(use[:2]) for item in running.connections.values() for use in item.uses}
+    shared |= {use[:2] for item in earlier.connections.values() for use in item.uses}
     merge = _AccessMerge(now, written, registry, restore, postponed=shared)
 
     def load_merged() -> Config:
@@ -84,10 +91,10 @@ def keep_access(
     # A section with a connection shows its server and its login only when it is expanded.
     of_uses = _name_in_uses(earlier, merge.restored)
     restore = {*restore, *of_uses}
-    if merge.keep_postponed(_AccessMerge(running.raw_values, config.raw_values, registry, restore)):
+    if merge.keep_postponed(_AccessMerge(now_expanded, config.raw_values, registry, restore)):
         config = load_merged()
     # The parameters of a template show their effect only in the expanded routes.
-    expanded = _AccessMerge(running.raw_values, config.raw_values, registry, restore)
+    expanded = _AccessMerge(now_expanded, config.raw_values, registry, restore)
     expanded.keep_in_sections(["route"])
     if expanded.kept:
         raise AccessConflict("a template gives a route its earlier access", expanded.kept)
@@ -95,6 +102,17 @@ def keep_access(
         hint = f"the rollback keeps: {', '.join(merge.kept) or 'nothing'}"
         raise ConfigError(Problem("S984", f"there is no earlier value of {name} to restore", hint))
     return config, merge.kept
+
+
+def _with_names(values: Mapping[str, Any], names: Names) -> Values:
+    """The present values under the names that a rollback gives back to renamed routes and targets."""
+    renamed = deepcopy(dict(values))
+    for kind in get_args(PartKind):
+        renamed[kind] = {names.stored(kind, name): section for name, section in renamed.get(kind, {}).items()}
+    for grant in (*renamed.get("user", {}).values(), *renamed.get("group", {}).values()):
+        if "rights" in grant:
+            grant["rights"] = {names.stored("route", route): rights for route, rights in grant["rights"].items()}
+    return renamed
 
 
 def _name_in_uses(config: Config, names: Collection[str]) -> set[str]:

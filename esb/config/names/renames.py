@@ -24,8 +24,13 @@ def find_renames(kind: PartKind, before: Config, after: Config) -> dict[str, str
 
 def with_later_names(before: Config, after: Config) -> Config:
     """The earlier configuration with the written names of the later one, to compare it with `after.written`."""
-    names = Names(_list_later_names("route", before, after), _list_later_names("target", before, after))
+    names = find_later_names(before, after)
     return replace(bind(before.written, names), names=NO_NAMES, unbound=None) if names else before.written
+
+
+def find_later_names(before: Config, after: Config) -> Names:
+    """Its method `stored` turns a written name of the earlier configuration into that of the later one."""
+    return Names(_list_later_names("route", before, after), _list_later_names("target", before, after))
 
 
 def _list_later_names(kind: PartKind, before: Config, after: Config) -> dict[str, str]:

@@ -193,3 +193,17 @@ async def test_a_left_store_is_named_even_if_empty_or_unreadable(filled: Harness
         "route prices leaves behind: nothing so far",
         "route prices leaves behind: memory that could not be counted",
     ]
+
+
+async def test_the_rollback_of_a_rename_keeps_the_present_access(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SHOP_KEY", "0123456789")
+    user = f'[user.ann]\nkey_hash = "sha256:{"0" * 64}"\nrights.lines = ["pause"]\n'
+    guarded = DECLARED + 'auth = "key"\n[auth.key]\nbearer = "secret:key"\n[secrets]\nkey = "env:SHOP_KEY"\n'
+    async with start(tmp_path, TEXT + user) as harness:
+        harness.bus.config.file.write_text(guarded + user.replace("lines", "lines_de"))
+        await applying.reload(harness.bus)
+        done = await applying.roll_back(harness.bus, "", OperatorAction(what="rollback", actor="ann"))
+        assert "target.shop.auth" in done.kept
+        assert harness.bus.config.users["ann"].rights == {"lines": ("pause",)}

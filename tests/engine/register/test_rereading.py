@@ -126,7 +126,7 @@ async def test_a_new_column_is_named_if_rows_are_known_by_content(tmp_path: Path
 
 
 @pytest.mark.parametrize("first_workers", ["1", pytest.param("2", marks=pytest.mark.soak)])
-async def test_no_worker_sends_a_renamed_table_again(tmp_path: Path, first_workers: str) -> None:
+async def test_no_worker_sends_a_renamed_table_under_new_ids(tmp_path: Path, first_workers: str) -> None:
     branches = Branches(tmp_path)
     peer = Peer()
 

@@ -692,3 +692,16 @@ async def test_two_queues_on_two_nodes_give_one_id_only_to_one_message(shop: Sho
     async with shop.node("b", feed_route("xy")):
         second = await feeds.bring("y", body)
     assert (first.id == second.id) == (body == b"order")
+
+
+async def test_a_node_without_the_position_pauses_a_renamed_strict_route_too(shop: Shop) -> None:
+    route = f'[route.orders_de]\nstrict = true\nto = ["erp"]\n[route.orders_de.from]\n{shop.source}'
+    async with shop.node("a") as first:
+        await shop.sell(first, 1)
+        async with shop.node("b") as second:
+            assert not await second.accepted()
+    async with shop.node("b", route) as second:
+        assert [bool(state.paused) for state in second.bus.inbound.sources] == [True]
+    async with shop.node("b", route.replace("strict", 'was = "orders"\nstrict')) as second:
+        await shop.sell(second, 2)
+    assert shop.delivered == [1, 2]
