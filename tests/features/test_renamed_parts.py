@@ -2,6 +2,7 @@
 
 import json
 import re
+from functools import partial
 
 import pytest
 from support import draft_config
@@ -97,3 +98,13 @@ async def test_forms_and_house_rules_know_the_new_names(tmp_path):
         (tmp_path / "policy.toml").write_text("[rule.names]\nabout = 'x'\ncheck = 'route.name != \"sales\"'")
         [breach] = check_rules(tables.bus.config, tables.bus.clock.now()).errors
         assert "sales" in breach.message
+
+
+async def test_only_an_admin_can_give_a_draft_the_memory_of_another_route(tmp_path):
+    async with open_table_bus(tmp_path, draft_config.CONFIG) as tables:
+        post = partial(tables.client.post, headers=bearer("erika"))
+        form = {"template": "partner", "route": "mine"}
+        for fields in ({"partner": "acme", "was": "orders"}, {"partner": 'acme"\nwas = "orders'}):
+            assert "C951" in await (await post("/drafts/submit", json={**form, "fields": fields})).text()
+        edit = {"draft": "0" * 12, "revision": 1, "text": rename(draft_config.CONFIG)}
+        assert (await post("/drafts/save", json=edit)).status == 403

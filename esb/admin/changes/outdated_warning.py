@@ -27,12 +27,13 @@ async def watch_outdated(control: ControlBus) -> None:
 
 
 async def _warn(control: ControlBus, target: str) -> None:
+    shown = control.names.shown("target", target)
     try:
         report = await compare_waiting(control, {"target": target})
     except Exception as error:  # a warning must not end the bus
-        shown = control.names.shown("target", target)
         log.info("the waiting deliveries for %s were not compared with the configuration: %s", shown, error)
         return
     if count_updatable(report):
-        advice = f"to update them before the pause ends: {update_command(target)}"
-        log.warning("%s; %s", describe_total(report), advice, extra={"component": f"target.{target}"})
+        advice = f"to update them before the pause ends: {update_command(shown)}"
+        total = describe_total({**report, "target": shown})
+        log.warning("%s; %s", total, advice, extra={"component": f"target.{target}"})

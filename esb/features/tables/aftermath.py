@@ -72,7 +72,8 @@ async def _changed_targets(control: ControlBus, table: Table, change: str) -> li
     return await asyncio.to_thread(targets_of, table, (await read_contents(control, table, change))[0])
 
 
-def _sum_up(reports: list[UpdateReport]) -> Finished:
+def _sum_up(control: ControlBus, stored: list[UpdateReport]) -> Finished:
+    reports: list[UpdateReport] = translate_names(stored, list[UpdateReport], control.names)
     return {
         "count": sum(report["counts"].get(name, 0) for report in reports for name in (*REPLACED, *PARKED)),
         "notes": [line.strip() for report in reports for line in describe_report(report)],
@@ -94,11 +95,12 @@ async def finish_change(
             )
         else:
             reports = await compare_all(control, targets, dependent_routes(table))
-        for report in translate_names(reports, list[UpdateReport], control.names):
+        for report in reports:
+            lines = _sum_up(control, [report])["notes"]
             if change.update and report["counts"].keys() <= REPLACED.keys():
-                notes += describe_report(report)[:1]
+                notes += lines[:1]
             else:
-                warnings += _sum_up([report])["notes"]
+                warnings += lines
         count = 0
         mended, reasons = await _without_resent(control, await _find_mended(control, table, before), is_mended=True)
         warnings += reasons
@@ -169,7 +171,7 @@ async def show_affected(control: ControlBus, request: ChangeRequest) -> Affected
     """The waiting deliveries and the held items that would be made differently now."""
     table = await open_table(control, request, request["table"])
     targets = await _changed_targets(control, table, request["change"])
-    waiting = _sum_up(await compare_all(control, targets, dependent_routes(table)))
+    waiting = _sum_up(control, await compare_all(control, targets, dependent_routes(table)))
     prefix = replay_prefix(request["change"])
     runs = [run for run in (await list_replays(control, {}))["replays"] if run["name"].startswith(prefix)]
     resent = [run for run in runs if run["kind"] == "delivered"]
@@ -202,7 +204,8 @@ async def update_affected(control: ControlBus, request: ChangeAction) -> Finishe
     """Updates the waiting deliveries of the table's routes."""
     table = await open_for_action(control, request)
     targets = await _changed_targets(control, table, request["change"])
-    return _sum_up(await update_all(control, targets, parse_action(request, "replan"), dependent_routes(table)))
+    reports = await update_all(control, targets, parse_action(request, "replan"), dependent_routes(table))
+    return _sum_up(control, reports)
 
 
 async def replay_affected(control: ControlBus, request: ChangeAction) -> Finished:
