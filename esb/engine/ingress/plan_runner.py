@@ -44,6 +44,8 @@ class Planning(Struct, eq=False):
     """An invalid message may be left with its sender."""
     admitted: tuple[Planner, Incoming]
     """The running planner and the unchanged message, as they were at the admission."""
+    renew: Callable[[Planning], None]
+    """Gives the running configuration to a message that has waited."""
     result: Plan | BaseException | None = None
     """The result of stepwise planning; GivenUp if a step took too long for the event loop."""
     used_s: float = 0.0
@@ -62,10 +64,9 @@ class Planning(Struct, eq=False):
 
 
 class PlanRunner:
-    """Runs the plans of one source of a route. `renew` gives a message that has waited the running configuration."""
+    """Runs the plans of one source of a route."""
 
-    def __init__(self, route: str, context: IngressContext, renew: Callable[[Planning], None]) -> None:
-        self._renew = renew
+    def __init__(self, route: str, context: IngressContext) -> None:
         self._owner = f"route {route}"
         self._context = context
         self._journal = context.store.inflight
@@ -117,7 +118,7 @@ class PlanRunner:
             if candidates or self._order.under_way:
                 await self._context.watchdog.wait_for(self._order.keep(self._ask_pool(candidates)))
                 for planning in plannings:
-                    self._renew(planning)
+                    planning.renew(planning)
             yield
         finally:
             if any(planning.adopt for planning in candidates):

@@ -64,7 +64,7 @@ class Preparer:
         self, route: str, name: str, find_planner: FindPlanner, context: IngressContext, waits_for_reply: bool
     ) -> None:
         self._route = route
-        self._runner = PlanRunner(route, context, self._renew)
+        self._runner = PlanRunner(route, context)
         self._name = name
         self._find_planner = find_planner
         self._last_planner = find_planner(route)
@@ -311,6 +311,7 @@ class Preparer:
             planner=planner,
             may_refuse=context.may_reject(incoming),
             admitted=admitted,
+            renew=self._renew,
         )
 
     def _renew(self, planning: Planning) -> None:
