@@ -21,6 +21,7 @@ from esb.engine.store.sqlite.open_checks import (
     as_store_error,
     check_header,
     connect_read_only,
+    is_closed,
     primary_code,
 )
 from esb.errors import Busy, StoreError
@@ -33,7 +34,7 @@ _STEPS_PER_CHECK = 20_000
 
 
 class Reader:
-    """A connection to a store that this process has not opened. Never writes."""
+    """A connection to a store, beside that of its bus. Never writes."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
         self._db = db
@@ -57,7 +58,9 @@ def open_reader(folder: Path, *, seconds: float = 30.0) -> Iterator[Reader]:
     file = folder / DATABASE_NAME
     if not file.exists():
         raise StoreError(f"there is no store in {folder}")
-    check_header(file)
+    # Closing the file would release the locks of a bus in this process. Other programs could then delete its -wal file.
+    if is_closed(file) or not file.stat().st_size:
+        check_header(file)
     try:
         db = connect_read_only(file)
     except sqlite3.Error as error:
