@@ -3,4 +3,8 @@
 `matching.py` has the record and its pure rules, `source_marks.py` describes a source for them, and `keeper.py` reads
 and saves the record at a start and at a reload. `own_ids.py` makes the message ids of a source from its name.
 `name_matching.py` has the rules for renamed routes and targets, and `naming.py` applies them to a configuration.
+
+`losses.py` finds the memory that a change takes from its owner, and `left_behind.py` counts it. `rereading.py` finds
+the routes that would read a source again, and `change_review.py` acts on both in a running bus. `owners.py` and
+`placing.py` say which worker's store has the memory of a route.
 """
