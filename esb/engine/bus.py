@@ -205,6 +205,7 @@ class Bus:
             aggregation_wakeup=asyncio.Event(),
             request_wakeup=asyncio.Event(),
             wrap_stage=self.slots.wrap_stage,
+            pool=self.planners.pool,
             watchdog=self.watchdog,
         )
 

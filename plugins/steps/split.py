@@ -156,6 +156,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="path",
             open=_open,
             trusted=True,
+            traits=lambda options: ["pure"],
             effect=lambda options: StepEffect(
                 body="parts", needs_tree=True, reads_only_options=True, rows=options.size
             ),

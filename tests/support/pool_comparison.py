@@ -16,6 +16,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
+import tomlkit
 from msgspec.structs import replace
 from support.small_configs import registry
 
@@ -28,6 +29,7 @@ from esb.engine.bus import open_bus
 from esb.engine.planner_pool.processes import FORCE_VARIABLE
 from esb.features.tables.row_uses import UseRecorder
 from esb.testing.harness import Double, Harness, HarnessSettings
+from esb.testing.plugin_checks.examples import Example
 
 NOW = 1_790_000_000.0
 LOOP_BUDGET_S = 1.0
@@ -66,6 +68,13 @@ async def compare_scenario(file: Path, scenario: Scenario, processes: int = 1) -
     differences = [text for name in alone for text in list(_describe(name, alone[name], pooled[name]))[:2]]
     assert not differences, "\n".join([str(file), *differences])
     return adopted
+
+
+def spell_read_step(codec) -> str:
+    options = Example(codec).change(codec.sample.options).options
+    step = tomlkit.inline_table()
+    step.update(options)
+    return step.as_string()
 
 
 def incoming(body: bytes, source_id: str, *, can_reject: bool = True) -> Incoming:

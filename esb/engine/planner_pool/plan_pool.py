@@ -17,7 +17,7 @@ from esb.engine.planner_pool.arrival_order import ArrivalOrder
 from esb.engine.planner_pool.config_copy import encode_copy, without_code_of_others
 from esb.engine.planner_pool.process import NoAnswer
 from esb.engine.planner_pool.processes import ProcessPool
-from esb.engine.planner_pool.questions import PlanRequest, PooledPlan, Question, Returned, find_tallies
+from esb.engine.planner_pool.questions import PooledPlan, Question, Request, Returned, find_tallies
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.guess_places import MadeGuess
 from esb.engine.routing.placement import PoolDemand
@@ -59,7 +59,8 @@ class PooledConfig:
         self._processes.start(self._key)
 
     def _list_fitting(self) -> list[str]:
-        fitting = [name for name, planner in self.planners.items() if planner.placement.fits_pool]
+        placements = {name: planner.placement for name, planner in self.planners.items()}
+        fitting = [name for name, placement in placements.items() if placement.fits_pool or placement.parts_fit_pool]
         return [name for name in fitting if name in self._config.routes]
 
     def _add_routes(self, routes: Sequence[str]) -> None:
@@ -78,7 +79,7 @@ class PooledConfig:
         """Whether a process can plan for the route now."""
         return route in self._tallies and (self._processes.is_forced or self._processes.is_ready(self._key))
 
-    async def ask(self, requests: Sequence[PlanRequest]) -> Sequence[PooledPlan | Returned]:
+    async def ask(self, requests: Sequence[Request]) -> Sequence[PooledPlan | Returned]:
         """Shares messages out to the processes, and returns an answer for each."""
         if self._processes.is_forced:
             await self._processes.wait_until_ready(self._key)
@@ -89,7 +90,7 @@ class PooledConfig:
         answered = await asyncio.gather(*map(self._ask_one_process, shares))
         return [answer for answers in answered for answer in answers]
 
-    async def _ask_one_process(self, requests: Sequence[PlanRequest]) -> Sequence[PooledPlan | Returned]:
+    async def _ask_one_process(self, requests: Sequence[Request]) -> Sequence[PooledPlan | Returned]:
         question = Question(requests, self.services.secrets.known_values())
         try:
             answers: Sequence[PooledPlan | Returned] = await self._processes.ask(self._key, question)

@@ -15,6 +15,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, Final, NoReturn
 
+import msgspec
 from msgspec.structs import replace
 
 from esb.clock import SystemClock
@@ -22,18 +23,20 @@ from esb.config.file_paths import COMPANION_FOLDERS, LAST_GOOD_FOLDER
 from esb.config.model import ComponentSpec, Config
 from esb.config.sections.config_files import compute_hashes
 from esb.engine.planner_pool.config_copy import ConfigCopy, decode_copy
-from esb.engine.planner_pool.questions import PlanRequest, PooledPlan, Question, Returned, find_tallies
+from esb.engine.planner_pool.questions import PartRequest, PooledPlan, Question, Request, Returned, find_tallies
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.doubts import DoubtWarnings
 from esb.engine.routing.guess_places import MadeGuess, add_origin
 from esb.engine.routing.planner import Plan, Planner
 from esb.engine.routing.route_compiler import RouteCompiler
 from esb.engine.routing.short_read import with_short_read
+from esb.engine.routing.step_runner import DecisionLog
 from esb.engine.routing.watch_events import RecordingWatch
+from esb.engine.staged.resume import decode_part
 from esb.engine.store.records import NewBody
 from esb.errors import EsbError
 from esb.message.bus_state import IS_IN_POOL, NeedsBus
-from esb.message.guesses import Guess, call_with
+from esb.message.guesses import Guess, call_with, without_guesses
 from esb.message.time_limit import EXTRA_S_PER_BYTE
 from esb.plugin.context import Context
 from esb.plugin.loop_budget import BUDGET_S, can_give_up
@@ -101,6 +104,7 @@ class PoolPlanners:
     def __init__(self, planners: Mapping[str, Planner], services: BusServices, effects: Effects) -> None:
         self._planners = planners
         self._secrets = services.secrets
+        self._json = services.codec("json", {})
         self._effects = effects
         self._longest_s = float(services.config.bus.step_timeout) / 2
         self._tallies = {name: find_tallies(planner, services) for name, planner in planners.items()}
@@ -111,7 +115,7 @@ class PoolPlanners:
         self._secrets.set_known_values(question.hidden_secrets)
         return [self._answer_one(request) for request in question.requests]
 
-    def _answer_one(self, request: PlanRequest) -> PooledPlan | Returned:
+    def _answer_one(self, request: Request) -> PooledPlan | Returned:
         route = request.message.route
         if route not in self._planners:
             return Returned()
@@ -133,14 +137,25 @@ class PoolPlanners:
             used_s=used_s,
         )
 
-    def plan_briefly(self, request: PlanRequest) -> Plan:
+    def plan_briefly(self, request: Request) -> Plan:
         """Plans a message. Raises NeedsBus when that takes long."""
         planner = self._planners[request.message.route]
         signal.setitimer(signal.ITIMER_VIRTUAL, MAX_PLAN_S + request.body.size * EXTRA_S_PER_BYTE, BUDGET_S)
         try:
+            if isinstance(request, PartRequest):
+                return self._plan_part(planner, request)
             return planner.plan(request.message, request.body, may_refuse=request.may_refuse, once=request.once)
         finally:
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+
+    def _plan_part(self, planner: Planner, request: PartRequest) -> Plan:
+        decisions = msgspec.msgpack.decode(request.trace, type=DecisionLog)
+        # The bus has read the part too, and has reported the guesses of that.
+        message, error = without_guesses(decode_part, planner, request.message, decisions, self._json)
+        if error is not None:
+            raise NeedsBus
+        [record] = planner.plan_parts([planner.begin_part(message, request.body, request.position, decisions)])
+        return Plan(record)
 
     def _take_counts(self, route: str) -> dict[str, Any]:
         taken = ((name, tally.take()) for name, tally in self._tallies[route].items())

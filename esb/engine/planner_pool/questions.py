@@ -12,6 +12,7 @@ from esb.engine.routing.compiled_route import all_steps
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.guess_places import MadeGuess
 from esb.engine.routing.planner import Plan, Planner
+from esb.engine.routing.step_runner import PartPosition
 from esb.engine.routing.watch_events import WatchTally
 from esb.engine.store.records import NewBody
 from esb.message.bus_state import Tally
@@ -28,10 +29,23 @@ class PlanRequest(Struct, frozen=True):
     once: str | None
 
 
+class PartRequest(Struct, frozen=True):
+    """The arguments of `Planner.begin_part` for a part of a split. Its message has not been read."""
+
+    message: Message
+    body: NewBody
+    position: PartPosition
+    trace: bytes
+    """Its decisions so far, encoded as in the store."""
+
+
+Request = PlanRequest | PartRequest
+
+
 class Question(Struct, frozen=True):
     """Asks for the plans of some messages. The answer has a `PooledPlan` or a `Returned` for each."""
 
-    requests: Sequence[PlanRequest]
+    requests: Sequence[Request]
     hidden_secrets: frozenset[str]
     """The secrets that the bus has read, and so hides in notes and reasons."""
 

@@ -1,10 +1,11 @@
 """Decides where a plan runs: on the event loop, in a thread, or in the pool of processes.
 
 - The pool gets the costly plans of a route while messages wait for each other, if all its steps have the trait `pure`.
+  It also gets the costly parts of a split, which are otherwise planned in the thread that reads them.
 - A thread gets routes that block, large bodies, and small ones that have turned out to be slow.
 - The event loop gets all others, and the small bodies of routes with unmarked code of others.
 
-`esb.engine.ingress.plan_runner` carries the decision out.
+`esb.engine.ingress.plan_runner` and `esb.engine.staged.pooled_parts` carry the decision out.
 """
 
 from __future__ import annotations
@@ -59,6 +60,9 @@ MAX_RETURNED: Final = 128
 REST_PLANS: Final = 4000
 """When the pool has returned so many more messages of a route than it has planned, it does not get the next ones."""
 
+MEASURE_AFTER_PARTS: Final = 1000
+"""After so many parts in the pool, the bus plans a batch itself to see whether they are still costly."""
+
 
 class Placement:
     """Decides for the messages of one route, and learns from the time that their plans take."""
@@ -70,7 +74,12 @@ class Placement:
         self.gains_from_threads = False
         """A step may work without the interpreter lock, as a stylesheet does."""
         self.affinity = LoopAffinity()
-        self.fits_pool = _fits_pool(route)
+        self.fits_pool = not route.stops and not route.ignores_body and _fits_pool(route)
+        self.parts_fit_pool = _streams_documents(route) and _fits_pool(route)
+        self.part_cost_s = 0.0
+        """The time of a plan in the last batch of parts that the bus has planned."""
+        self._part_read_s = 0.0
+        self._unmeasured_parts = 0
         self._slow_from_bytes = math.inf
         self._quick_in_a_row = 0
         self._small_threads = StaggeredThreads(MAX_THREADS)
@@ -178,6 +187,25 @@ class Placement:
             self._returned = 0
             self._resting_plans = REST_PLANS
 
+    # The parts of a split
+
+    def are_parts_worth_pool(self) -> bool:
+        """Whether the next batch should go to the pool. A process reads each part again, which must not outweigh
+        its plan."""
+        if self._resting_plans or self._unmeasured_parts >= MEASURE_AFTER_PARTS:
+            return False
+        return self.part_cost_s > max(COSTLY_S, self._part_read_s / 2)
+
+    def note_parts(self, count: int, *, read_s: float, plan_s: float) -> None:
+        """Notes the times of a batch that the bus has read and planned."""
+        self._part_read_s = read_s / count
+        self.part_cost_s = plan_s / count
+        self._unmeasured_parts = 0
+        self._resting_plans = max(self._resting_plans - count, 0)
+
+    def note_pooled_parts(self, count: int) -> None:
+        self._unmeasured_parts += count
+
 
 class PoolDemand:
     """Decides whether the costly messages of a whole bus call for the pool."""
@@ -227,10 +255,17 @@ def follow_handovers(placements: Mapping[str, Placement], handovers: RouteGraph)
 
 def _fits_pool(route: CompiledRoute) -> bool:
     """Whether the route only computes, and its plan ends with the deliveries to targets."""
-    if route.stops or route.taps or route.ignores_body or has_order(route.spec):
+    if route.taps or has_order(route.spec):
         return False
     has_only_targets = all(to.target is not None for to in all_recipients(route.cases, route.always))
     return has_only_targets and all(map(_only_computes, all_steps(route)))
+
+
+def _streams_documents(route: CompiledRoute) -> bool:
+    """Whether the only stop is a split whose parts can be read alone. A row of cells takes its form from its file."""
+    if not route.streaming or len(route.stops) != 1 or route.row_targets:
+        return False
+    return "delimited" not in route.steps[route.stops[0] - 1].codec_traits
 
 
 def _only_computes(step: CompiledStep) -> bool:

@@ -29,6 +29,7 @@ from esb.engine.staged.alike_rows import AlikeRows, treats_rows_alike
 from esb.engine.staged.carry import Carried, Carry, branches
 from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS as MAX_CHUNK_PARTS
 from esb.engine.staged.part_doubts import PartDoubts
+from esb.engine.staged.pooled_parts import LocalParts, PooledParts
 from esb.engine.staged.resume import (
     decisions_of,
     message_at_stop,
@@ -135,8 +136,15 @@ class PartReader:
     With `has_digests` a corrected copy of the file is recognised by the digests of its parts (`read_rows`)."""
 
     def __init__(
-        self, planner: Planner, row: OpenMessage, json: Codec, watchdog: Watchdog, listener: PlanListener | None = None
+        self,
+        planner: Planner,
+        row: OpenMessage,
+        json: Codec,
+        watchdog: Watchdog,
+        listener: PlanListener | None = None,
+        planning: PooledParts | LocalParts | None = None,
     ) -> None:
+        self._planning = planning or LocalParts()
         self._planner = planner
         self._row = row
         self._json = json
@@ -570,6 +578,7 @@ class PartReader:
         room, max_parts, is_finished = MAX_CHUNK_BYTES, count, False
         while not is_finished and len(made) < max_parts and room > 0:
             parts: list[Any] = []
+            self._planning.begin_batch()
             try:
                 is_finished, room = self._read_batch(parts, min(batch_parts, max_parts - len(made)), room)
             finally:
@@ -579,7 +588,7 @@ class PartReader:
         return is_finished
 
     def _plan_parts(self, parts: Sequence[Unplanned]) -> list[NewMessage]:
-        return self._planner.plan_parts(parts, self._limit_time)
+        return self._planning.plan(parts, partial(self._planner.plan_parts, limit_time=self._limit_time))
 
     def _plan_rows(self, alike: AlikeRows, items: list[Any]) -> list[Row]:
         """Rows share the plan of the model if they can. Without a model the last row may become one."""
@@ -675,7 +684,9 @@ class PartReader:
         message = replace(pattern, uid=uid, body=tree, raw=raw, part=variables, memory=part.memory, origin=origin)
         if decisions.xml_losses and self._split.carry:
             message = with_possible_losses(message, part.outer.xml_losses, has_stored_body=False)
-        return begin(message, body, place, decisions, None, self._listener)
+        unplanned = begin(message, body, place, decisions, None, self._listener)
+        self._planning.add(unplanned)
+        return unplanned
 
     def _renew_pattern(self, about: Mapping[str, Any]) -> Message:
         """Parts with the same `about` share their `source`, so that the store encodes it once."""

@@ -23,6 +23,7 @@ from esb.engine.staged.chunk_writer import ChunkWriter
 from esb.engine.staged.corrected_ages import CorrectedAges
 from esb.engine.staged.corrected_files import Correction, find_correction
 from esb.engine.staged.part_reader import LONG_CHUNK_ROWS, PartReader, TooManyBadParts
+from esb.engine.staged.pooled_parts import choose_part_planning
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.resume import plan_released, plan_unsplit, to_progress
 from esb.engine.staged.row_parts import PlannedRows, join_rows
@@ -322,7 +323,8 @@ class Splitter:
             if whole is not None:
                 await self._commit(to_progress(row, whole))
                 return
-        reader = PartReader(planner, row, self._context.json, self._context.watchdog)
+        planning = choose_part_planning(planner, self._context.pool, self._context.watchdog)
+        reader = PartReader(planner, row, self._context.json, self._context.watchdog, planning=planning)
         under_way = self._context.store.inflight.track("claim", work_id(row, WHOLE_SPLIT))
         with ReaderThread(reader.close) as thread, under_way:
             await self._split_in(thread, reader, planner, row)

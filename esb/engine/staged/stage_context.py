@@ -10,6 +10,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from esb.clock import Clock
+from esb.engine.planner_pool.plan_pool import PlanPool
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.part_reader import MAX_CHUNK_PARTS
 from esb.engine.store.outbox.facts import Stage, StageKind
@@ -59,6 +60,7 @@ class StageContext(Struct, frozen=True, kw_only=True):
     aggregation_wakeup: asyncio.Event
     request_wakeup: asyncio.Event
     watchdog: Watchdog
+    pool: PlanPool
     wrap_stage: WrapStage | None = None
 
     def wake_for(self, stages: Iterable[str]) -> None:

@@ -9,6 +9,7 @@ from esb.engine.routing.placement import (
     COSTLY_S,
     MAX_POOLED_BYTES,
     MAX_RETURNED,
+    MEASURE_AFTER_PARTS,
     REST_PLANS,
     Placement,
     PoolDemand,
@@ -48,6 +49,17 @@ def note_plans(route: Placement, count: int, size: int, used_s: float) -> None:
 async def test_only_a_route_that_computes_up_to_its_targets_fits_the_pool() -> None:
     async with open_harness(CONFIG) as bus:
         assert [name for name, planner in bus.bus.planners.all().items() if planner.placement.fits_pool] == ["plain"]
+
+
+async def test_parts_go_to_the_pool_if_their_plans_outweigh_a_second_read() -> None:
+    async with open_harness(CONFIG) as bus:
+        route = bus.bus.planners.current("splits").placement
+    assert route.parts_fit_pool
+    for read_s, plan_s, is_worth in (0.0, 0.001, False), (0.3, 0.1, False), (0.1, 0.1, True):
+        route.note_parts(50, read_s=read_s, plan_s=plan_s)
+        assert route.are_parts_worth_pool() == is_worth
+    route.note_pooled_parts(MEASURE_AFTER_PARTS)
+    assert not route.are_parts_worth_pool()
 
 
 async def test_bodies_go_to_the_pool_by_the_usual_cost_of_their_size_unless_it_returns_most() -> None:

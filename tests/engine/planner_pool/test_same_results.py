@@ -8,18 +8,16 @@ from pathlib import Path
 from random import Random
 
 import pytest
-import tomlkit
 from support import document_trials, step_trials, value_trials
 from support.document_trials import GENERATORS, Draw, join_routes, write_project
 from support.example_steps import example_step
-from support.pool_comparison import compare_routes
+from support.pool_comparison import compare_routes, spell_read_step
 from support.release_trials import TRIALS_OF_A_BUS, Series, Trial, write_trials
 from support.small_configs import registry
 from support.value_trials import route
 
 from esb.config.loader import load_with_problems
 from esb.config.locations import write_files
-from esb.testing.plugin_checks.examples import Example
 
 pytestmark = pytest.mark.slow
 
@@ -123,13 +121,6 @@ async def test_each_option_of_each_step_of_the_pool_has_the_same_results(tmp_pat
     sections = "".join(f"{text}\n" for name, text in step_trials.SECTIONS.items() if name in used)
     write_files(tmp_path, step_trials.FILES)
     assert await list_pooled(routes, sections, tmp_path) == pure - {"reply"}
-
-
-def spell_read_step(codec) -> str:
-    options = Example(codec).change(codec.sample.options).options
-    step = tomlkit.inline_table()
-    step.update(options)
-    return step.as_string()
 
 
 async def test_each_format_has_the_same_results(tmp_path) -> None:
