@@ -194,7 +194,7 @@ class Placement:
         its plan."""
         if self._resting_plans or self._unmeasured_parts >= MEASURE_AFTER_PARTS:
             return False
-        return self.part_cost_s > max(COSTLY_S, self._part_read_s / 2)
+        return self.part_cost_s > max(COSTLY_S, self._part_read_s)
 
     def note_parts(self, count: int, *, read_s: float, plan_s: float) -> None:
         """Notes the times of a batch that the bus has read and planned."""

@@ -55,7 +55,7 @@ async def test_parts_go_to_the_pool_if_their_plans_outweigh_a_second_read() -> N
     async with open_harness(CONFIG) as bus:
         route = bus.bus.planners.current("splits").placement
     assert route.parts_fit_pool
-    for read_s, plan_s, is_worth in (0.0, 0.001, False), (0.3, 0.1, False), (0.1, 0.1, True):
+    for read_s, plan_s, is_worth in (0.0, 0.001, False), (0.3, 0.1, False), (0.05, 0.1, True):
         route.note_parts(50, read_s=read_s, plan_s=plan_s)
         assert route.are_parts_worth_pool() == is_worth
     route.note_pooled_parts(MEASURE_AFTER_PARTS)
