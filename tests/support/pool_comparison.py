@@ -9,6 +9,7 @@ import sqlite3
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
+from functools import partial
 from itertools import zip_longest
 from logging.handlers import BufferingHandler
 from pathlib import Path
@@ -152,8 +153,11 @@ async def open_with_pool(file: Path, processes: int, metrics: Metrics | None = N
         if processes:
             patch.setenv(FORCE_VARIABLE, str(processes))
         settings = HarnessSettings(data, clock)
-        config = settings.apply(load(file, registry()), doubles)
-        async with open_bus(config, registry(), clock=clock, counters=metrics, durable=False, is_test=True) as bus:
+        adapt = partial(settings.apply, doubles=doubles)
+        config = adapt(load(file, registry()))
+        async with open_bus(
+            config, registry(), clock=clock, counters=metrics, durable=False, is_test=True, adapt_config=adapt
+        ) as bus:
             bus.store.unsaved.is_allowed = False
             yield Harness(bus, clock, doubles, settings)
 
