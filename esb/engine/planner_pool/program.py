@@ -154,6 +154,7 @@ class PoolPlanners:
         message, error = without_guesses(decode_part, planner, request.message, decisions, self._json)
         if error is not None:
             raise NeedsBus
+        message = replace(message, parent=request.message.parent)  # as JSON a duration would be a text
         [record] = planner.plan_parts([planner.begin_part(message, request.body, request.position, decisions)])
         return Plan(record)
 

@@ -148,16 +148,14 @@ def choose_part_planning(planner: Planner, pool: PlanPool, watchdog: Watchdog) -
 def _is_usual(part: Unplanned) -> bool:
     """Whether a part was read without an error or a doubt, and its own bytes give it again."""
     decisions = part.context.decisions
-    if part.error is not None or decisions.doubts or decisions.raw_json:
+    if part.error is not None or decisions.doubts or decisions.raw_json or decisions.xml_losses:
         return False
     return part.context.listener is None and part.body.size <= MAX_POOLED_BYTES
 
 
 def _to_request(part: Unplanned) -> PartRequest:
     message = part.message
-    unread = replace(
-        message, body=message.raw, parent=None, codec=None, memory=None, origin=None, types=None, documents=()
-    )
+    unread = replace(message, body=message.raw, codec=None, memory=None, origin=None, types=None, documents=())
     return PartRequest(unread, part.body, part.context.position, msgspec.msgpack.encode(part.context.decisions))
 
 

@@ -21,12 +21,13 @@ order = "parent.order"
 place = "[part.index, part.last, part.line]"
 amount = "int(body.qty) * 2"
 whole = "body"
+is_double = "type(parent.order) == double"
 """
 QUANTITIES = ["many" if number % 37 == 0 else str(number) for number in range(1, 131)]
 JSON = json.dumps({"id": "A", "lines": [{"qty": qty, "price": 1.5} for qty in QUANTITIES]}, indent=1).encode()
 XML_LINES = "\n".join(f'<Line p:unit="kg"><qty>{qty}</qty><!-- x --><a/><b/><a/></Line>' for qty in QUANTITIES)
 XML = f'<Order xmlns="urn:o" xmlns:p="urn:p"><id>A</id>{XML_LINES}</Order>'.encode()
-SPLIT_JSON = '{ split = "body.lines", carry = { order = "body.id" } }'
+SPLIT_JSON = '{ split = "body.lines", carry = { order = "double(size(body.id))" } }'
 SPLIT_XML = '{ read = "xml" }, { split = "body.Order.Line", carry = { order = "body.Order.id" } }'
 
 
