@@ -30,9 +30,9 @@ from esb.message.part_names import Names, PartKind
 
 T = TypeVar("T")
 
-_USED_NAMES: Final = """SELECT 'route', name FROM account_total WHERE book = 'messages'
+_USED_NAMES: Final = f"""SELECT 'route', name FROM account_total WHERE book = 'messages'
 UNION SELECT 'target', name FROM account_total WHERE book = 'deliveries' AND name NOT LIKE '%:%'
-UNION SELECT 'route', substr(source, 7) FROM cursor WHERE source GLOB 'route.*' AND source NOT GLOB 'route.*[. ]*'
+UNION {cursor_table.ROUTES_WITH_VALUES}
 UNION SELECT scope, name FROM pause"""
 
 

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from esb.engine.store.encryption.key_names import SOURCE_ID_SCOPE, open_tail
 from esb.engine.store.encryption.sealing import cipher_of, read_stored
 from esb.engine.store.encryption.statements import opened
+from esb.engine.store.sqlite.cursor_table import SOURCES_OF_ROUTE
 from esb.message.part_names import PartKind
 
 Count = Callable[[sqlite3.Connection, str, float], Mapping[str, int]]
@@ -31,14 +32,12 @@ class MemoryKind(NamedTuple):
 COUNTED_DELIVERIES: Final = 1_000_000
 """The newest deliveries that are searched for values."""
 
-_POSITIONS: Final = """SELECT DISTINCT source, 1 FROM cursor
-WHERE source = 'route.' || :name OR (source GLOB 'route.' || :name || '.*' AND source NOT GLOB '* *')"""
 _SOURCE_IDS: Final = f"""SELECT 'route.' || :name, count(*) FROM ledger WHERE scope = '{SOURCE_ID_SCOPE}'
 AND key >= 'route.' || :name || ':' AND key < 'route.' || :name || '<' AND +expires > :now
 UNION ALL SELECT substr(key, 1, instr(replace(key, ';', ':'), ':') - 1), count(*) FROM ledger
 WHERE scope = '{SOURCE_ID_SCOPE}' AND key >= 'route.' || :name || '.' AND key < 'route.' || :name || '/'
 AND +expires > :now GROUP BY 1"""
-"""Those of the first source, and of the others. A key is `SOURCE:ID` or `SOURCE;ROW`."""
+"""The IDs of the first source, and of the others. A key is `SOURCE:ID` or `SOURCE;ROW`."""
 _GROUPS: Final = "SELECT step, count(*) FROM state WHERE route = :name AND version > 0 GROUP BY 1"
 """The parts of a split message have version 0. They are joined under any configuration."""
 _TURNS: Final = """SELECT line, count(DISTINCT key) FROM turn
@@ -89,7 +88,9 @@ def _count_keys_in(table: str, db: sqlite3.Connection, route: str, now: float) -
 
 
 MEMORY_KINDS: Final[Mapping[str, MemoryKind]] = {
-    "positions": MemoryKind("position", "positions", ("cursor", "subscription"), {"route": _by_query(_POSITIONS)}),
+    "positions": MemoryKind(
+        "position", "positions", ("cursor", "subscription"), {"route": _by_query(SOURCES_OF_ROUTE)}
+    ),
     "source IDs": MemoryKind("source ID", "source IDs", ("ledger",), {"route": _by_query(_SOURCE_IDS)}),
     "keys": MemoryKind("once key", "once keys", ("ledger", "keyring"), {"route": _count_keys}),
     "groups": MemoryKind("open group", "open groups", ("state", "item"), {"route": _by_query(_GROUPS)}),

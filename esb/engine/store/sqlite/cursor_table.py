@@ -16,6 +16,13 @@ _OF_PREFIX = f"""SELECT source, value FROM cursor WHERE source >= :prefix AND so
 AND name = '' AND (:part IS NULL OR instr({opened("value")}, :part))"""
 _READ = f"SELECT value FROM cursor WHERE source = ? AND name IN {any_form('?')}"
 
+SOURCES_OF_ROUTE = """SELECT DISTINCT source, 1 FROM cursor
+WHERE source = 'route.' || :name OR (source GLOB 'route.' || :name || '.*' AND source NOT GLOB '* *')"""
+"""Counts one position for each source of a route that has a value."""
+ROUTES_WITH_VALUES = """SELECT 'route', substr(source, 7) FROM cursor
+WHERE source GLOB 'route.*' AND source NOT GLOB 'route.*[. ]*'"""
+"""Selects the kind and the name of each route whose first source has a value."""
+
 
 def read(db: sqlite3.Connection, owner: str, name: str = "") -> bytes | None:
     """One value; None when there is none."""
