@@ -39,7 +39,7 @@ EXCEPTIONS = {
     "adapters report their health as text, and one outage is shown once": "_is_unreachable _root_cause",
     "a code or a stored notice decides on a button, and the text only completes it": "_of_code with_source_notices",
     "the words of a target are found for lists and notifications": "has_words cause_mark",
-    "the value is `KIND NAME` or `KIND: TEXT`, and the bus writes the kind": """past_pauses _MENDED erase_from_journal
+    "the value is `KIND NAME` or `KIND: TEXT`, and the bus writes the kind": """_MENDED erase_from_journal
         audit.html merge_findings format_syslog failed_reply_for count_repairs""",
     "the text is in a file beside the user's files, whose format is fixed": "EarlyFiles.refresh _find_reason",
     "the editor opens at the row and the cell that the error names": "find_bad_row _find_column find_wrong_value",

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import islice
 
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
@@ -70,21 +71,26 @@ def read_pauses(db: sqlite3.Connection) -> list[StoredPause]:
 
 def read_pause_time(db: sqlite3.Connection, pause: StoredPause) -> float | None:
     """The time at which a pause was set; None if the journal no longer has it."""
-    for subject, at in db.execute("SELECT object, at FROM action WHERE what = 'pause' ORDER BY rowid DESC"):
-        if subject == f"{pause.scope} {pause.name}":  # SQL cannot compare it in an encrypted store
-            return float(at)
+    for at, what, name in _read_actions(db, pause.scope):
+        if what == "pause" and name == pause.name:
+            return at
     return None
+
+
+def _read_actions(db: sqlite3.Connection, scope: str) -> Iterator[tuple[float, str, str]]:
+    """The time, "pause" or "resume", and the name of each such action, the newest first."""
+    query = "SELECT at, what, object FROM action WHERE what IN ('pause', 'resume') ORDER BY rowid DESC"
+    for at, what, subject in db.execute(query):
+        kind, _, name = subject.partition(" ")
+        if kind == scope:  # SQL cannot compare it in an encrypted store
+            yield at, what, name
 
 
 def past_pauses(
     db: sqlite3.Connection, limit: int = 2000, *, scope: str = "target"
 ) -> dict[str, list[tuple[float, float]]]:
     """The past pauses of each target or connection, in order, with begin and end. One still in force is left out."""
-    rows = db.execute(
-        "SELECT at, what, substr(object, ?) FROM action WHERE what IN ('pause', 'resume') AND object LIKE ?"
-        " ORDER BY rowid DESC LIMIT ?",
-        (len(scope) + 2, f"{scope} %", limit),
-    ).fetchall()
+    rows = list(islice(_read_actions(db, scope), limit))
     begun: dict[str, float] = {}
     found: dict[str, list[tuple[float, float]]] = {}
     for at, what, name in reversed(rows):

@@ -10,6 +10,7 @@ from support.nodes import PLAIN, Node, node
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
+from esb.engine.store.pause_table import past_pauses
 from esb.features.cluster.nodes.pause_notices import read_operator_pauses
 
 CONFIG = PLAIN + '[connection.share]\nfile = "share"\n[target.copy]\nconnection = "share"\n'
@@ -52,3 +53,10 @@ async def test_a_later_resume_in_the_group_ends_the_pause_r27(broker: Rabbit, tm
         async with node(tmp_path, broker.url, PLAIN, group) as one:
             await until(lambda: not reason(one))
             assert not reason(two)
+
+
+async def test_the_past_pauses_of_a_connection_are_found_in_an_encrypted_journal(tmp_path: Path) -> None:
+    async with node(tmp_path, "embedded", encrypting(CONFIG, tmp_path / "a"), "g") as alone:
+        await alone.bus.pauses.pause("connection", "share", "stocktaking", by="ada")
+        await alone.bus.pauses.resume("connection", "share", by="ada")
+        assert list(await alone.bus.store.query(past_pauses, scope="connection")) == ["share"]
