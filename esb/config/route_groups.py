@@ -1,8 +1,10 @@
 """Finds the routes whose messages depend on each other, because they lead to one order, line or state.
 
-A group is made in two rounds. The **main** resources are found through `to`, and name the group. The **side** resources
-are behind copies, requests and events. They may join groups, but never rename one, because earlier versions have
-chosen its worker by that name.
+There is one rule: routes with a common resource are in one group. The **main** resources are found through `to`, and
+name the group. The **side** resources are behind copies, requests and events.
+
+Only `earlier_groups.py` leaves resources out: `only_main` names routes without side resources, and without
+`by_overwrites` targets have no default order.
 """
 
 from __future__ import annotations
@@ -36,54 +38,29 @@ class RouteGroup(Struct, frozen=True):
     """The machine that one of their sources names."""
 
 
-def find_worker_groups(config: Config, only_main: Collection[str] = ()) -> Mapping[str, RouteGroup]:
-    """The group of each route whose messages must meet in one worker. Routes in `only_main` have no side resources."""
-    home_groups = find_home_groups(config)
-    if home_groups:
-        return home_groups
-    main = _main_resources(config, by_overwrites=True, with_state=_keeps_state_in_store(config))
+def find_worker_groups(
+    config: Config, only_main: Collection[str] = (), *, by_overwrites: bool = True
+) -> Mapping[str, RouteGroup]:
+    """The group of each route whose messages must meet in one worker, in a bus without homes."""
+    main = _main_resources(config, by_overwrites=by_overwrites, with_state=_keeps_state_in_store(config))
     return _join(config, main, _without(_side_resources(config), only_main))
 
 
-def find_grouped_by_main_resources(config: Config) -> set[str]:
-    """The routes that have a group without the side resources, and without the default order of targets."""
-    main = _main_resources(config, by_overwrites=False, with_state=_keeps_state_in_store(config))
-    return set(_join(config, main, {}))
-
-
-def find_home_groups(config: Config) -> Mapping[str, RouteGroup]:
-    """The group of each route that has a home node."""
-    return find_remembering(config) if config.bus.has_homes else {}
-
-
-def find_related(config: Config) -> Mapping[str, RouteGroup]:
+def find_related(config: Config, only_main: Collection[str] = ()) -> Mapping[str, RouteGroup]:
     """The group of each route whose result depends on earlier messages in its store.
 
     Side resources do not join routes whose sources name different nodes, because one source would have to stop."""
-    return _join_homes(config, _main_memory(config), _side_memory(config))
-
-
-def find_remembering(config: Config) -> Mapping[str, RouteGroup]:
-    """The groups of `find_related` as homes make them: side resources move a home only for a strict route.
-
-    Nodes of different versions must agree on each home and on the name of its inbox, so this result must not change."""
     main = _main_memory(config)
-    joined = _join_homes(config, main, _side_memory(config))
-    kept = _join_homes(config, main, _side_memory(config, only_main=list_lenient_routes(config)))
-    groups = dict(kept)
-    for group in dict.fromkeys(joined.values()):
-        if not _moves_home(group, kept):
-            groups |= dict.fromkeys(group.routes, group)
-    return groups
+    side = _side_memory(config, only_main)
+    divided = {name for group in _find_divided(config, main, side) for name in group.routes}
+    return _join(config, main, _without(side, divided))
 
 
-def find_divided_groups(config: Config) -> list[RouteGroup]:
-    """The groups that `find_remembering` does not make, because their sources name different nodes."""
+def find_groups_of_several_nodes(config: Config) -> list[RouteGroup]:
+    """The groups of related routes whose sources name different nodes."""
     if len(set(_chosen_nodes(config, config.routes))) < 2:
         return []
-    made = set(find_remembering(config).values())
-    divided = _find_divided(config, _main_memory(config), _side_memory(config))
-    return [group for group in divided if group not in made]
+    return _find_divided(config, _main_memory(config), _side_memory(config))
 
 
 def chosen_node(source: SourceSpec) -> str | None:
@@ -98,29 +75,8 @@ def is_read_at_home(source: SourceSpec) -> bool:
     return source.runs_on_one_node or (source.placement is None and source.component.lag is not None)
 
 
-def list_lenient_routes(config: Config) -> list[str]:
-    """The routes without `strict`."""
-    return [name for name in config.routes if not config.is_strict(name)]
-
-
 def _without(side: Resources, routes: Collection[str]) -> Resources:
     return {name: set() if name in routes else own for name, own in side.items()}
-
-
-def _join_homes(config: Config, main: Resources, side: Resources) -> Mapping[str, RouteGroup]:
-    divided = {name for group in _find_divided(config, main, side) for name in group.routes}
-    return _join(config, main, _without(side, divided))
-
-
-def _moves_home(group: RouteGroup, kept: Mapping[str, RouteGroup]) -> bool:
-    """Whether a route of the group could get another node or worker than in `kept`, or be parted from its group."""
-    earlier = {kept[name] for name in group.routes if name in kept}
-    for old in earlier:
-        if old.resources[0] != group.resources[0] or old.node != group.node:
-            return True
-        if not set(old.routes).issubset(group.routes):
-            return True
-    return False
 
 
 def _find_divided(config: Config, main: Resources, side: Resources) -> list[RouteGroup]:

@@ -8,8 +8,9 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from esb.config.earlier_groups import find_home_groups
 from esb.config.model import Config, ReplySpec, RouteSpec, SourceSpec
-from esb.config.route_groups import chosen_node, find_home_groups, is_read_at_home
+from esb.config.route_groups import chosen_node, is_read_at_home
 from esb.engine.cluster import Cluster
 from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.ingress.forwarding import NoForwarding

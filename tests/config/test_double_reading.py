@@ -8,7 +8,8 @@ import pytest
 from msgspec.structs import replace
 from support.small_configs import find_problems, lint_messages, loaded, registry, written
 
-from esb.config.route_groups import find_home_groups, is_read_at_home
+from esb.config.earlier_groups import find_home_groups
+from esb.config.route_groups import is_read_at_home
 
 HEAD = """esb = 2
 bus = { broker = "amqp://mq/plant", homes = true }

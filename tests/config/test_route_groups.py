@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 from support.small_configs import group_routes, lint_messages, loaded
 
-from esb.config.earlier_groups import earlier_worker_groups
-from esb.config.route_groups import find_home_groups
+from esb.config.earlier_groups import earlier_worker_groups, find_home_groups
 
 HEAD = """esb = 2
 defaults.owner = "tests@example.org"

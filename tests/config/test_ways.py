@@ -22,9 +22,10 @@ from esb import Component, Reply, hook
 from esb.admin.changes.trial_components import open_components
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held
+from esb.config.earlier_groups import find_remembering
 from esb.config.loader import load
 from esb.config.route_graph import Edge
-from esb.config.route_groups import find_remembering, find_worker_groups
+from esb.config.route_groups import find_worker_groups
 from esb.config.sections.class_retention import find_classes
 from esb.config.tools.affected_routes import affected_routes, affected_targets
 from esb.config.ways import Link

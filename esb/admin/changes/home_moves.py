@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import chain
 
+from esb.config.earlier_groups import find_remembering
 from esb.config.model import Config
-from esb.config.route_groups import RouteGroup, find_remembering
+from esb.config.route_groups import RouteGroup
 from esb.engine.store.outbox.home_records import Claim, read_claims
 from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores

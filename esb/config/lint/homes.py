@@ -6,15 +6,14 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from esb.config.double_reading import find_double_readings
+from esb.config.earlier_groups import find_home_groups, find_remembering
 from esb.config.file_paths import overlay_path
 from esb.config.model import Config, Place, SourceSpec
 from esb.config.route_groups import (
     RouteGroup,
     chosen_node,
-    find_divided_groups,
-    find_home_groups,
+    find_groups_of_several_nodes,
     find_related,
-    find_remembering,
 )
 from esb.config.toml.diagnostics import Diagnostics
 from esb.network.addresses import is_loopback
@@ -40,10 +39,15 @@ def check_homes(config: Config, diagnostics: Diagnostics) -> None:
                 message = f'route "{name}": another source makes "{group.node}" the home of {shared}'
                 hint = 'name one node, or add placement = "every node" to pass these messages to the home'
                 diagnostics.add((*source.place, "node"), "E319", message, hint)
-    for group in find_divided_groups(config) if config.bus.homes else ():
+    for group in _find_divided_groups(config) if config.bus.homes else ():
         message = f"the routes {', '.join(group.routes)} share {', '.join(group.resources)}, but name different nodes"
         hint = "name one node, or their messages can overtake each other"
         diagnostics.warn(("bus", "homes"), "W318", message, hint, key=True)
+
+
+def _find_divided_groups(config: Config) -> list[RouteGroup]:
+    """The groups that get no common home, because their sources name different nodes."""
+    return [it for it in find_groups_of_several_nodes(config) if it not in find_remembering(config).values()]
 
 
 def find_group_risks(config: Config) -> list[GroupRisk]:

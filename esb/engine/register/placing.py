@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from esb.config.earlier_groups import earlier_worker_groups
+from esb.config.earlier_groups import earlier_worker_groups, find_home_groups
 from esb.config.model import Config
 from esb.config.route_groups import RouteGroup, find_worker_groups
 from esb.engine.register.owners import FormerPlace, Owners, Place, RoutePlaces, group_owner
@@ -24,7 +24,8 @@ _UNPLACED: Final = RoutePlaces(_NOWHERE, key_lifetime_s=0.0)
 
 def list_groups(config: Config) -> list[RouteGroup]:
     """The groups of routes whose messages must meet in one store."""
-    return list({group.routes[0]: group for group in find_worker_groups(config).values()}.values())
+    groups = find_home_groups(config) or find_worker_groups(config)
+    return list({group.routes[0]: group for group in groups.values()}.values())
 
 
 def place_routes(owners: Owners, config: Config, count: int, now: float) -> Owners:
@@ -76,6 +77,13 @@ def _move(route: RoutePlaces, place: Place, now: float) -> RoutePlaces:
     left = FormerPlace(route.place, keys_until, ids_until=max(keys_until, now + SOURCE_ID_LIFETIME_S))
     live = [item for item in (*route.former, left) if item.ids_until > now]
     return replace(route, place=place, former=tuple(item for item in live if item.place not in (place, _NOWHERE)))
+
+
+def merge_places(own: RoutePlaces, other: RoutePlaces, now: float) -> RoutePlaces:
+    """Returns `own` with all further places of `other` as former ones, each with its latest times."""
+    heard = _move(other, own.place, now).former
+    by_time = sorted((*own.former, *heard), key=lambda item: item.keys_until)
+    return replace(own, former=tuple({item.place: item for item in by_time}.values()))
 
 
 def _with_lifetime(route: RoutePlaces, config: Config, name: str) -> RoutePlaces:

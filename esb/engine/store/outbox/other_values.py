@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import sqlite3
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from functools import cache, cached_property, partial
 from typing import Final
 
+from esb.config.earlier_groups import find_home_groups
 from esb.config.model import Config
-from esb.config.route_groups import find_home_groups
 from esb.engine.store.outbox.accounting import PRUNED_PREFIX, hour_of
 from esb.engine.store.outbox.home_records import Claim, read_claims
 from esb.engine.store.outbox.moved_targets import with_moved
@@ -42,13 +42,13 @@ class OtherValues:
         self._depth = depth
         self._indexes: dict[OtherStore, ValueIndex] | None = None
 
-    def judge(self, db: sqlite3.Connection, writes: Iterable[Write]) -> dict[Write, Verdict]:
-        """Returns the verdicts other than "newer"."""
+    def judge(self, db: sqlite3.Connection, writes: Iterable[Write], known_until: float = 0.0) -> dict[Write, Verdict]:
+        """Returns the verdicts other than "newer". Deliveries that have ended by `known_until` do not count."""
         keyed = list(filter(keys_of, writes))
         if not keyed:
             return {}
         found: dict[Write, Verdict] = {}
-        for write, verdict in (*self._ask_homes(db, keyed), *self._ask_stores(db, keyed)):
+        for write, verdict in (*self._ask_homes(db, keyed), *self._ask_stores(db, keyed, known_until)):
             found[write] = _choose_graver(found.get(write, NEWER), verdict)
         return found
 
@@ -74,7 +74,7 @@ class OtherValues:
             if doubt:
                 yield write, Verdict("unknown", doubt=doubt)
 
-    def _ask_stores(self, db: sqlite3.Connection, writes: Sequence[Write]) -> Findings:
+    def _ask_stores(self, db: sqlite3.Connection, writes: Sequence[Write], known_until: float) -> Findings:
         if self._indexes is None:
             stores = list_other_stores(db, self._records.config)
             self._indexes = {store: ValueIndex(self._records, self._depth) for store in stores}
@@ -83,11 +83,23 @@ class OtherValues:
             times = {write: time_of(write.age[0]) for write in writes}
             try:
                 with store.reading() as other:
-                    found = [*_find_later(other, index, times), *_find_pruned(other, self._records.config, times)]
+                    later = _find_later(other, index, times, _EndedRows(other, known_until) if known_until else ())
+                    found = [*later, *_find_pruned(other, self._records.config, times)]
             except StoreError:
                 found = [(write, Verdict("unknown", doubt=UNREADABLE)) for write in writes]
             for write, verdict in found:
                 yield write, _doubt_without_time(db, write, verdict)
+
+
+class _EndedRows:
+    """The rows of the deliveries that had ended at a time."""
+
+    def __init__(self, db: sqlite3.Connection, at: float) -> None:
+        self._db = db
+        self._at = at
+
+    def __contains__(self, row: object) -> bool:
+        return bool(select_value(self._db, "SELECT ended_at <= ? FROM delivery WHERE id = ?", (self._at, row)))
 
 
 def add_others(writes: Sequence[Write], own: Sequence[Verdict], others: Mapping[Write, Verdict]) -> list[Verdict]:
@@ -101,14 +113,16 @@ def _choose_graver(*verdicts: Verdict) -> Verdict:
     return max(verdicts, key=lambda it: (it.kind != "newer", not it.is_equal, it.kind == "outdated", not it.is_weak))
 
 
-def _find_later(other: sqlite3.Connection, index: ValueIndex, times: Mapping[Write, float]) -> Findings:
+def _find_later(
+    other: sqlite3.Connection, index: ValueIndex, times: Mapping[Write, float], ignored: Container[int]
+) -> Findings:
     ages = {at: find_age(other, at) for at in set(times.values())}
     asked = {}
     for write, at in times.items():
         age = ages[at]
         if age is not None:
             asked[write] = write._replace(age=age)
-    verdicts = index.judge(other, list(asked.values()))
+    verdicts = index.judge(other, list(asked.values()), ignored)
     return [(write, verdict) for write, verdict in zip(asked, verdicts, strict=True) if verdict is not NEWER]
 
 

@@ -14,7 +14,7 @@ import struct
 import sys
 from bisect import bisect
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from functools import cache, lru_cache
 from hashlib import blake2b
 from itertools import takewhile
@@ -205,7 +205,7 @@ class ValueIndex:
         self._targets = {name: _TargetValues(records, name, depth) for name in records.targets}
         self._list_neighbours = cache(records.list_neighbours)
 
-    def judge(self, db: sqlite3.Connection, writes: Sequence[Write], ignored: Collection[int] = ()) -> list[Verdict]:
+    def judge(self, db: sqlite3.Connection, writes: Sequence[Write], ignored: Container[int] = ()) -> list[Verdict]:
         """Returns a verdict for each write. The deliveries in the rows `ignored` do not count."""
         self.load(db, writes)
         return self.judge_loaded(db, writes, ignored)
@@ -219,16 +219,16 @@ class ValueIndex:
         for target, own in by_target.items():
             self._targets[target].load(db, own)
 
-    def judge_loaded(self, db: sqlite3.Connection, writes: Sequence[Write], ignored: Collection[int]) -> list[Verdict]:
+    def judge_loaded(self, db: sqlite3.Connection, writes: Sequence[Write], ignored: Container[int]) -> list[Verdict]:
         return [self._judge_one(db, write, ignored) for write in writes]
 
-    def _judge_one(self, db: sqlite3.Connection, write: Write, ignored: Collection[int]) -> Verdict:
+    def _judge_one(self, db: sqlite3.Connection, write: Write, ignored: Container[int]) -> Verdict:
         verdict = self._targets[write.target].judge(db, write, ignored)
         if verdict is not NEWER and self._equals_newest(db, write, ignored):
             return verdict._replace(is_equal=True)
         return verdict
 
-    def _equals_newest(self, db: sqlite3.Connection, write: Write, ignored: Collection[int]) -> bool:
+    def _equals_newest(self, db: sqlite3.Connection, write: Write, ignored: Container[int]) -> bool:
         """Whether the record has this content, or will have it. Behind an unsure value the next one counts too."""
         if not write.content:
             return False
@@ -275,7 +275,7 @@ class _TargetValues:
         self._version: object = None
         """The state of the store at the last search for deliveries that the index lacks."""
 
-    def judge(self, db: sqlite3.Connection, write: Write, ignored: Collection[int]) -> Verdict:
+    def judge(self, db: sqlite3.Connection, write: Write, ignored: Container[int]) -> Verdict:
         """Returns "outdated" if later writes leave nothing of this one, and "newer" if none can have met it."""
         verdict = NEWER
         left = write.columns
@@ -310,7 +310,7 @@ class _TargetValues:
                 for entry in takewhile(lambda it: it.age > age, reversed(entries.get(key, ()))):
                     yield key, entry
 
-    def _judge_without_key(self, db: sqlite3.Connection, age: Age, ignored: Collection[int]) -> Verdict:
+    def _judge_without_key(self, db: sqlite3.Connection, age: Age, ignored: Container[int]) -> Verdict:
         replaces = self._records.targets[self._target].replaces
         parameters = {**self._parameters, "age": pack_age(age), "since": age[0], "replaces": replaces}
         name = select_value(db, _ANY_NEWEST, parameters)

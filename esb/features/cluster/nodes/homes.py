@@ -15,9 +15,10 @@ from functools import partial
 from msgspec.structs import replace
 
 from esb.admin.store.source_positions import read_store_ids
+from esb.config.earlier_groups import find_home_groups
 from esb.config.lint.homes import find_group_risks
 from esb.config.model import Config
-from esb.config.route_groups import RouteGroup, find_home_groups
+from esb.config.route_groups import RouteGroup
 from esb.engine.peers import Disconnected
 from esb.engine.slots import Setup
 from esb.engine.store.outbox import transitions
