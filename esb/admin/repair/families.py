@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import cache, partial
 from itertools import accumulate
 from pathlib import Path
@@ -30,6 +30,7 @@ from esb.engine.store.journeys import DELIVERY_CAUSE, MESSAGE_CAUSE
 from esb.engine.store.outbox.accounting import IS_PROBE, PRUNED_PREFIX, hour_of
 from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.outbox.facts import is_request
+from esb.engine.store.outbox.other_stores import OtherStore, list_other_stores
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, unpack_keys, unpack_values
 from esb.engine.store.outbox.transaction import read_deliveries
 from esb.engine.store.reader import open_reader
@@ -42,7 +43,7 @@ from esb.engine.store.staged.left_rows import keys_of_row
 from esb.engine.store.staged.open_messages import messages_with_answers, stored_messages
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.staged.step_requests import read_sender_answer
-from esb.errors import BodyDamaged
+from esb.errors import BodyDamaged, StoreError
 from esb.groups import batched, group_by
 from esb.message.built_request import BuiltRequest
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, UNEDITED_KEY, VARIABLES_KEY
@@ -193,16 +194,16 @@ def select_heads(db: sqlite3.Connection, which: Selection, table: str | None, af
 
 def read_families(db: sqlite3.Connection, rows: Sequence[int], config: Config) -> tuple[list[Family], int]:
     """The families of the first of these rows, and the number of rows that were read."""
-    reader = FamilyReader(db, config)
     families = []
     size = 0
-    for count, row in enumerate(rows, 1):
-        family = reader.read_family(row)
-        if family is not None:
-            families.append(family)
-            size += family.head.message.size
-        if size >= BATCH_BYTES:
-            return families, count
+    with closing(FamilyReader(db, config, list_other_stores(db, config))) as reader:
+        for count, row in enumerate(rows, 1):
+            family = reader.read_family(row)
+            if family is not None:
+                families.append(family)
+                size += family.head.message.size
+            if size >= BATCH_BYTES:
+                return families, count
     return families, len(rows)
 
 
@@ -251,11 +252,15 @@ def is_made_by_steps(message: OpenMessage) -> bool:
     return message.made in ("part", *MEMBER_ORIGINS) and not is_successor(message)
 
 
+def _has_origin(member: Member) -> bool:
+    return not member.is_edited and is_made_by_steps(member.message)
+
+
 class FamilyReader:
     """Reads the families of one batch, and their common origins only once. With `config` it also reads the requests
-    that its targets have built."""
+    that its targets have built. The origins of subscribers are looked for in the `others` too."""
 
-    def __init__(self, db: sqlite3.Connection, config: Config | None = None) -> None:
+    def __init__(self, db: sqlite3.Connection, config: Config | None = None, others: Sequence[OtherStore] = ()) -> None:
         self._targets = {} if config is None else config.targets
         self._read_definition = cache(partial(definition, db))
         self._db = db
@@ -263,6 +268,11 @@ class FamilyReader:
         self._read_edits = cache(partial(last_action_times, db, "edit"))
         self._read_origin = cache(self._read_member)
         self._read_pruned = cache(self._read_pruned_routes)
+        self._other_stores = others
+
+    def close(self) -> None:
+        """Ends the connections to other stores."""
+        self._other_stores = ()
 
     def find_head(self, row: int) -> int:
         member = self._read_origin(row)
@@ -295,12 +305,36 @@ class FamilyReader:
         return owner if owner and select_value(self._db, "SELECT 1 FROM message WHERE id = ?", (owner,)) else None
 
     def _list_origins(self, member: Member) -> list[Member]:
-        if member.is_edited or not is_made_by_steps(member.message):
+        members = self._with_parents(member)
+        while published := self._find_event_of(members[0]):
+            members = published + members
+        return members[:-1]
+
+    def _with_parents(self, member: Member) -> list[Member]:
+        row = member.parent if _has_origin(member) and member.message.made != "source" else None
+        parent = self._read_origin(row) if row else None
+        return [member] if parent is None else [*self._with_parents(parent), member]
+
+    def _find_event_of(self, member: Member) -> list[Member]:
+        """The event of a subscriber's message, behind its parents. The publisher may have had another worker."""
+        if member.message.made != "source" or not _has_origin(member):
             return []
-        is_subscriber = member.message.made == "source"
-        row = find_row(self._db, str(member.message.source["event"])) if is_subscriber else member.parent
-        origin = self._read_origin(row) if row else None
-        return [] if origin is None else [*self._list_origins(origin), origin]
+        uid = str(member.message.source["event"])
+        return self._read_event(uid) or self._read_event_elsewhere(uid)
+
+    def _read_event(self, uid: str) -> list[Member]:
+        row = find_row(self._db, uid)
+        event = self._read_origin(row) if row else None
+        return [] if event is None else self._with_parents(event)
+
+    def _read_event_elsewhere(self, uid: str) -> list[Member]:
+        for store in self._other_stores:
+            found: list[Member] = []
+            with suppress(StoreError), store.reading() as other:  # the comparison names a message without its origin
+                found = FamilyReader(other)._read_event(uid)
+            if found:
+                return found
+        return []
 
     def _read_member(self, row: int) -> Member | None:
         db = self._db

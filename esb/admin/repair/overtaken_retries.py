@@ -1,6 +1,7 @@
 """Parks the retry of a repair if another worker has got a newer value meanwhile.
 
 In one store that value would wait in line behind the repair. The first attempt has only just passed the guard.
+Values that the target had before the repair are no reason: the guard or an operator has decided on them.
 """
 
 from __future__ import annotations
@@ -18,10 +19,12 @@ from esb.engine.store.outbox.other_values import OtherValues
 from esb.engine.store.outbox.record_keys import RecordKeys
 from esb.engine.store.outbox.transaction import iter_deliveries
 from esb.engine.store.records import StoredDelivery
+from esb.engine.store.sqlite.selects import select_value
 from esb.message.delivery_marks import PROCESSED_KEY
 
 KEPT_S: Final = 10.0
 """The time for which a reading of the other stores is continued, and the repairs behind a parked one are checked."""
+_ADDED_AT: Final = "SELECT min(at) FROM action WHERE what = 'replay' AND object = ?"
 _REASON: Final = "outdated: it may overwrite a newer value, that of {}"
 
 
@@ -66,7 +69,10 @@ def _find_newer(
     found = {}
     for delivery in iter_deliveries(db, rows):
         writes = records.of_delivery(db, delivery, age_of(delivery.message))
-        for verdict in others.judge(db, writes).values():
+        if not others.judge(db, writes):
+            continue  # the journal has no index
+        repaired_at = delivery.since or select_value(db, _ADDED_AT, (f"message {delivery.uid}",)) or 0.0
+        for verdict in others.judge(db, writes, known_until=repaired_at).values():
             if verdict.newer and not verdict.is_equal and not verdict.is_weak:
                 found[delivery.row] = verdict.newer
     return found

@@ -204,7 +204,7 @@ class Pairing:
         self._check(Cause.ORIGIN_GONE, self.lacks_origin and is_repaired)
         if self.lacks_origin or made in ("gathered", "call"):
             publishers = [str(first.message.source.get("route"))] if made == "source" else []
-            self.left_out.append((head, routes, LeftOut(Cause.PARTLY, *publishers)))
+            self.left_out.append((head, (*publishers, *routes), LeftOut(Cause.PARTLY, *publishers)))
         try:
             message, self._origins = self.inputs.make(head.message, self._family.origins)
         except LeftOut as reason:  # the failure of another route is not shown with this one

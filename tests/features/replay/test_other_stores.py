@@ -7,11 +7,14 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import pytest
 from support.waiting import until
 from support.wrong_plant import Plant, open_plant
 
+from esb import Incoming
+from esb.admin.repair.kinds import Cause
 from esb.admin.repair.overtaken_retries import OvertakenRetries
 
 pytestmark = pytest.mark.slow
@@ -163,3 +166,25 @@ async def test_a_retry_does_not_overwrite_what_another_worker_has_sent_meanwhile
     await machine.advance(600)
     assert machine.states(1) == states
     assert len((await machine.one.get("/held/parked"))["deliveries"]) == (cancelled == 1)
+
+
+@pytest.mark.parametrize(("later", "last"), [(2, "open"), (1, "shipped")])
+async def test_a_retry_overwrites_only_what_the_operator_has_agreed_to(machine: Machine, later: int, last: str) -> None:
+    bus = machine.one.harness.bus
+    bus.delivery_doubts.find_overtaken = OvertakenRetries(bus).find
+    await machine.send(machine.one, 1, "open")
+    await machine.apply(PUT)
+    await machine.send(machine.two, 1, "cancelled")
+    machine.one.harness.targets["portal"].answer("500 for 60s")
+    await machine.fill(keep_newer=False)
+    await machine.send(machine.two, later, "shipped")
+    await machine.advance(600)
+    assert machine.states(1) == ["cancelled", last]
+
+
+async def test_a_subscriber_whose_event_is_in_no_store_is_named_with_its_publisher(machine: Machine) -> None:
+    subscriber = '[route.reader]\nfrom = { topic = "news" }\nto = ["erp"]\n'
+    await machine.one.apply(BEFORE.replace('["erp"]', '["topic:news"]') + subscriber)
+    about = {"topic": "news", "event": str(uuid4()), "route": "orders"}
+    await machine.one.harness.bus.inbound.inject("reader", Incoming(body=b"{}", about=about))
+    assert (await machine.one.get("/process-again?route=orders"))["left_out"] == {Cause.PARTLY.value: 1}

@@ -18,6 +18,7 @@ from support.waiting import until
 
 from esb.admin.endpoints import find_endpoint
 from esb.admin.store.data_folder import worker_folder
+from esb.engine.register.owners import group_owner
 from esb.features.workers.workers_api import WorkersClient
 
 pytestmark = pytest.mark.slow
@@ -125,3 +126,53 @@ async def test_filling_a_new_target_gives_each_order_its_newest_state(tmp_path: 
             await asyncio.to_thread(bus.json, "messages", "replay", "--target", "portal", "--process-again")
     bodies = sorted((json.loads(item.body) for item in portal.seen), key=lambda body: body["id"])
     assert [body["state"] for body in bodies] == ["cancelled", "cancelled", "open", "open", "shipped"]
+
+
+async def test_a_corrected_publisher_reaches_the_subscribers_in_other_stores(tmp_path: Path) -> None:
+    async with peer() as erp:
+        text = CONFIG.format(erp=erp.url()).replace('["erp"]', '["topic:news"]')
+        text += 'do = [{ read = "json" }, { set = { "body.plant" = "1000" } }, { write = "json" }]\n'
+        text += '[route.relay]\nfrom = { topic = "news" }\nto = ["topic:relayed"]\n'
+        text += '[route.reader]\nfrom = { topic = "relayed" }\nto = ["erp"]\n'
+        text = encrypting(text, tmp_path)
+        bus = CommandBus(tmp_path, text)
+        workers = WorkersClient({"1": worker_folder(tmp_path / "var", 1) / "admin.sock"})
+
+        async def is_delivered() -> bool:
+            found = await asyncio.to_thread(bus.json, "messages", "--route", "reader", "--state", "done")
+            return len(found["messages"]) == 12
+
+        async with bus.running_beside("--workers", "2"):
+            for _ in range(12):
+                await workers.request_worker("1", "POST", "/inject", b'{"route": "orders", "body": "e30="}')
+            await until(is_delivered, pause=0.5)
+            (tmp_path / "routes.toml").write_text(text.replace('"1000"', '"2000"'))
+            await asyncio.to_thread(bus.json, "apply", "--yes")
+            for _ in range(2):
+                await asyncio.to_thread(bus.json, "messages", "replay", "--route", "orders", "--process-again")
+    assert [json.loads(item.body)["plant"] for item in erp.seen] == [1000] * 12 + [2000] * 12
+
+
+async def test_a_released_event_keeps_its_age_at_the_worker_of_its_subscriber(tmp_path: Path) -> None:
+    name = next(it for it in "abcdefgh" if group_owner(f"target {it}", 2) != group_owner(f"events for target {it}", 2))
+    async with peer() as shop:
+        text = CONFIG.format(erp=shop.url()).replace('["erp"]', '["topic:news"]') + 'bad = "quarantine"\n'
+        text += 'do = [{ read = "json" }, { set = { "body.n" = "int(body.v)" } }, { write = "json" }]\n'
+        text += f'[route.reader]\nfrom = {{ topic = "news" }}\ndo = [{{ read = "json" }}]\nto = ["{name}"]\n'
+        text += f'[target.{name}]\nhttp = "PUT {shop.url("/prices")}/{{body.id}}"\n'
+        bus = CommandBus(tmp_path, encrypting(text, tmp_path))
+
+        def list_values(key: int) -> list[str]:
+            return [body["v"] for body in (json.loads(item.body) for item in shop.seen) if body["id"] == key]
+
+        async with bus.running_beside("--workers", "2"):
+            await asyncio.to_thread(bus.json, "pause", "route", "reader", "--reason", "it lags")
+            for key, value in [(1, "old"), (1, "5"), (2, "6"), (2, "new"), (2, "newest")]:
+                await asyncio.to_thread(bus.post, "orders", json.dumps({"id": key, "v": value}))
+            await asyncio.to_thread(bus.json, "resume", "route", "reader")
+            await until(lambda: len(shop.seen) == 2)
+            (tmp_path / "routes.toml").write_text(encrypting(text.replace("int(body.v)", "0"), tmp_path))
+            await asyncio.to_thread(bus.json, "apply", "--yes")
+            await asyncio.to_thread(bus.call, "quarantine", "release", "--route", "orders")
+            await until(lambda: "newest" in list_values(2))
+    assert (list_values(1), list_values(2)) == (["5"], ["6", "new", "newest"])

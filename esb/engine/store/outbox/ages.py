@@ -46,7 +46,7 @@ def original_of(originals: Sequence[int], part: int) -> int | None:
 def inherit_age(transaction: Transaction, uid: str, row: int) -> None:
     """Gives a new message the age of the one in this row: of the failed part that it corrects, or of its event."""
     age_of = age_reader(transaction.db)
-    _save_age(transaction, uid, age_of(row))
+    save_age(transaction, uid, age_of(row))
 
 
 def inherit_newest_age(transaction: Transaction, uid: str, members: Sequence[int]) -> None:
@@ -57,10 +57,11 @@ def inherit_newest_age(transaction: Transaction, uid: str, members: Sequence[int
     """
     age = max(map(age_reader(transaction.db), members))
     are_corrected = all(select_value(transaction.db, _HAS_INHERITED, (row,)) for row in members)
-    _save_age(transaction, uid, (age[0], sys.maxsize) if are_corrected else age)
+    save_age(transaction, uid, (age[0], sys.maxsize) if are_corrected else age)
 
 
-def _save_age(transaction: Transaction, uid: str, age: Age) -> None:
+def save_age(transaction: Transaction, uid: str, age: Age) -> None:
+    """Gives a message this age instead of that of its row."""
     cells = (uid, json.dumps(age), transaction.now + _LIFETIME_S)
     transaction.db.execute("INSERT OR REPLACE INTO inherited_age VALUES (?, ?, ?)", cells)
 

@@ -3,22 +3,30 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Sequence
+import sys
+from bisect import bisect_left
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import cache, partial
 from typing import Final
 
-from esb.engine.store.outbox.ages import inherit_age
+from esb.engine.store.outbox.ages import Age, age_reader, inherit_age, save_age
 from esb.engine.store.outbox.newer_values import NewerValues
-from esb.engine.store.outbox.rows import Draft
+from esb.engine.store.outbox.other_stores import OtherStore, find_age, list_other_stores, read_time
+from esb.engine.store.outbox.rows import Draft, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import StoredDelivery
+from esb.engine.store.records import NewMessage, StoredDelivery
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import find_row
+from esb.errors import StoreError
 from esb.message.delivery_marks import RELEASED_KEY
 
 _UNSENT: Final = """WITH RECURSIVE family (id) AS (SELECT ?
 UNION SELECT m.id FROM message m JOIN family ON m.parent = family.id)
 SELECT 1 FROM family JOIN message m USING (id) LEFT JOIN delivery d ON d.message = m.id
 WHERE m.state <> 'done' OR d.state <> 'delivered' LIMIT 1"""
+_NEXT_SOURCE: Final = """SELECT source FROM message m WHERE id > ? AND +route = ? AND +made = 'source'
+AND NOT EXISTS (SELECT 1 FROM inherited_age a WHERE a.uid = m.uid) ORDER BY id LIMIT 1"""
 
 
 def has_passed_guard(db: sqlite3.Connection, uids: Sequence[str]) -> bool:
@@ -35,17 +43,53 @@ def guard_events(transaction: Transaction, drafts: Sequence[Draft], new_guard: C
     guard = new_guard()
     if not guard.targets:
         return
+    list_others = cache(partial(list_other_stores, transaction.db, guard.records.config))
     for draft, message in messages.items():
         uid = message.source["event"]
         event = find_row(transaction.db, uid) if isinstance(uid, str) else None
         if event is not None:
             inherit_age(transaction, message.uid, event)
+        elif RELEASED_KEY in message.source:
+            _inherit_from_others(transaction, message, list_others())
         if RELEASED_KEY in message.source:
             transaction.add_repaired(draft)
     if transaction.repaired:
         guard.targets = guard.exact_targets
         due = guard.hold_outdated(transaction, [row for draft in drafts for row in draft.rows])
         transaction.after_commit.append(lambda: _replace_due(drafts, {delivery.row: delivery for delivery in due}))
+
+
+def _inherit_from_others(transaction: Transaction, message: NewMessage, stores: Sequence[OtherStore]) -> None:
+    """Saves the age of a message whose event another worker has published."""
+    age = None
+    for store in stores:
+        with suppress(StoreError), store.reading() as other:  # the guard reports a store that cannot be read
+            age = age or _translate_age(transaction.db, other, message)
+    if age is not None:
+        save_age(transaction, message.uid, age)
+
+
+def _translate_age(db: sqlite3.Connection, other: sqlite3.Connection, message: NewMessage) -> Age | None:
+    """Returns the age in this store for an event of the other one: after the earlier events, which may have lagged."""
+    age = _read_event_age(other, message.source)
+    by_time = None if age is None else find_age(db, read_time(other, age[0]))
+    if age is None or by_time is None:
+        return None
+
+    def is_behind_earlier_events(row: int) -> bool:
+        source = unpack_values(select_value(db, _NEXT_SOURCE, (row, message.route)))
+        following = _read_event_age(other, source)
+        return following is None or following >= age
+
+    rows = range(find_row(db, message.uid) or 0)
+    last_earlier = bisect_left(rows, True, lo=by_time[0], key=is_behind_earlier_events)
+    return last_earlier, sys.maxsize, sys.maxsize, *age
+
+
+def _read_event_age(db: sqlite3.Connection, source: Mapping[str, object]) -> Age | None:
+    uid = source.get("event")
+    row = find_row(db, uid) if isinstance(uid, str) else None
+    return None if row is None else age_reader(db)(row)
 
 
 def _replace_due(drafts: Sequence[Draft], due: dict[int, StoredDelivery]) -> None:
