@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from esb.engine.ingress.forwarding import KnownOutcome
 from esb.engine.ingress.reading_requests import CHECK_INTERVAL_S
+from esb.engine.register.owners import RoutePlaces
 from esb.engine.store.sqlite.body_file import StoredBody
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.engine.store.staged.released_keys import may_repeat
@@ -37,6 +38,8 @@ class AcceptRequest(Struct, frozen=True, tag="take"):
     messages: Sequence[ForwardedMessage]
     ticket: str = ""
     """Names the request in `CallerGone`."""
+    places: RoutePlaces | None = None
+    """Those of the route at the sender, for `Ownership.learn`."""
 
 
 class CallerGone(Struct, frozen=True, tag="gone"):
@@ -118,9 +121,8 @@ class MessageForwarding:
         watcher = is_abandoned and asyncio.ensure_future(self._watch_caller(owner, ticket, is_abandoned))
         try:
             packed = [await self._pack(message, files) for message in messages]
-            results = await self._workers.request(
-                owner, AcceptRequest(route, source, packed, ticket), list[AcceptResult]
-            )
+            request = AcceptRequest(route, source, packed, ticket, self._ownership.places_of(route))
+            results = await self._workers.request(owner, request, list[AcceptResult])
         except (Busy, StoreError) as error:
             return [error] * len(messages)
         finally:

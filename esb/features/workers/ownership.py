@@ -5,9 +5,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from esb.config.model import Config
-from esb.engine.register.owners import FormerPlace, Owners, once_key_owner, source_message_owner
-from esb.engine.register.placing import is_apart, list_groups
+from esb.engine.register.owners import FormerPlace, Owners, RoutePlaces, once_key_owner, source_message_owner
+from esb.engine.register.placing import is_apart, list_groups, merge_places
 from esb.plugin.sources import Incoming
 
 
@@ -46,9 +48,22 @@ class Ownership:
         self._with_idempotency_key = {name for name, route in config.routes.items() if route.once is not None}
         self.group_owners = owners.find_stores(config.routes)
 
+    def places_of(self, route: str) -> RoutePlaces | None:
+        """The places of a route, as this worker knows them."""
+        return self.owners.routes.get(route)
+
+    def learn(self, route: str, heard: RoutePlaces | None, now: float) -> None:
+        """Notes the places that another worker has for a route, so that they are asked for its keys too.
+
+        Workers switch to a new configuration one after the other, and use both places meanwhile."""
+        own = self.places_of(route)
+        if own is not None and heard is not None and heard != own:
+            routes = self.owners.routes | {route: merge_places(own, heard, now)}
+            self.owners = replace(self.owners, routes=routes)
+
     def former_places(self, route: str) -> Sequence[FormerPlace]:
         """The places that may have earlier keys of a route. Some may have expired since the last change."""
-        places = self.owners.routes.get(route)
+        places = self.places_of(route)
         return () if places is None else places.former
 
     def is_planned_first(self, route: str) -> bool:

@@ -21,7 +21,7 @@ from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.engine.bus import Bus
 from esb.engine.cluster import Cluster, ClusterContext
 from esb.engine.ingress.source_runner import SourceState
-from esb.engine.register.owners import Owners
+from esb.engine.register.owners import Owners, RoutePlaces
 from esb.engine.register.placing import place_routes
 from esb.engine.reload import ChangeSteps
 from esb.engine.routing.reply_correlation import encode_reply
@@ -62,10 +62,12 @@ class RequestHandler:
         accept: Callable[[str, str], Accept],
         wait_for_outcome: Callable[[str], Awaitable[PlanResult]],
         handlers: Mapping[type, Callable[..., Awaitable[object]]] = {},
+        learn_places: Callable[[str, RoutePlaces | None, float], None] = lambda route, places, now: None,
     ) -> None:
         kinds: list[Any] = [WorkerRequest, *handlers]
         self._decode = msgspec.msgpack.Decoder(reduce(or_, kinds)).decode
         self._handlers = handlers
+        self._learn_places = learn_places
         self._store = store
         self._accept = accept
         self._waiting: dict[str, AcceptRequest] = {}
@@ -74,6 +76,7 @@ class RequestHandler:
     async def __call__(self, request: Raw) -> Any:
         match self._decode(request):
             case AcceptRequest() as asked:
+                self._learn_places(asked.route, asked.places, self._store.clock.now())
                 return list(map(_to_result, await self._accept_messages(asked)))
             case CallerGone(ticket):
                 return self._waiting.pop(ticket, None) is not None
@@ -82,6 +85,7 @@ class RequestHandler:
             case StatusRequest(uid):
                 return await self._store.sources.sender_status(uid)
             case KeyRequest() as asked:
+                self._learn_places(asked.messages[0].route, asked.places, self._store.clock.now())
                 return await asked.answer(self._store)
             case KeyClaim() as claim:
                 return await self._store.write(partial(claim_key, claim=claim))
@@ -254,7 +258,9 @@ async def serve_requests(bus: Bus) -> AsyncIterator[None]:
     """Handles the requests of the other workers while the block runs."""
     group = bus.parts[WorkerGroup]
     group.add_handler(ReplyRequest, partial(_reply_to_repeat, bus))
-    handler = RequestHandler(bus.store, bus.inbound.acceptor_for_worker, bus.staged.wait_planned, group.handlers)
+    handler = RequestHandler(
+        bus.store, bus.inbound.acceptor_for_worker, bus.staged.wait_planned, group.handlers, bus.parts[Ownership].learn
+    )
     async with group.serve(handler):
         yield
 

@@ -20,6 +20,7 @@ from esb.admin.store.data_folder import save_worker_count
 from esb.admin.store.dead_letter_queries import Selection
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
+from esb.engine.reload import switch_config
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.records import Acceptance, NewBody, NewMessage
 from esb.errors import Busy, Conflict
@@ -208,3 +209,22 @@ async def test_a_declared_code_takes_the_key_of_its_number_only_with_the_same_bo
             [first] = await accept(one, [order(f"{key}0")])
             assert (await look_up(one, payload)).uid == first.id
             assert await look_up(one, bytes(32)) is None
+
+
+@pytest.mark.parametrize("first", [0, *(pytest.param(number, marks=pytest.mark.soak) for number in (1, 2))])
+@pytest.mark.parametrize(("before", "after"), [(BY_KEY, ORDERED), (ORDERED, BY_KEY)], ids=["joins", "spreads"])
+async def test_keys_hold_while_only_some_workers_have_moved_a_route(
+    tmp_path: Path, before: str, after: str, first: int
+) -> None:
+    erp = Double("erp")
+    async with workers(tmp_path, before, 3, erp) as buses:
+        config = load(write_config(tmp_path, after, {}), buses[0].registry)
+        messages = list(map(order, NUMBERS))
+        await accept(buses[0], messages)
+        for switching in buses[first:] + buses[:first]:
+            own = worker_config(config, switching.cluster.workers.number, 3)
+            await switch_config(switching, with_doubles(own, {"erp": erp}), switching.registry)
+            for bus in buses * 2:
+                messages += [order(len(messages) + n) for n in range(4)]
+                assert not any(isinstance(item, Exception) for item in await accept(bus, messages))
+        assert await count(buses) == len(messages)

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.engine.register.owners import RoutePlaces
 from esb.engine.store.outbox.idempotency import MAX_COMPARED_BYTES, find_for_other_store
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Acceptance, DuplicatePolicy, FirstElsewhere, NewBody, NewMessage
@@ -75,6 +76,8 @@ class KeyRequest(Struct, frozen=True, tag="has_key"):
 
     worker: int
     messages: Sequence[AskedKeys]
+    places: RoutePlaces | None
+    """Those of their route at the sender, for `Ownership.learn`."""
 
     async def answer(self, store: Store) -> list[FirstElsewhere | None]:
         """The writer looks them up, so that it sees the commits that are queued."""

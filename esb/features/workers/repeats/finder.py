@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from itertools import product
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -125,17 +126,21 @@ class RepeatFinder:
         return by_store
 
     def _former_stores(self, acceptance: Acceptance) -> set[int]:
-        """The stores that would have got this message in the former places of its route, and may still remember it."""
+        """The stores that would have got this message in the former places of its route, and may still remember it.
+
+        The present place counts too then: during a change, a message can reach a worker that does not own it."""
         message = acceptance.message
         now = self._store.clock.now()
-        stores = set()
+        places = set()
         for former in self._ownership.former_places(message.route):
             has_key = acceptance.key is not None and now < former.keys_until
             has_id = acceptance.source_id is not None and now < max(former.keys_until, former.ids_until)
             if has_key or has_id:
-                keys = {acceptance.key, acceptance.other_key or acceptance.key}
-                for key in keys:
-                    stores.add(former.place.find_store(message.route, message.caller, key, acceptance.source_id))
+                places |= {former.place, self._ownership.owners.routes[message.route].place}
+        keys = {acceptance.key, acceptance.other_key or acceptance.key}
+        stores = set()
+        for place, key in product(places, keys):
+            stores.add(place.find_store(message.route, message.caller, key, acceptance.source_id))
         return self._existing & stores
 
     def _stores_of_format_1(self, acceptance: Acceptance) -> set[int]:
@@ -164,7 +169,8 @@ class RepeatFinder:
     async def _request(
         self, worker: int, asked: Mapping[int, Acceptance], *, has_body: bool
     ) -> dict[int, FirstElsewhere]:
-        request = KeyRequest(worker, [to_asked(item, has_body=has_body) for item in asked.values()])
+        messages = [to_asked(item, has_body=has_body) for item in asked.values()]
+        request = KeyRequest(worker, messages, self._ownership.places_of(messages[0].route))
         if worker == self._workers.number:
             answers = await request.answer(self._store)
         else:
