@@ -183,11 +183,19 @@ class PermanentLocks:
         try:
             await self._declare(name, durable=True, arguments={"alternate-exchange": holder})
         except aiormq.exceptions.ChannelPreconditionFailed as error:
-            match = _HOLDER.search(str(error))
+            match = _HOLDER.search(str(error)) or _HOLDER.search(await self._read_short_refusal(name))
             if match is None:
                 raise ConnectionError(f"the broker does not name the owner of {name}: {error}") from error
             return match[1]
         return holder
+
+    async def _read_short_refusal(self, name: str) -> str:
+        """The broker cuts an error at 255 bytes. A declaration without a holder leaves room for the present one."""
+        try:
+            await self._declare(name, durable=True)
+        except aiormq.exceptions.ChannelPreconditionFailed as error:
+            return str(error)
+        return ""
 
     async def _declare(self, name: str, **options: Any) -> None:
         async with self._turn:
