@@ -73,7 +73,7 @@ async def open_store(
         check_local_disk(folder)
         is_new = await asyncio.to_thread(create_database, folder, node)
         if is_new and durable:
-            log.info(NEW_STORE_TEXT, folder, extra={"event": "store.created"})
+            _log_new_store(folder)
         with disk_errors(folder):
             move_misplaced_files(folder)
             journal = InflightJournal(folder / "inflight", space.release)
@@ -164,3 +164,11 @@ async def _check_large_file(folder: Path, writer: Writer) -> None:
 async def _cancel(task: asyncio.Task[None]) -> None:
     task.cancel()
     await asyncio.wait((task,))
+
+
+def _log_new_store(folder: Path) -> None:
+    """A bus that gets workers still has its earlier store, so its data folder is not missing."""
+    data = bus_data_folder(folder)
+    is_added = data != folder and (data / DATABASE_NAME).exists()
+    text = "created a new store in %s, beside that of the bus" if is_added else NEW_STORE_TEXT
+    log.info(text, folder, extra={"event": "store.created"})

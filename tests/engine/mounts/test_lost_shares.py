@@ -211,6 +211,9 @@ async def test_only_the_start_that_creates_a_store_says_so(tmp_path: Path, caplo
     for _ in range(2):
         async with open_store(tmp_path, clock=SystemClock(), reserve=0):
             assert caplog.text.count(f"created a new store in {tmp_path}") == 1
+    (tmp_path / "workers").mkdir()
+    async with open_store(tmp_path / "workers/1", clock=SystemClock(), reserve=0):
+        assert caplog.text.count("bring its data folder back") == 1
 
 
 @pytest.mark.slow
