@@ -9,6 +9,7 @@ from typing import Any
 
 from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit, read_limit
 from esb.admin.changes import applying as config_versions
+from esb.admin.changes.memory_notes import gives_more_rights
 from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.messages.message_trace import trace_message
 from esb.admin.monitoring.connections import ConnectionStatus, find_connection
@@ -17,6 +18,7 @@ from esb.admin.store import dead_letter_queries, message_keys, message_queries, 
 from esb.config.file_paths import plugins_folder
 from esb.config.locations import decode_companion_files, read_companion_files
 from esb.config.model import Config
+from esb.config.names.renames import find_renames
 from esb.config.rules import RulesBroken, find_rules
 from esb.config.tools.affected_routes import changed_routes, changed_targets, list_connections, routes_by_target
 from esb.engine.bus import Bus
@@ -154,20 +156,19 @@ async def of_change(limit: Limit, request: Fields) -> Collection[str]:
     if bus.config.bus.canary is not None:
         raise Forbidden("each change restarts the canary from its file; this needs the role admin")
     config = await _load_change(bus, request)
-    if config.names != bus.config.names:  # a rename hands the messages of a route to the users of its new name
-        raise Forbidden(
-            "the change on disk renames a route or a target, or takes a former name; it needs the role admin"
-        )
+    _check_renamed_routes(bus, config)
     before = bus.config.written
     after = config.written
     routes = await asyncio.to_thread(changed_routes, before, after)
     if routes is None or await _differs_in_files(bus, config):
         raise Forbidden("the change on disk concerns more than routes and their targets; it needs the role admin")
+    for old in find_renames("target", bus.config, config).values():
+        routes.update(limit.senders.get(old, ()))  # they lose its memory, even if a new target has its name
     if not limit.covers(routes):
         raise limit.refuse("every route that the change on disk affects")
     if await asyncio.to_thread(_connects_to_others, limit, before, after):
         raise Forbidden("the change on disk connects to another route, its target or a topic; it needs the role admin")
-    await _check_changed_targets(limit, changed_targets(before, after))
+    await _check_changed_targets(limit, changed_targets(bus.config, config))
     try:
         if config.hash != bus.config.hash:
             await require_no_new_breach(bus, config)
@@ -175,6 +176,15 @@ async def of_change(limit: Limit, request: Fields) -> Collection[str]:
         files = ", ".join(rules.file_name for rules in find_rules(config) if rules.file_name)
         raise Forbidden(f"the configuration on disk does not pass {files}; esb check shows why") from None
     return routes
+
+
+def _check_renamed_routes(bus: Bus, config: Config) -> None:
+    """A rename hands the earlier messages of a route, even of a removed one, to the users of its new name."""
+    for stored in bus.inbound.register.current.routes:
+        old = bus.config.names.shown("route", stored)
+        new = config.names.shown("route", stored)
+        if old != new and gives_more_rights(config, old, new):
+            raise Forbidden("the change on disk renames a route so that somebody gains rights; it needs the role admin")
 
 
 def _connects_to_others(limit: Limit, before: Config, after: Config) -> bool:
@@ -194,8 +204,7 @@ async def _check_changed_targets(limit: Limit, targets: Collection[str]) -> None
     limit = await read_limit(limit.control, limit.right, limit.patterns, is_written=False)
     held = await limit.control.query(dead_letter_queries.count_held_deliveries)
     mixed = {target for route, target, _, count in held if count and route not in limit.routes}
-    for written in targets:
-        name = limit.names.stored("target", written)
+    for name in targets:
         if name in mixed or await has_other_backlog(limit, name):
             raise limit.refuse(
                 f"every route that has deliveries for the target {limit.names.shown('target', name)!r:.60}"

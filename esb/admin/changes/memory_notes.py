@@ -78,6 +78,11 @@ def _describe_rights(before: Config, after: Config) -> Iterator[str]:
             yield f"route {old} has other rights as {new}: {'; '.join(changes)}"
 
 
+def gives_more_rights(config: Config, old: str, new: str) -> bool:
+    """Whether a user or group has a right for the new name of a route that it lacks for the old one."""
+    return any(_rights_for(grant, new) - _rights_for(grant, old) for grant in _list_grants(config).values())
+
+
 def _list_grants(config: Config) -> dict[str, Grant]:
     users = {f"user {name}": grant for name, grant in config.users.items()}
     groups = {f"group {name}": grant for name, grant in config.groups.items()}

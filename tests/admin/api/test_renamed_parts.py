@@ -223,7 +223,34 @@ async def test_the_rights_for_the_old_name_do_not_reach_the_renamed_route(bus: P
         await call(bus, "/messages?route=zzold", "before", 403)
 
 
-async def test_only_an_admin_renames_and_later_changes_need_only_the_right(bus: PageBus) -> None:
+async def test_the_right_to_apply_is_enough_for_a_rename_that_gives_nobody_more(bus: PageBus) -> None:
+    ids = await ids_of(bus, "zzold")
+    bus.harness.bus.config.file.write_text(NEW.replace("zznew", "zzother"))
+    plan = await call(bus, "/plan", "both")
+    assert {item["name"] for item in plan["changes"]} == {"zzother", "zzother-erp", "zzother-slow"}
+    await call(bus, "/apply", "both", plan=plan["hash"])
+    assert await ids_of(bus, "zzother", "both") == ids
+
+
+@pytest.mark.parametrize("kind", ["route", "target"])
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_was_takes_no_memory_from_another_team(bus: PageBus, kind: str, is_removed: bool) -> None:
+    parts = '[target.{0}]\nmemory = "{0}"\n[route.{0}]\nfrom = {{ memory = "{0}" }}\nto = ["{0}"]\n'
+    text = OLD + parts.format("wages")
+    await bus.harness.apply_config(text)
+    if is_removed:
+        bus.harness.targets["wages"].answer(Rejected("no account"))
+        await bus.harness.send("wages", "{}")
+        await bus.harness.settled()
+        text = OLD
+        await bus.harness.apply_config(text)
+    own = parts.format("zzmine").replace(f"[{kind}.zzmine]", f'[{kind}.zzmine]\nwas = "wages"')
+    bus.harness.bus.config.file.write_text(text + own)
+    refusal = await call(bus, "/plan", "both", 403)
+    assert ("gains rights" if kind == "route" else "every route that") in refusal["title"]
+
+
+async def test_a_rename_that_gives_rights_needs_an_admin_and_later_changes_do_not(bus: PageBus) -> None:
     bus.harness.bus.config.file.write_text(NEW)
     assert "renames" in (await call(bus, "/plan", "both", 403))["title"]
     await bus.harness.apply_config(NEW)
