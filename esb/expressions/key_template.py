@@ -18,7 +18,7 @@ from esb.expressions.values import Optional
 from esb.message.bus_state import require_bus
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text, key_text
-from esb.message.part_names import NO_NAMES, Names, PartKind
+from esb.message.part_names import FIELDS_WITH_NAMES, NO_NAMES, Names
 from esb.message.typed_values import DeclaredText, plain_tree
 from esb.message.value_rules import (
     TRUTH_KEYS,
@@ -31,11 +31,6 @@ from esb.message.value_rules import (
 
 MAX_REMEMBERED_KEYS: Final = 4096
 """In format 1, two spellings of a key are noticed when no more keys than this lie between them."""
-_FIELDS_WITH_NAMES: Final[Mapping[str, PartKind]] = {
-    "message.route": "route",
-    "source.route": "route",
-    "source.target": "target",
-}
 
 
 class RespelledKey(str):
@@ -102,8 +97,7 @@ class KeyTemplate:
         self._is_single = len(template.segments) == 1 and template.constant is None
         self._spellings: dict[int, int] = {}
         self._names = names
-        self._kinds = [_FIELDS_WITH_NAMES.get(program.text.strip()) for program in self._programs]
-        self._has_names = bool(names) and any(self._kinds)
+        self._has_names = bool(names) and any(program.text.strip() in FIELDS_WITH_NAMES for program in self._programs)
 
     def fill(self, scope: Mapping[str, Any], *, required: bool = True) -> FilledKey:
         """Raises MessageError. In format 2 a `required` key needs a value in each placeholder that has no default;
@@ -138,14 +132,19 @@ class KeyTemplate:
         """For each placeholder, whether the payload tells its `1.1` from `1.10`. It does not for a header."""
         return [set(map(root_of, program.fields)) <= {"body", "parent"} for program in self._programs]
 
-    def _with_stored_names(self, values: Sequence[Any]) -> list[Any]:
+    def _with_stored_name(self, program: Program, value: Any, scope: Mapping[str, Any]) -> Any:
         """A key with `{message.route}` must stay the same when that route is renamed."""
-        pairs = zip(self._kinds, values, strict=True)
-        return [self._names.stored(kind, value) if kind and isinstance(value, str) else value for kind, value in pairs]
+        field = program.text.strip()
+        if not self._has_names or field not in FIELDS_WITH_NAMES or not isinstance(value, str):
+            return value
+        if root_of(field) == "message":
+            return self._names.stored("route", value)
+        return self._names.inverse.in_source(scope["source"])[FIELDS_WITH_NAMES[field]]
 
     def _fill_with(self, values: Sequence[Any], scope: Mapping[str, Any], *, required: bool) -> FilledKey:
         if self._has_names:
-            values = self._with_stored_names(values)
+            pairs = zip(self._programs, values, strict=True)
+            values = [self._with_stored_name(program, value, scope) for program, value in pairs]
         if self._is_single and _is_own_key(values[0]):
             written = key = str(values[0])
         else:
@@ -187,7 +186,7 @@ class KeyTemplate:
         if self.is_by_value:
             return self.fill(scope, required=False).text
         [program] = self._programs
-        value = program.evaluate(scope)
+        value = self._with_stored_name(program, program.evaluate(scope), scope)
         written = placeholder_text(value, None, program.text, program.offset)
         if type(value) is not bytes and written != key_of(value, mark_of_scope(scope)):
             self._format.note("keys of messages", self.text)

@@ -7,7 +7,7 @@ configuration: people, steps and expressions use it.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import cached_property
 from typing import Any, Final, Literal
 
@@ -17,6 +17,12 @@ from esb.message.source_names import SOURCE_KEY
 
 PartKind = Literal["route", "target"]
 
+FIELDS_WITH_NAMES: Final[Mapping[str, PartKind]] = {
+    "message.route": "route",
+    "source.route": "route",
+    "source.target": "target",
+}
+"""The fields in which expressions see a written name."""
 _ROUTES_AS_TARGETS: Final = ("route", "keys")
 """`route:NAME` and `keys:NAME` stand for a route in the place of a target."""
 _NAMES_IN_SOURCE: Final[tuple[tuple[PartKind, str], ...]] = (
@@ -60,6 +66,10 @@ class Names(Struct, frozen=True, dict=True):
     def stored(self, kind: PartKind, written: str) -> str:
         """The reverse of `shown`."""
         return self.inverse.shown(kind, written)
+
+    def join_routes(self, stored: Iterable[str]) -> str:
+        """The written names of routes, for a sentence."""
+        return ", ".join(self.shown("route", name) for name in stored)
 
     def shown_part(self, part: str) -> str:
         """`route.orders`, `route.orders.1` or `target.erp.do` with the written name."""

@@ -9,6 +9,7 @@ from typing import Final
 from msgspec import Struct
 
 from esb.config.model import Config, RouteSpec, SourceSpec, TargetSpec
+from esb.config.names.name_readers import find_name_readers
 from esb.config.sections.part_keys import part_once, part_order
 from esb.config.sections.topics import local_subscriptions
 from esb.engine.register.matching import Register, RouteSources
@@ -23,6 +24,7 @@ ALL_MEMORY: Final[Users] = dict.fromkeys(MEMORY_KINDS)
 
 _IF_RENAMED: Final = 'if it was renamed, write was = "{}" in {}'
 _NOT_PASSED_ON: Final = "the source, step or key that used this memory is gone, and no other route takes it over"
+_COMPUTED_KEY: Final = "this applies only if a key is computed from {}: write the old name there as a text"
 _OTHER_QUERY: Final = "if the changed query gives the newest records other content, they are sent again under new IDs"
 
 
@@ -48,7 +50,13 @@ def list_losses(before: Config, after: Config, moved: Collection[str] = ()) -> l
         is_made_by_bus = ":" in name
         if not is_made_by_bus and name not in moved and name not in after.absent_targets:
             losses += _list_of_target(before, after, name)
-    return losses
+    return [*losses, *_list_of_changed_names(before, after)]
+
+
+def _list_of_changed_names(before: Config, after: Config) -> Iterator[Loss]:
+    keyed = dict.fromkeys(("keys", "groups", "order", "newest values"))
+    for (kind, stored), field in find_name_readers(before, after).items():
+        yield Loss(kind, stored, after.names.shown(kind, stored), keyed, _COMPUTED_KEY.format(field))
 
 
 def list_unused(register: Register, config: Config) -> list[Loss]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import sqlite3
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, closing
@@ -128,6 +129,30 @@ async def test_a_declared_rename_is_one_change_and_leaves_nothing(filled: Harnes
     assert made["impact"]["left_out"] == []
     with pytest.raises(BadMove, match="renamed to mall"):
         await plan(filled, DECLARED, {"shop": "packer"})
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "named"),
+    [
+        ("{body.id}", "{message.route} {body.id}", []),
+        ("{body.id}", "{[message.route, body.id]}", ["route lines_de"]),
+        (
+            '{ gather = "{body.order}"',
+            '{ set = { "body.r" = "message.route" } }, { gather = "{body.r}"',
+            ["route lines_de"],
+        ),
+        ("[target.shop]", '[target.shop]\norder_by = "{[message.route, body.sku]}"', ["target shop"]),
+    ],
+)
+async def test_a_key_that_is_computed_from_a_renamed_route_is_named(
+    tmp_path: Path, old: str, new: str, named: list[str]
+) -> None:
+    text = TEXT.replace(old, new)
+    async with start(tmp_path, text) as harness:
+        await fill(harness)
+        warnings = await list_warnings(harness, re.sub(r"\[route\.(\w+)]", r'[route.\1_de]\nwas = "\1"', text))
+    assert [line.partition(" leaves behind")[0] for line in warnings] == named
+    assert all("computed from message.route" in line for line in warnings)
 
 
 async def test_the_impact_has_the_new_names(filled: Harness) -> None:

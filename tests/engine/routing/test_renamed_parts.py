@@ -139,6 +139,13 @@ async def test_a_key_with_the_name_of_the_route_is_still_known() -> None:
     assert again.id == first.id
 
 
+async def test_a_key_keeps_a_field_of_the_source_that_only_looks_like_a_name() -> None:
+    async with open_renamed(config_with(keys='once = "{source.route}",')) as harness:
+        first = await harness.send("first", "{}", about={"route": "first"})
+        other = await harness.send("first", "{}", about={"route": NEW["first"]})
+    assert other.id != first.id
+
+
 async def test_a_saga_that_waits_during_the_rename_repeats_no_request() -> None:
     text = config_with(STEPS["saga"])
     async with open_harness(text) as harness:
