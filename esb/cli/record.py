@@ -21,6 +21,7 @@ from esb.clock import SystemClock
 from esb.config.model import Config, StepSpec
 from esb.config.pseudonyms import build_mask, load_key
 from esb.config.ways import ways_of
+from esb.engine.register.naming import bind_offline
 from esb.engine.routing.component_services import BusServices
 from esb.errors import MessageError, StoreError, counted
 from esb.plugin.registry import Registry
@@ -59,8 +60,9 @@ def record(
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
         raise CommandError(f"{folder} is not empty; remove it, or name another folder with -o", 2)
     try:
+        stored = bind_offline(config).names.stored(kind, name)
         traffic = (
-            _wait_for(config, kind, name, count) if wait else read_traffic(config.data_folder, kind, name, 0, count)
+            _wait_for(config, kind, stored, count) if wait else read_traffic(config.data_folder, kind, stored, 0, count)
         )
         key = load_key(config.data_folder) or secrets.token_bytes(32)
         anonymizer = Anonymizer(key, build_mask(config).hides, replaced, exempt)

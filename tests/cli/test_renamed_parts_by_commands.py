@@ -39,6 +39,7 @@ def test_earlier_messages_are_listed_replayed_and_released_under_the_new_names(t
     assert [name for name, _ in bus.json("explain", uid, "--disk")["retries"]] == ["sap"]
     example = bus.json("explain", "sales", str(tmp_path / "sent"), "--at", "2999-01-01T00:00:00Z")
     assert "body.n is missing" in example["reason"]
+    assert "2 of 2 messages of route sales" in bus.call("record", "sales", "-o", str(tmp_path / "recorded")).output
     plan = bus.json("plan")["hash"]
     [trial] = bus.json("waiting", "replay", "erp", "--through", f"plan:{plan}", "--diff")["deliveries"]
     assert trial["verdict"] == "changes"

@@ -28,8 +28,9 @@ def describe_home_moves(before: Config, after: Config) -> list[str]:
         return []
     claims, lines = _read_saved_claims(after), []
     if after.bus.has_homes and not before.bus.homes:
+        routes = after.names.join_routes(sorted(groups))
         lines.append(
-            f"the routes {', '.join(sorted(groups))} get a home. The memory of the other nodes stays behind: they still"
+            f"the routes {routes} get a home. The memory of the other nodes stays behind: they still"
             " deliver what waits there, their open aggregation groups end incomplete, and the home lacks the once keys"
             " that they did not share"
         )
@@ -41,16 +42,18 @@ def describe_home_moves(before: Config, after: Config) -> list[str]:
 
 
 def _describe_group(config: Config, group: RouteGroup, claims: dict[str, Claim], *, was_chosen: bool) -> Iterator[str]:
-    homes, routes = sorted({claim.name for claim in claims.values() if claim.name}), ", ".join(group.routes)
+    homes = sorted({claim.name for claim in claims.values() if claim.name})
+    routes = config.names.join_routes(group.routes)
     if group.node is None and len(homes) > 1:
         message = f"the routes {routes} belong together, but their homes are {' and '.join(homes)}"
         problem = Problem("E265", message, f'choose one, with node = "{homes[0]}" in one of their sources')
-        raise ConfigError([config.locate(("route", group.routes[0]), problem)])
+        raise ConfigError([config.locate(config.routes[group.routes[0]].place, problem)])
     if was_chosen and group.node is None and homes:
         yield f'the home of {routes} stays at node {homes[0]}: to move it, write node = "NAME"'
     for home in (home for home in homes if group.node not in (None, home)):
         left = [resource for resource, claim in claims.items() if claim.name == home and claim.obeyed != group.node]
-        if memory := "; ".join(f"{_MEMORY[resource.split()[0]]} of {resource}" for resource in left):
+        shown = map(config.names.in_text, left)
+        if memory := "; ".join(f"{_MEMORY[resource.split()[0]]} of {resource}" for resource in shown):
             yield (
                 f"the home of {routes} moves from node {home} to {group.node}, once a node of that name runs."
                 f" This memory stays behind: {memory}. So an earlier message that is sent again counts as new."

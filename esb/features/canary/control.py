@@ -180,12 +180,14 @@ def _find_forbidden_changes(before: Config, after: Config) -> list[tuple[Place, 
     ]
     for name in sorted({*before.targets, *after.targets}):
         if not same_target(before, after, name):
-            message = f"target {name} is different: a trial can only change how messages are planned"
-            found.append((("target", name), Problem("E292", message, hint)))
+            shown = after.names.shown("target", name)
+            message = f"target {shown} is different: a trial can only change how messages are planned"
+            found.append((("target", shown), Problem("E292", message, hint)))
     for name in sorted({*before.routes, *after.routes}):
         if not _same_sources(before, after, name):
-            message = f"route {name} has other sources: a trial can only change how messages are planned"
-            found.append((("route", name), Problem("E292", message, hint)))
+            shown = after.names.shown("route", name)
+            message = f"route {shown} has other sources: a trial can only change how messages are planned"
+            found.append((("route", shown), Problem("E292", message, hint)))
     return found
 
 
@@ -348,7 +350,7 @@ async def prepare(
 def _sticky(spec: Canary, services: BusServices) -> KeyTemplate | None:
     if spec.sticky_by is None:
         return None
-    return KeyTemplate(services.environment.compile_template(spec.sticky_by), services.format)
+    return KeyTemplate(services.environment.compile_template(spec.sticky_by), services.format, services.config.names)
 
 
 async def _undone(bus: Bus, config_hash: str) -> OperatorAction | None:

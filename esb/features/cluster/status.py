@@ -122,7 +122,7 @@ def _absent_home(home: HomeJson, names: Names) -> ProblemJson:
     return {
         "component": f"home.{home['routes'][0]}",
         "state": "down",
-        "title": f"The home of {', '.join(names.shown('route', name) for name in home['routes'])} is down",
+        "title": f"The home of {names.join_routes(home['routes'])} is down",
         "reason": f'{waiting} for node {home["node"]}: start it, or move the home with node = "NAME" in the source',
         "command": "esb nodes",
     }

@@ -98,6 +98,18 @@ async def test_the_api_repeats_without_a_choice_unless_it_is_strict(
         assert ("--cause" in str(started["warnings"])) == is_strict
 
 
+async def test_strict_asks_for_a_choice_when_another_route_has_the_former_name(tmp_path: Path) -> None:
+    def rename(config: str) -> str:
+        renamed = config.replace("[route.orders]", '[route.sales]\nwas = "orders"\nstrict = true')
+        return renamed + '[route.orders]\nfrom = { memory = "other" }\nto = ["wms"]\n'
+
+    async with open_plant(tmp_path) as plant:
+        await plant.order(1, 5001)
+        await deploy(plant, rename(with_field(CONFIG)), rename(with_field(MENDED)))
+        started = await plant.post("/process-again", route="sales", name="one")
+        assert "--cause" in str(started["warnings"])
+
+
 @pytest.mark.parametrize(("number", "counts"), [(1, [1, 0]), (5002, [])], ids=["corrected", "not affected"])
 async def test_a_correction_whose_findings_are_left_out_is_still_a_cause(
     tmp_path: Path, number: int, counts: list[int]

@@ -275,7 +275,8 @@ class Homes:
             services.health("homes", "up", "")
 
     def _list_faults(self, group: RouteGroup) -> Iterator[str]:
-        names, routes = list(dict.fromkeys(map(self.name_of, self.find_homes(group)))), ", ".join(group.routes)
+        names = list(dict.fromkeys(map(self.name_of, self.find_homes(group))))
+        routes = self._running.config.names.join_routes(group.routes)
         if group.node is not None and names != [group.node] and (names or self._broker.connected):
             found = f"it is {' and '.join(names)}" if names else "that node is not in the group"
             yield f'node = "{group.node}" names the home of {routes}, but {found}: start that node, or correct the file'

@@ -13,6 +13,7 @@ from typing import Any, Final
 from esb.admin.access.redactor import masking_redactor
 from esb.admin.access.route_scope import WITHIN
 from esb.admin.api.members import Members
+from esb.admin.api.name_fields import translate_names
 from esb.admin.control_bus import ControlBus
 from esb.admin.repair.comparison import Compared, Difference
 from esb.admin.repair.families import Family
@@ -71,7 +72,8 @@ async def _find_open_choices(control: ControlBus, request: Mapping[str, Any]) ->
         return []
     fields = {name: request[name] for name in (*SELECTION_OPTIONS, "last", WITHIN) if request.get(name)}
     fields |= {"overwrite": "1"} if request.get("keep_newer") is False else {}
-    read = partial(Members(control).read, "/process-again", **fields, limit=1, withhold="1")
+    shown = translate_names(fields, AgainPreviewRequest, control.names)
+    read = partial(Members(control).read, "/process-again", **shown, limit=1, withhold="1")
     preview: AgainPreview = await read()
     while preview["after"]:
         preview = add_preview(preview, await read(after=preview["after"]), limit=1)

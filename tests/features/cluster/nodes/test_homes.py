@@ -241,3 +241,16 @@ async def test_only_the_home_says_that_a_target_has_nothing_newer(group: Group) 
         said = (await b.type("messages", "replay", "--target", "shop", "--process-again")).output
         assert "another node may have later values" in said
     assert group.prices() == [14]
+
+
+async def test_a_renamed_route_keeps_its_home(group: Group) -> None:
+    def renamed(node: str = "") -> str:
+        return file(route("costs", "shop", node, more='was = "prices"'))
+
+    a, b = await group.start_both(prices())
+    await until(lambda: home(a) == home(b) == "a")
+    await group.apply(renamed(), b, a)
+    await send_price(a, 10)
+    await until(lambda: reads(a) and group.prices() == [10])
+    assert (home(a), home(b), reads(b)) == ("a", "a", False)
+    assert "the home of costs moves from node a to b" in await group.plan(b, renamed("b"))
