@@ -138,7 +138,9 @@ class Bus:
         self.cluster = make_cluster(setup, entries)
         membership = self.cluster.membership
         services.logins.share_with(membership)
-        self.pauses.store, self.pauses.find_notice = membership, membership.active_notice
+        self.pauses.store = membership
+        self.pauses.find_notice = membership.active_notice
+        self.pauses.is_resumed_in_group = membership.is_resumed
         relay.on_key_request = self.cluster.wake_key_requests
         self.subscriptions.remote_topics = self.cluster.remote_topics
 

@@ -68,6 +68,7 @@ class Pauses:
         self.connections = ConnectionPauses(config, store, services.clock, lanes, sources)
         self.store: PauseStore = store.pauses
         self.find_notice: Callable[[str, str], Notice | None] = lambda scope, name: None
+        self.is_resumed_in_group: Callable[[str, str], bool] = lambda scope, name: False
         self.accept_moves: Callable[[str, str], None] = lambda scope, name: None
 
     def record_hang(self, owner: str, seconds: float) -> None:

@@ -103,6 +103,9 @@ class Peers(PauseStore, Protocol):
     def active_notice(self, scope: str, name: str) -> Notice | None:
         """The notice that is in force for an object, or None."""
 
+    def is_resumed(self, scope: str, name: str) -> bool:
+        """Whether an operator has resumed an object in the group, even one that this member does not run yet."""
+
     async def load(self, *, only_workers: bool = False) -> None:
         """Reads the members of the last run. With `only_workers`, those of other machines are forgotten."""
 

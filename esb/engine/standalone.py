@@ -138,6 +138,9 @@ class NoPeers:
     def name_of(self, node: str) -> str:
         return self.local_name if node == self.local_id else node
 
+    def is_resumed(self, scope: str, name: str) -> bool:
+        return False
+
     def active_notice(self, scope: str, name: str) -> Notice | None:
         return None
 

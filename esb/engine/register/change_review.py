@@ -104,6 +104,7 @@ class ChangeReview:
     ) -> None:
         """Call it before the sources of the configuration open. `find_rereading` explains the arguments."""
         exempt = {name for name in config.routes if name in running or not config.is_strict(name)}
+        exempt |= self._find_accepted(register, config)
         if not may_reread(register, config, exempt):
             return
         found = await asyncio.to_thread(find_rereading, register, config, exempt, trusts_stores=trusts_stores)
@@ -111,6 +112,11 @@ class ChangeReview:
             shown = config.names.shown("route", route)  # the log knows only the names of the running configuration
             log.warning("%s starts paused: %s", f"route {shown}", reason)
             await self._pauses.pause_new_route(route, reason, LEFT_BEHIND)
+
+    def _find_accepted(self, register: Register, config: Config) -> set[str]:
+        """The routes that were resumed at a node that changed earlier. After a late `was`, a resume may be older."""
+        with_late_was = {naming.displaced_by for naming in register.routes.values()}
+        return {name for name in config.routes if self._pauses.is_resumed_in_group("route", name)} - with_late_was
 
     async def end_unused_pauses(self, register: Register, config: Config) -> None:
         """Deletes such pauses of routes that do not run any more, as after `was`. The next change tries again."""

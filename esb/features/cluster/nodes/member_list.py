@@ -102,6 +102,11 @@ class MemberList:
         notices = (self._notices.get((scope, name, automatic)) for automatic in (False, True))
         return next((item for item in notices if item is not None and item.on), None)
 
+    def is_resumed(self, scope: str, name: str) -> bool:
+        """Whether the last action of an operator on an object was to resume it."""
+        notice = self._notices.get((scope, name, False))
+        return notice is not None and not notice.on
+
     def record_news(self, news: News, now: float) -> bool:
         """Records a heartbeat of a node. Returns whether the change must be stored: the node was absent, stops, or runs
         another configuration."""

@@ -24,12 +24,13 @@ from esb.engine.peers import (
     RequestHandler,
     refuse_request,
 )
+from esb.engine.register.rereading import LEFT_BEHIND
 from esb.engine.store.outbox import handed_over
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.store import Store
-from esb.errors import DecodeError, EsbError, describe
+from esb.errors import DecodeError, EsbError, StoreError, describe
 from esb.features.cluster.nodes.member_list import Member, MemberList, MemberState
-from esb.features.cluster.nodes.pause_notices import PAUSE_PREFIXES, read_operator_pauses
+from esb.features.cluster.nodes.pause_notices import PAUSE_PREFIXES, read_operator_pauses, read_rereading_pauses
 from esb.features.cluster.nodes.store_mark import StoreSuperseded
 from esb.features.cluster.rabbitmq.control_messages import VERSION, News, Reply, Request, decode, encode
 from esb.features.cluster.rabbitmq.interfaces import ControlChannel, ControlMessage
@@ -109,6 +110,7 @@ class Membership:
         self._confirmations: dict[str, asyncio.Event] = {}
         self._new_notices: list[Notice] = []
         self._has_notices = asyncio.Event()
+        self._is_new = False
         self._news_due = asyncio.Event()
         self._echo_at = self._saved_at = self._connected_at = 0.0
         self._reported_silent: frozenset[str] = frozenset()
@@ -120,6 +122,7 @@ class Membership:
         """Reads the stored members, so that missing ones are noticed. `only_workers`: without a broker only the workers
         of this machine can be received, and no other node is missed."""
         data = await self._store.query(handed_over.read_members)
+        self._is_new = data is None
         if data is not None:
             self.member_list.load(data)
         if only_workers:
@@ -162,6 +165,9 @@ class Membership:
 
     def active_notice(self, scope: str, name: str) -> Notice | None:
         return self.member_list.active_notice(scope, name)
+
+    def is_resumed(self, scope: str, name: str) -> bool:
+        return self.member_list.is_resumed(scope, name)
 
     @property
     def connected(self) -> bool:
@@ -279,7 +285,7 @@ class Membership:
         changed = self.member_list.record_news(news, self._clock.now())
         if changed:
             log.info("node %s %s", news.name, "was stopped" if news.stopped else "is up")
-        fresh = [notice for notice in news.notices if self.member_list.apply_notice(notice)]
+        fresh = [notice for notice in news.notices if self._take_notice(notice)]
         for notice in fresh:
             if notice.scope != "node":
                 self.notice_handlers.get(notice.scope, self._apply_notice)(notice)
@@ -288,9 +294,20 @@ class Membership:
         if message.about == _ALL_NOTICES:
             self._has_notices.set()
         if news.requests_news:
-            await self._control_channel.reply(
-                message, "news", encode(self._make_news(notices=self.member_list.notices)), seconds=NEWS_INTERVAL_S
-            )
+            await self._reply_with_notices(message)
+
+    def _take_notice(self, notice: Notice) -> bool:
+        """Returns whether to act on it. Only a new member cannot see for itself that a route would read again."""
+        if notice.stated_cause == LEFT_BEHIND:
+            return self._is_new and not self.is_resumed(notice.scope, notice.name)
+        return self.member_list.apply_notice(notice)
+
+    async def _reply_with_notices(self, message: ControlMessage) -> None:
+        rereading: list[Notice] = []
+        with suppress(StoreError):  # the other notices must still arrive
+            rereading = await self._store.read(read_rereading_pauses)
+        news = self._make_news(notices=[*self.member_list.notices, *rereading])
+        await self._control_channel.reply(message, "news", encode(news), seconds=NEWS_INTERVAL_S)
 
     # Actions that apply to all nodes
 

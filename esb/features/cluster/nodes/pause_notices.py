@@ -6,6 +6,7 @@ import sqlite3
 
 from esb.engine.pauses import BEFORE_ALL
 from esb.engine.peers import CONNECTION_PREFIX, Notice
+from esb.engine.register.rereading import LEFT_BEHIND
 from esb.engine.store.pause_table import read_pause_time, read_pauses
 from esb.engine.store.records import StoredPause
 from esb.engine.store.restored_copy import RESTORE_ACTOR
@@ -23,3 +24,10 @@ def read_operator_pauses(db: sqlite3.Connection) -> dict[StoredPause, Notice]:
             name = PAUSE_PREFIXES[pause.scope] + pause.name
             found[pause] = Notice(pause.scope, name, at, True, pause.reason, pause.until, pause.by, pause.cause)
     return found
+
+
+def read_rereading_pauses(db: sqlite3.Connection) -> list[Notice]:
+    """A notice for each route that is paused because it would read everything again. No member keeps such a notice:
+    the pause can end by a change of the configuration, which each member makes at its own time."""
+    pauses = [pause for pause in read_pauses(db) if pause.cause == LEFT_BEHIND]
+    return [Notice("route", pause.name, BEFORE_ALL, True, pause.reason, None, "bus", LEFT_BEHIND) for pause in pauses]

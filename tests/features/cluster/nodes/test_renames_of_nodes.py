@@ -26,6 +26,7 @@ WITHOUT_WAS = ("sales_de", "sap")
 class Group:
     def __init__(self, folder: Path, url: str) -> None:
         self.url = url
+        self.route_keys = ""
         self.name = f"g{uuid4().hex[:8]}"
         self.target = Double("erp")
         self.branches = Branches(folder)
@@ -33,6 +34,7 @@ class Group:
 
     def text(self, route: str, target: str) -> str:
         sections = f'{section("target", target)}memory = "erp"\n{section("route", route)}'
+        sections += self.route_keys
         return f'{BEGIN.format(group=self.name)}{sections}to = ["{target[:3]}"]\nfrom = {self.branches.source("a")}'
 
     @asynccontextmanager
@@ -100,3 +102,32 @@ async def test_a_node_that_has_missed_a_rename_says_so_until_it_gets_was(group: 
             await group.rename(node)
             await until(lambda: healths["names"].state == "up")
             await group.sell(node)
+
+
+def is_paused(node: Node) -> bool:
+    return any(state.paused for state in node.bus.inbound.sources)
+
+
+async def test_a_new_node_joins_the_pause_of_a_route_that_would_read_again(group: Group) -> None:
+    group.route_keys = "strict = true\n"
+    async with group.node("a", OLD) as first:
+        await group.sell(first)
+        await first.take(group.text("sales_de", "erp"))
+        async with group.node("b", ("sales_de", "erp")) as second:
+            assert is_paused(second)
+            for node in (second, first):
+                await node.take(group.text("sales_de<sales", "erp"))
+                assert not is_paused(node)
+                await group.sell(first, second)
+
+
+async def test_one_resume_holds_for_a_node_that_changes_later(group: Group) -> None:
+    group.route_keys = "strict = true\n"
+    async with group.node("a", OLD) as first, group.node("b", OLD) as second:
+        await group.sell(first, second)
+        await first.take(group.text("sales_de", "erp"))
+        assert is_paused(first)
+        await first.bus.pauses.resume("route", "sales_de", by="ann")
+        await until(lambda: second.bus.cluster.membership.member_list.notices)
+        await second.take(group.text("sales_de", "erp"))
+        assert not is_paused(second)
