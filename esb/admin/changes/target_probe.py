@@ -93,7 +93,7 @@ async def probe_connection(
     if chosen := [part for part in parts if part in testable][:MAX_PROBED_PARTS]:
         answers = await asyncio.gather(*(_probe_part(adapters[part], part, bus.services) for part in chosen))
         part, (works, text) = max(zip(chosen, answers, strict=True), key=lambda item: bool(item[1][0]))
-        return works, f"{text} (tested with {part})"
+        return works, f"{text} (tested with {bus.config.names.shown_part(part)})"
     lookup = next((part for part in parts if part.startswith("lookup.")), None)
     if lookup and (probe := bus.parts.find(LookupProbe)):
         works, text = await _attempt(partial(asyncio.to_thread, probe.connect, lookup.removeprefix("lookup.")))
