@@ -34,6 +34,11 @@ def describe_home_moves(before: Config, after: Config) -> list[str]:
             " deliver what waits there, their open aggregation groups end incomplete, and the home lacks the once keys"
             " that they did not share"
         )
+    if after.bus.has_homes and before.bus.broker == "embedded":
+        lines.append(
+            "start this node before the others. If a new node becomes the home, the positions, source IDs, once keys,"
+            " open groups and order of this one stay behind"
+        )
     chosen = {name for name, group in find_remembering(before).items() if group.node}
     for group in sorted(set(groups.values()), key=lambda group: group.routes):
         own = {it: claims[it] for it in group.resources if it in claims}

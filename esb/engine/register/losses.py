@@ -12,6 +12,7 @@ from esb.config.model import Config, RouteSpec, SourceSpec, TargetSpec
 from esb.config.names.name_readers import find_name_readers
 from esb.config.sections.part_keys import part_once, part_order
 from esb.config.sections.topics import local_subscriptions
+from esb.config.ways import ways_of
 from esb.engine.register.matching import Register, RouteSources
 from esb.engine.register.source_marks import marks_of
 from esb.engine.store.memory_kinds import MEMORY_KINDS
@@ -26,6 +27,8 @@ _IF_RENAMED: Final = 'if it was renamed, write was = "{}" in {}'
 _NOT_PASSED_ON: Final = "the source, step or key that used this memory is gone, and no other route takes it over"
 _COMPUTED_KEY: Final = "this applies only if a key is computed from {}: write the old name there as a text"
 _OTHER_QUERY: Final = "if the changed query gives the newest records other content, they are sent again under new IDs"
+_PARKED: Final = "messages that wait there keep the removed target {}, and can be parked"
+_MOVED_LATE: Final = "messages that wait there keep the target {} until they are moved, so later ones can overtake them"
 
 
 class Loss(Struct, frozen=True):
@@ -46,6 +49,8 @@ def list_losses(before: Config, after: Config, moved: Collection[str] = ()) -> l
     for name in before.routes:
         if name not in after.stopped_routes:
             losses += _list_of_route(before, after, name)
+        if name in after.routes:
+            losses += _list_groups_without_target(before, after, name, moved)
     for name in before.targets:
         is_made_by_bus = ":" in name
         if not is_made_by_bus and name not in moved and name not in after.absent_targets:
@@ -89,6 +94,19 @@ def _list_of_route(before: Config, after: Config, route: str) -> Iterator[Loss]:
     changed = [key for key, new in after.named_sources(route).items() if _query_of(old.get(key, new)) != _query_of(new)]
     if changed:
         yield Loss("route", route, name, {"source IDs": changed}, _OTHER_QUERY)
+
+
+def _list_groups_without_target(before: Config, after: Config, route: str, moved: Collection[str]) -> Iterator[Loss]:
+    """A message leaves its group with the configuration that accepted it, which can have a removed target."""
+    steps = set(_name_stateful_steps(before.routes[route]))
+    if not steps:
+        return
+    removed = before.targets.keys() - after.targets.keys() - after.absent_targets.keys()
+    recipients = {way.to.name for way in ways_of(before.routes[route], before.targets)}
+    for target in sorted(removed & recipients):
+        effect = _MOVED_LATE if target in moved else _PARKED
+        hint = effect.format(before.names.shown("target", target))
+        yield Loss("route", route, after.names.shown("route", route), {"groups": steps}, hint)
 
 
 def _list_of_target(before: Config, after: Config, target: str) -> Iterator[Loss]:

@@ -167,6 +167,14 @@ async def test_a_misspelt_was_is_named(filled: Harness) -> None:
     assert 'route lines_de starts without memory: no route has run here as "lnes"' in lines
 
 
+@pytest.mark.parametrize(("moves", "effect"), [({}, "can be parked"), ({"packer": "depot"}, "can overtake them")])
+async def test_an_open_group_of_a_removed_target_is_named(filled: Harness, moves: dict[str, str], effect: str) -> None:
+    [warning] = await list_warnings(filled, TEXT.replace("packer", "depot"), moves)
+    assert warning.startswith("route lines leaves behind: 1 open group;")
+    assert "target packer" in warning
+    assert warning.endswith(effect)
+
+
 async def test_steps_that_move_to_a_second_route_leave_their_memory(filled: Harness) -> None:
     text = TEXT.replace('/lines" }', '/lines" }\nto = ["route:work"]\n[route.work]\nfrom = { route = true }')
     [warning] = await list_warnings(filled, text)
@@ -232,3 +240,10 @@ async def test_the_rollback_of_a_rename_keeps_the_present_access(
         done = await applying.roll_back(harness.bus, "", OperatorAction(what="rollback", actor="ann"))
         assert "target.shop.auth" in done.kept
         assert harness.bus.config.users["ann"].rights == {"lines": ("pause",)}
+
+
+async def test_a_box_that_becomes_a_node_is_told_to_start_first(filled: Harness) -> None:
+    cluster = '[bus]\nname = "plant"\nbroker = "amqp://127.0.0.1:9"\nhomes = true\n'
+    homes, order = (await plan(filled, DECLARED + cluster))["leftovers"]
+    assert homes.startswith("the routes lines_de, prices get a home")
+    assert order.startswith("start this node before the others")
