@@ -150,6 +150,8 @@ def _is_usual(part: Unplanned) -> bool:
     decisions = part.context.decisions
     if part.error is not None or decisions.doubts or decisions.raw_json or decisions.xml_losses:
         return False
+    if part.message.key_mark:  # its numbers are compared with those of the other parts
+        return False
     return part.context.listener is None and part.body.size <= MAX_POOLED_BYTES
 
 
