@@ -348,9 +348,8 @@ class Bus:
         is_clustered = self.cluster.node.is_clustered
         await self.cluster.membership.load(only_workers=not is_clustered)
         if not is_clustered:
-            await self._name_sources(
-                register
-            )  # before the lanes, which would deliver before a test has set up its doubles
+            # Before the lanes, which would deliver before a test has set up its doubles.
+            await self._name_sources(register)
         for lane in self.outbound.lanes.values():
             self.outbound.manager.start(lane)
         self.staged.start(self.tasks)

@@ -36,8 +36,8 @@ def describe_home_moves(before: Config, after: Config) -> list[str]:
         )
     if after.bus.has_homes and before.bus.broker == "embedded":
         lines.append(
-            "start this node before the others. If a new node becomes the home, the positions, source IDs, once keys,"
-            " open groups and order of this one stay behind"
+            "start this node before the others, and wait until it has connected to the broker. If a new node becomes"
+            " the home, the positions, source IDs, once keys, open groups and order of this one stay behind"
         )
     chosen = {name for name, group in find_remembering(before).items() if group.node}
     for group in sorted(set(groups.values()), key=lambda group: group.routes):

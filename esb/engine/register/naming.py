@@ -20,9 +20,9 @@ from esb.engine.register.name_matching import Naming, Namings, Wanted, list_name
 from esb.engine.register.source_marks import match_config, with_numbers
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.outbox import engine_queries
-from esb.engine.store.reader import open_database, query_each
+from esb.engine.store.reader import open_any_format, query_each
 from esb.engine.store.shared_checkpoints import read_shared_checkpoint
-from esb.engine.store.sqlite import cursor_table, migrations
+from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.staged.key_owners import is_owner_target
 from esb.errors import StoreError
@@ -143,9 +143,7 @@ def _query_readable(data: Path, query: Callable[[sqlite3.Connection], T | None])
     """The results of all stores but None. A store that is just being created, or is damaged, stops no other worker."""
     for folder in find_stores(data).values():
         try:
-            with open_database(folder) as db:  # `open_reader` would release the file locks of this process
-                migrations.check_version(db, folder)
-                migrations.add_stand_ins(db)
+            with open_any_format(folder) as db:
                 result = query(db)
         except StoreError:
             continue

@@ -164,7 +164,8 @@ def failure_reason(error: Exception) -> str:
 
 def config_lost(row: OpenMessage) -> Progress:
     """The progress of a message whose configuration can no longer be built: it needs attention."""
-    reason = f"no-table: route {row.route} of configuration {row.config_hash[:12]} cannot be loaded any more"
+    version = f" of configuration {row.config_hash[:12]}" if row.config_hash else ""
+    reason = f"no-table: route {row.route}{version} cannot be loaded any more"
     return Progress(message=row, state="unmatched", reason=reason)
 
 

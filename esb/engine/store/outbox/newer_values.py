@@ -188,9 +188,8 @@ class NewerValues:
             if _are_equal(verdicts):
                 behind.remove(row)
                 continue
-            if (
-                _keeps_position(delivery, self._receiver_of(db, delivery)) and not are_new
-            ):  # only a request, another line or store can have passed it
+            if _keeps_position(delivery, self._receiver_of(db, delivery)) and not are_new:
+                # Only a request, another line or another store can have passed it.
                 verdicts = add_others(own, [it if it.has_arrived else NEWER for it in verdicts], others)
             finding = _sum_up(_name(delivery), verdicts, is_held=delivery.state != "delivered")
             trusts_mark = not are_new and row not in with_other_keys and (finding is None or finding.doubt)
