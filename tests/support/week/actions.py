@@ -246,7 +246,7 @@ async def _send_correction(world: World, rows: Sequence[Row]) -> None:
     corrected = {row.id for row in rows if row != world.judge.rows[row.id]}
     before = await world.held()
     await world.send(rows)
-    await world.harness.settled()
+    await world.settled()
     for item in await world.held():
         if item in before:
             continue
@@ -293,7 +293,7 @@ async def clear_up(world: World) -> None:
     for _ in range(10):
         await world.wait(600)
         items = await world.held()
-        if not items and await world.harness.run_until_done(600) and not await world.held():
+        if not items and await world.is_done() and not await world.held():
             return
         world.random.shuffle(items)
         for item in items:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -104,6 +104,22 @@ class Settings(NamedTuple):
     wrong_skus: tuple[str, ...] = ()
     wrong_qty: int = 1
     """The map multiplies the quantity of `wrong_skus` by this number."""
+    entrance: str = 'from = { file = "in" }'
+    names: Mapping[str, str] = {}
+    """The present name of each renamed route and target, by its first name."""
+    was: Mapping[str, str] = {}
+
+    def name(self, first: str) -> str:
+        return self.names.get(first, first)
+
+    def heading(self, kind: str, first: str) -> str:
+        heading = f"[{kind}.{self.name(first)}]"
+        return f'{heading}\nwas = "{self.was[first]}"' if first in self.was else heading
+
+
+def list_names(first: str) -> list[str]:
+    """All names that a route or target can get in a week."""
+    return [first, *(f"{first}_v{number}" for number in range(2, 40))]
 
 
 def config_text(source: Source, target: Target, settings: Settings) -> str:
@@ -113,7 +129,7 @@ def config_text(source: Source, target: Target, settings: Settings) -> str:
     qty = f"int({qty})"
     if settings.wrong_skus:
         qty += f" * (body.sku in {list(settings.wrong_skus)} ? {settings.wrong_qty} : 1)"
-    way = f'to = ["{settings.to}"]'
+    way = f'to = ["{settings.name(settings.to)}"]'
     if settings.table:
         way = f'cases = {{ table = "{settings.table}", on = "body.sku", otherwise = "park" }}'
     split, order = source.split, ""
@@ -125,11 +141,15 @@ def config_text(source: Source, target: Target, settings: Settings) -> str:
     if target.is_chain:
         for name, more in (("create", ""), ("confirm", f", 'terms': {terms}")):
             targets[name] = _POST
-            steps.append(f"""{{ enrich = "{name}", with = "{{ {{'id': body.id{more}}} }}", into = "local.{name}" }}""")
+            request = f"{{ {{'id': body.id{more}}} }}"
+            steps.append(f'{{ enrich = "{settings.name(name)}", with = "{request}", into = "local.{name}" }}')
     if settings.has_second_route:
-        order += f'\n[route.second]\nfrom = {{ route = true }}\ndo = [{{ read = "json" }}]\n{way}'
-        way = 'to = ["route:second"]'
-    sections = "\n".join(f"[target.{name}]\n{options.replace('NAME', name)}" for name, options in targets.items())
+        heading = settings.heading("route", "second")
+        order += f'\n{heading}\nfrom = {{ route = true }}\ndo = [{{ read = "json" }}]\n{way}'
+        way = f'to = ["route:{settings.name("second")}"]'
+    sections = "\n".join(
+        f"{settings.heading('target', name)}\n{options.replace('NAME', name)}" for name, options in targets.items()
+    )
     return f"""esb = 2
 [defaults]
 owner = "ops"
@@ -149,8 +169,8 @@ plant = 'lookup("plants", body.code)'
 terms = "{terms}"
 {target.fields}
 {sections}
-[route.rows]
-from = {{ file = "in" }}
+{settings.heading("route", "rows")}
+{settings.entrance}
 do = [{", ".join(steps)}, {{ map = "row" }}, {{ write = "json" }}]
 {way}
 {order}

@@ -8,10 +8,10 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 
 from support.week.judge import Judge, Row, Write, find_ids
-from support.week.kinds import Settings, Source, Target, config_text
+from support.week.kinds import Settings, Source, Target, config_text, list_names
 from support.week.systems import PLACES
 
 from esb.admin.changes.applying import begin
@@ -75,14 +75,15 @@ class World:
         """Starts as `esb run` does."""
         restore_stored(self.folder / "var")
         config, registry, _ = _select_config(self.folder / "routes.toml", False)
-        doubles = self.system.doubles
+        doubles = {name: double for first, double in self.system.doubles.items() for name in list_names(first)}
+        places = tuple(name for first in PLACES for name in list_names(first))
         self.harness = await self._running.enter_async_context(
             open_config_harness(
                 config,
                 registry,
                 self.folder,
                 clock=self.clock,
-                real=(() if doubles else PLACES) + self.more_targets,
+                real=(() if doubles else places) + self.more_targets,
                 doubles=doubles,
                 sources=bool(self.more_config),
             )
@@ -93,6 +94,25 @@ class World:
 
     async def stop(self) -> None:
         await self._running.aclose()
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[Self]:
+        """A failure in the block prints the actions so far."""
+        try:
+            await self.start()
+            yield self
+        except Exception as error:
+            error.add_note("\n".join(self.log))
+            raise
+        finally:
+            await self.stop()
+
+    async def settled(self) -> None:
+        await self.harness.settled()
+
+    async def is_done(self) -> bool:
+        """Whether all deliveries end without an operator."""
+        return await self.harness.run_until_done(600)
 
     async def wait(self, seconds: float) -> None:
         """One jump of the clock. `advance` would stop at each of the hundreds of retries in an outage."""
@@ -105,25 +125,32 @@ class World:
         self.sent.append(rows)
         self.judge.add(rows)
         self.judge.deleting_lists.targets[rows[0].id] = self.settings.to
-        await self._hand_over(len(self.sent) - 1, age_s)
+        await self.hand_over(len(self.sent) - 1, age_s)
 
-    async def _hand_over(self, number: int, age_s: float = 0) -> None:
+    async def hand_over(self, number: int, age_s: float = 0) -> None:
         name = f"{number}.txt"
         self.accepted[name] = await self.put_file(name, self.source.encode(self.sent[number]), age_s, name)
 
     async def put_file(self, name: str, body: bytes, age_s: float = 0, source_id: str | None = None) -> str:
         about = {"name": name, "path": f"in/{name}", "size": len(body), "sha256": hashlib.sha256(body).hexdigest()}
         about["mtime"] = datetime.fromtimestamp(self.clock.now() - age_s, UTC)
-        return (await self.harness.send("rows", body, about=about, source_id=source_id)).id
+        return (await self.harness.send(self.settings.name("rows"), body, about=about, source_id=source_id)).id
+
+    async def call(self, method: str, path: str, request: dict[str, Any]) -> Any:
+        return await find_endpoint(method, path).run(self._control, request)
+
+    def _with_present_names(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Actions know the first names of routes and targets. The operator types the present ones."""
+        return request | {key: self.settings.name(request[key]) for key in ("route", "target") if key in request}
 
     async def get(self, path: str, **request: Any) -> Any:
-        return await find_endpoint("GET", path).handler(self._control, request)
+        return await self.call("GET", path, self._with_present_names(request))
 
     async def post(self, path: str, **request: Any) -> Any:
         self.log.append(f"  POST {path} {request}")
-        response = await find_endpoint("POST", path).handler(self._control, {"reason": "repair", **request})
+        response = await self.call("POST", path, {"reason": "repair", **self._with_present_names(request)})
         self.log.append(f"    {response!s:.400}")
-        await self.harness.settled()
+        await self.settled()
         return response
 
     async def run_replay(self, path: str, **request: Any) -> None:
@@ -135,10 +162,14 @@ class World:
             await self.wait(1)
         self.log.append(f"    {await self.get('/replays/{name}', name=name)}")
 
-    async def apply(self, settings: Settings) -> None:
+    def write(self, settings: Settings) -> None:
         self.log.append(f"  {settings}")
-        self.settings, bus = settings, self.harness.bus
-        bus.config.file.write_text(config_text(self.source, self.target, settings) + self.more_config)
+        self.settings = settings
+        (self.folder / "routes.toml").write_text(config_text(self.source, self.target, settings) + self.more_config)
+
+    async def apply(self, settings: Settings) -> None:
+        self.write(settings)
+        bus = self.harness.bus
         plan = requested_plan(bus.config, load(bus.config.file, bus.registry), {})
         await self.post("/apply", plan=plan.hash)
 
@@ -195,7 +226,7 @@ class World:
         self.excuse(self.system.writes()[written:], "R13: its outcome was not on disk at a kill")
         await self.start()
         for number in range(sent, len(self.sent)):  # R2: a source repeats what it could not acknowledge
-            await self._hand_over(number)
+            await self.hand_over(number)
 
     def _list_files(self) -> list[Path]:
         return [file for file in self.folder.rglob("*") if file.is_file() and file.name != "reserve"]
