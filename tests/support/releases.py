@@ -24,16 +24,20 @@ ARCHIVES_WITHOUT_CHAIN = [
 """The releases whose audit journal has no chain, so that a start adds it."""
 
 
-def unpack_stores(archive: Path, folder: Path) -> dict[Path, list[str]]:
-    """The stores of all buses, each with its keys. A plain store has none."""
+def unpack_buses(archive: Path, folder: Path) -> list[Path]:
+    """The folders of all buses, without their backups."""
     with tarfile.open(archive) as tar:
         for member in tar:
-            is_wanted = "/var/" in member.name or member.name.endswith(("/routes.toml", "/secrets/store.key"))
-            if member.isfile() and is_wanted and not member.name.endswith("/reserve"):
+            if member.isfile() and "/copy/" not in member.name and not member.name.endswith("/reserve"):
                 (folder / member.name).parent.mkdir(parents=True, exist_ok=True)
                 (folder / member.name).write_bytes(tar.extractfile(member).read())
-    folders = sorted(folder.glob("baseline/*/var"))
-    return {store: _read_keys(data.parent) for data in folders for store in find_stores(data).values()}
+    return [data.parent for data in sorted(folder.glob("baseline/*/var"))]
+
+
+def unpack_stores(archive: Path, folder: Path) -> dict[Path, list[str]]:
+    """The stores of all buses, each with its keys. A plain store has none."""
+    buses = unpack_buses(archive, folder)
+    return {store: _read_keys(bus) for bus in buses for store in find_stores(bus / "var").values()}
 
 
 def unpack_source(commit: str, folder: Path, *more: str) -> Path:
