@@ -10,6 +10,7 @@ from click.testing import CliRunner
 from esb.admin.held.failed_deliveries import DeliveryTrial
 from esb.cli import dead_letters, esb, release, selection
 from esb.features.replay import planned_commands
+from esb.message.part_names import NO_NAMES
 
 
 @pytest.mark.parametrize(("answer", "sent", "status"), [("y\n", [["m.x"]], 0), ("\n", [], 1)])
@@ -69,7 +70,7 @@ def test_a_replay_asks_before_it_overwrites_a_newer_value(
 ) -> None:
     trial = DeliveryTrial(id="m.x", route="r", target="x", accepted_at=0, failure="400", verdict="passes")
     sent, outcome = [], {"replayed": 1, "had": 0, "failed": [], "open": [], "left": 0}
-    monkeypatch.setattr(planned_commands, "_try_deliveries", lambda *given: ([trial], 0, [], ["overwrites"]))
+    monkeypatch.setattr(planned_commands, "_try_deliveries", lambda *given: ([trial], 0, [], ["overwrites"], NO_NAMES))
     monkeypatch.setattr(planned_commands, "call_api", lambda *given, local: {"targets": []})
     monkeypatch.setattr(planned_commands, "_send", lambda *given: sent.append(given) or outcome)
     monkeypatch.setattr(release.os, "isatty", lambda number: True)

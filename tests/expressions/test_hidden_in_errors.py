@@ -140,6 +140,7 @@ def expression_keys(kind, path, seen=()):
 def test_each_key_that_takes_an_expression_is_tried():
     kinds = {f"{kind}.{name}": item.options for (kind, name), item in load_plugins().components.items()}
     kinds |= {field.name: field.type for field in fields(Config)} | {"cases": CaseFileOptions}
+    del kinds["unbound"]  # the same configuration under its written names
     assert {key for path, kind in kinds.items() for key in expression_keys(kind, path)} == USES.keys()
 
 

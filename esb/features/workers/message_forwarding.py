@@ -39,7 +39,7 @@ class AcceptRequest(Struct, frozen=True, tag="take"):
     ticket: str = ""
     """Names the request in `CallerGone`."""
     places: RoutePlaces | None = None
-    """Those of the route at the sender, for `Ownership.learn`."""
+    """The places of the route at the sender, for `Ownership.learn`."""
 
 
 class CallerGone(Struct, frozen=True, tag="gone"):

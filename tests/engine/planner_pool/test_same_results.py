@@ -23,6 +23,7 @@ pytestmark = pytest.mark.slow
 
 SAMPLE_SHARE = 0.05
 SAMPLE_TRIALS = 5
+WHOLE = [pytest.mark.soak, pytest.mark.timeout(1200)]
 ASKED_TARGET = re.compile('"echo"|"none"')
 FORMATS_OF_THE_BUS = {"avro", "json_schema", "protobuf", "xlsx"}
 
@@ -46,16 +47,13 @@ async def compare_documents(generate, draw: Draw, format: int, root: Path, proce
     assert adopted
 
 
-async def test_a_sample_of_documents_has_the_same_results(tmp_path) -> None:
-    await compare_documents(document_trials.from_xml, Draw(Random(2), SAMPLE_SHARE), 2, tmp_path, processes=2)
+VALID_GENERATORS = [item for item in GENERATORS if item is not document_trials.wrong_formats]
+ALL_DOCUMENTS = [pytest.param(item, format, 1.0, marks=WHOLE) for item in VALID_GENERATORS for format in (1, 2)]
 
 
-@pytest.mark.soak
-@pytest.mark.timeout(1200)
-@pytest.mark.parametrize("format", [1, 2])
-@pytest.mark.parametrize("generate", [item for item in GENERATORS if item is not document_trials.wrong_formats])
-async def test_all_documents_have_the_same_results(generate, format: int, tmp_path) -> None:
-    await compare_documents(generate, Draw(Random(format), share=1.0), format, tmp_path, processes=2)
+@pytest.mark.parametrize(("generate", "format", "share"), [(document_trials.from_xml, 2, SAMPLE_SHARE), *ALL_DOCUMENTS])
+async def test_documents_have_the_same_results(generate, format: int, share: float, tmp_path) -> None:
+    await compare_documents(generate, Draw(Random(format), share), format, tmp_path, processes=2)
 
 
 # -- routes
@@ -76,24 +74,27 @@ async def compare_trials(series: Series, trials: Sequence[Trial], folder: Path, 
     return 0
 
 
-@pytest.mark.parametrize(("format", "title"), [(1, "semicolons; "), (2, "xml; tables")])
-async def test_a_sample_of_routes_has_the_same_results(format: int, title: str, tmp_path) -> None:
-    series = next(series for series in value_trials.list_series(format) if series.trials[0].title.startswith(title))
-    assert await compare_trials(series, Random(0).sample(series.trials, SAMPLE_TRIALS), tmp_path, processes=1)
+SAMPLE_ROUTES = [(1, "semicolons; ", True), (2, "xml; tables", True)]
+ALL_ROUTES = [
+    pytest.param(format, f"{title};", False, marks=WHOLE)
+    for title, *_ in value_trials.list_reads()
+    for format in (1, 2)
+]
 
 
-@pytest.mark.soak
-@pytest.mark.timeout(1200)
-@pytest.mark.parametrize("format", [1, 2])
-@pytest.mark.parametrize("title", [title for title, *_ in value_trials.list_reads()])
-async def test_all_routes_have_the_same_results(title: str, format: int, tmp_path) -> None:
-    chosen = [series for series in value_trials.list_series(format) if series.trials[0].title.startswith(f"{title};")]
+@pytest.mark.parametrize(("format", "title", "is_sample"), [*SAMPLE_ROUTES, *ALL_ROUTES])
+async def test_routes_have_the_same_results(format: int, title: str, is_sample: bool, tmp_path) -> None:
+    chosen = (series for series in value_trials.list_series(format) if series.trials[0].title.startswith(title))
+    if is_sample:
+        first = next(chosen)
+        assert await compare_trials(first, Random(0).sample(first.trials, SAMPLE_TRIALS), tmp_path, processes=1)
+        return
     adopted = 0
     for series in chosen:
         for start in range(0, len(series.trials), TRIALS_OF_A_BUS):
             trials = series.trials[start : start + TRIALS_OF_A_BUS]
             adopted += await compare_trials(series, trials, tmp_path, processes=2)
-    assert bool(adopted) == (title != "xlsx")
+    assert bool(adopted) == (title != "xlsx;")
 
 
 # -- the lists of steps and formats

@@ -18,6 +18,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewMessage, StoredDelivery
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import find_row
+from esb.engine.store.staged import inherited
 from esb.errors import StoreError
 from esb.message.delivery_marks import RELEASED_KEY
 
@@ -25,8 +26,8 @@ _UNSENT: Final = """WITH RECURSIVE family (id) AS (SELECT ?
 UNION SELECT m.id FROM message m JOIN family ON m.parent = family.id)
 SELECT 1 FROM family JOIN message m USING (id) LEFT JOIN delivery d ON d.message = m.id
 WHERE m.state <> 'done' OR d.state <> 'delivered' LIMIT 1"""
-_NEXT_SOURCE: Final = """SELECT source FROM message m WHERE id > ? AND +route = ? AND +made = 'source'
-AND NOT EXISTS (SELECT 1 FROM inherited_age a WHERE a.uid = m.uid) ORDER BY id LIMIT 1"""
+_NEXT_SOURCE: Final = f"""SELECT {inherited.SOURCE} FROM message m LEFT JOIN inherited_age a USING (uid)
+WHERE id > ? AND +route = ? AND +made = 'source' AND a.uid IS NULL ORDER BY id LIMIT 1"""
 
 
 def has_passed_guard(db: sqlite3.Connection, uids: Sequence[str]) -> bool:

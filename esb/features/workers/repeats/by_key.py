@@ -77,7 +77,7 @@ class KeyRequest(Struct, frozen=True, tag="has_key"):
     worker: int
     messages: Sequence[AskedKeys]
     places: RoutePlaces | None
-    """Those of their route at the sender, for `Ownership.learn`."""
+    """The places of their route at the sender, for `Ownership.learn`."""
 
     async def answer(self, store: Store) -> list[FirstElsewhere | None]:
         """The writer looks them up, so that it sees the commits that are queued."""
