@@ -70,7 +70,7 @@ async def test_nodes_get_a_change_at_once_or_when_they_are_back_but_keep_an_edit
 
     def adapt(node):
         settings = node.bus.config.bus
-        node.bus.adapt_config = lambda config: replace(config, bus=settings)
+        node.bus.slots.adapt_config = lambda config: replace(config, bus=settings)
 
     async with AsyncExitStack() as stack:
         one, two = await group(stack, tmp_path, broker.url, "a", "b", text=CONFIG)
@@ -173,7 +173,7 @@ async def test_a_deployment_stays_on_its_node_and_one_decision_reaches_all(broke
     async with AsyncExitStack() as stack:
         nodes = await group(stack, tmp_path, broker.url, "a", "b", text=CONFIG)
         for node in nodes:
-            node.bus.adapt_config = partial(replace, bus=node.bus.config.bus)
+            node.bus.slots.adapt_config = partial(replace, bus=node.bus.config.bus)
         await change(nodes[0].ask, "Ulm")
         for node in nodes:
             control = create_control_bus(node.bus)
