@@ -50,7 +50,6 @@ ENDS = {
     "esb reclaim erp": 2,
     "esb nodes forget mq-3": 2,
     "esb nodes forget NODE": 2,
-    "esb nodes forget HOST/NUMBER": 2,
     'esb apply 3f9c1a7e --why "new partner"': 1,
     "esb apply HASH": 1,
     "esb apply HASH --break-glass REASON": 1,
