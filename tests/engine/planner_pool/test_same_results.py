@@ -47,8 +47,14 @@ async def compare_documents(generate, draw: Draw, format: int, root: Path, proce
     assert adopted
 
 
+def as_whole_case(generator, format: int):
+    """A generator of public files comes with marks of its own."""
+    marked = pytest.param(generator) if callable(generator) else generator
+    return pytest.param(*marked.values, format, 1.0, marks=[*marked.marks, *WHOLE])
+
+
 VALID_GENERATORS = [item for item in GENERATORS if item is not document_trials.wrong_formats]
-ALL_DOCUMENTS = [pytest.param(item, format, 1.0, marks=WHOLE) for item in VALID_GENERATORS for format in (1, 2)]
+ALL_DOCUMENTS = [as_whole_case(item, format) for item in VALID_GENERATORS for format in (1, 2)]
 
 
 @pytest.mark.parametrize(("generate", "format", "share"), [(document_trials.from_xml, 2, SAMPLE_SHARE), *ALL_DOCUMENTS])
