@@ -19,9 +19,9 @@ from pathlib import Path
 import msgspec
 import uvloop
 from aiohttp import web
-from esb_plugins.adapters.http.body import BodyLimits, read_body
-from esb_plugins.adapters.http.problems import build_response
-from esb_plugins.adapters.http.server import ConnectionLimits, Server
+from esb_plugins.adapters.http.serving.body import BodyLimits, read_body
+from esb_plugins.adapters.http.serving.problems import build_response
+from esb_plugins.adapters.http.serving.server import ConnectionLimits, Server
 from esb_plugins.formats.json import JsonCodec
 from esb_plugins.formats.json import Options as JsonOptions
 from esb_plugins.formats.xml import Options as XmlOptions

@@ -23,7 +23,7 @@ import celpy
 
 from esb.expressions import Environment
 from esb.message.config_format import ConfigFormat
-from esb.message.typed_values import DeclaredText, TimeText
+from esb.message.values.typed_values import DeclaredText, TimeText
 
 FORMAT = int(os.environ.get("FORMAT", "2"))
 PREDICATE = 'body.Order.Country in ["DE", "AT", "CH"] && body.Order.Lines.size() >= 3 && header["x-channel"] != "test"'

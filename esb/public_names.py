@@ -40,22 +40,19 @@ from esb.expressions.cell_forms import find_cell_form
 from esb.expressions.file_numbers import note_doubted_comma, note_other_mark
 from esb.expressions.values import Optional
 from esb.keys import Key, Keys
-from esb.message.arrays import Arrays
-from esb.message.body_lines import BodyLines
+from esb.message.bodies.body_lines import BodyLines
+from esb.message.bodies.chunk_reader import file_of
+from esb.message.bodies.compression import Decompressor
+from esb.message.bodies.content_type import ContentType
+from esb.message.bodies.encoding import LineEncoding, as_declared, refuse_other_format
 from esb.message.built_request import BuiltRequest
-from esb.message.chunk_reader import file_of
-from esb.message.column_names import spell_columns
-from esb.message.compression import Decompressor
 from esb.message.config_format import ConfigFormat
-from esb.message.content_type import ContentType
-from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
-from esb.message.database_zones import DatabaseZones
+from esb.message.csv.column_names import spell_columns
+from esb.message.csv.csv_reader import CsvDialect, CsvReader, CsvRecord
+from esb.message.csv.header_rule import HeaderRule
+from esb.message.csv.known_header import KnownHeader
 from esb.message.delivery_guesses import call_before_sending
-from esb.message.element_text import element_text, key_text
-from esb.message.encoding import LineEncoding, as_declared, refuse_other_format
 from esb.message.guesses import GuessedRows, note_guess, replacing_guesses
-from esb.message.header_rule import HeaderRule
-from esb.message.known_header import KnownHeader
 from esb.message.message import (
     BadPart,
     CaselessHeaders,
@@ -69,16 +66,18 @@ from esb.message.message import (
     Told,
 )
 from esb.message.passed_headers import HeaderFilter, HeaderType, PassedHeader, PassedHeaders, with_header_names
-from esb.message.path_choice import PathChoice
 from esb.message.proto_compiler import compile_proto
-from esb.message.scalar_format import read_moment, spell_moment, spell_number
 from esb.message.schemas import Schema
 from esb.message.sent_secrets import SentSecrets
-from esb.message.tree import levels_of, rows_of, spell_tree
-from esb.message.tree_path import TreePath
-from esb.message.tree_rules import TreeRules
-from esb.message.tree_types import FieldType, TreeTypes
-from esb.message.typed_values import (
+from esb.message.trees.arrays import Arrays
+from esb.message.trees.path_choice import PathChoice
+from esb.message.trees.tree import levels_of, rows_of, spell_tree
+from esb.message.trees.tree_path import TreePath
+from esb.message.trees.tree_rules import TreeRules
+from esb.message.trees.tree_types import FieldType, TreeTypes
+from esb.message.values.database_zones import DatabaseZones
+from esb.message.values.scalar_format import read_moment, spell_moment, spell_number
+from esb.message.values.typed_values import (
     ComposedText,
     DeclaredText,
     SchemaText,
@@ -92,12 +91,13 @@ from esb.message.typed_values import (
     with_decimal_mark,
     with_doubted_comma,
 )
-from esb.message.value_rules import has_no_value, key_of, note_empty_key
-from esb.message.written_values import misread_number, refuse_misread_numbers, time_of
-from esb.message.xml_doctype import split_doctype
-from esb.message.xml_document import XmlDocument
-from esb.message.xml_order import ElementOrder
-from esb.message.xml_threads import prepare_lxml
+from esb.message.values.value_rules import has_no_value, key_of, note_empty_key
+from esb.message.values.written_values import misread_number, refuse_misread_numbers, time_of
+from esb.message.xml.element_text import element_text, key_text
+from esb.message.xml.xml_doctype import split_doctype
+from esb.message.xml.xml_document import XmlDocument
+from esb.message.xml.xml_order import ElementOrder
+from esb.message.xml.xml_threads import prepare_lxml
 from esb.network.addresses import split_address
 from esb.network.broker_session import BrokerSession
 from esb.network.client_pool import ClientPool, Loan

@@ -21,9 +21,9 @@ from msgspec.structs import fields
 
 from esb.config import model
 from esb.config.policies import alerts, retry
-from esb.config.sections.decisions import DecisionOptions
-from esb.config.sections.logins import LOGIN_KEYS, missing_login_keys
-from esb.config.sections.lookups import LookupOptions
+from esb.config.sections.access.logins import LOGIN_KEYS, missing_login_keys
+from esb.config.sections.tables.decisions import DecisionOptions
+from esb.config.sections.tables.lookups import LookupOptions
 from esb.config.tools.words import read_words
 from esb.network.tls import Tls
 from esb.plugin import option_types as units

@@ -17,7 +17,7 @@ import tomli
 from esb import errors
 from esb.message.built_request import BuiltRequest
 from esb.message.message import Decoded, Delivery
-from esb.message.tree_rules import TreeRules
+from esb.message.trees.tree_rules import TreeRules
 from esb.network.broker_session import BrokerSession
 from esb.network.client_pool import ClientPool
 from esb.network.consumer import Consumer

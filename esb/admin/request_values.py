@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from esb.errors import EsbError
-from esb.message.scalar_format import read_moment
+from esb.message.values.scalar_format import read_moment
 
 _EPOCH_SECONDS = re.compile(r"0(\.0)?|\d{9,11}(\.\d*)?", re.ASCII)
 _TIME = re.compile(

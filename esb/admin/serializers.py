@@ -17,7 +17,7 @@ from esb.admin.store import dead_letter_queries
 from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.records import QUESTION_CLASS
-from esb.message.joined_rows import ORIGINALS_KEY, UNSTORED_KEY, read_part_rows
+from esb.message.csv.joined_rows import ORIGINALS_KEY, UNSTORED_KEY, read_part_rows
 
 
 class TextRedactor(Protocol):

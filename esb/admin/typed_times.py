@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime, tzinfo
 
 from esb.admin.request_values import BadRequest, parse_time
-from esb.message.scalar_format import read_moment
+from esb.message.values.scalar_format import read_moment
 
 
 def parse_wall_time(text: str) -> datetime | None:

@@ -9,11 +9,11 @@ import click
 
 from esb.admin.changes.waiting_report import list_unreached
 from esb.cli.bus_config import describe_wrong_environment, find_bus
+from esb.cli.changes.waiting_update import offer_update, update_option
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_next, print_response, print_with_next
 from esb.cli.terminal import print_line
-from esb.cli.waiting_update import offer_update, update_option
 from esb.errors import counted
 from esb.redaction import printable
 

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, BinaryIO, TypedDict
 import click
 
 from esb.cli.client import call_api
-from esb.cli.export_edit import body_text
 from esb.cli.options import config_option, headers_option, json_option, parse_headers
 from esb.cli.output import print_response, print_with_next, require_known
+from esb.cli.repair.export_edit import body_text
 from esb.cli.terminal import print_line, print_lines, print_text
 from esb.redaction import printable
 
@@ -94,8 +94,8 @@ def dry_run_spec(config: Config, route: str, headers: dict[str, str], file_name:
 def _dry_run(file: Path | None, route: str, body: BinaryIO, headers: dict[str, str]) -> DryRun:
     """The outcome of a message in a bus in memory, whose targets accept everything."""
     from esb.admin.serializers import body_json
+    from esb.cli.authoring.test import run_in_memory
     from esb.cli.config_files import load_config
-    from esb.cli.test import run_in_memory
     from esb.engine.store.outbox.facts import is_request
     from esb.testing.config_tests import dry_run_message
 

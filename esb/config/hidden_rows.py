@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from esb.config.model import Config, RouteSpec
-from esb.config.sections.case_file import find_compared
+from esb.config.sections.tables.case_file import find_compared
 from esb.message.masking import Mask
 
 

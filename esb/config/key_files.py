@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from esb.config.model import Config
 from esb.errors import Problem
-from esb.message.scalar_format import read_moment
+from esb.message.values.scalar_format import read_moment
 from esb.redaction import shown
 
 

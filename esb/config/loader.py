@@ -33,37 +33,37 @@ from esb.config.names.former_names import check_former_names
 from esb.config.policies.retry import RetryPolicy
 from esb.config.sections import settings
 from esb.config.sections import short_forms as forms
+from esb.config.sections.access.caller_logins import with_plugin
+from esb.config.sections.access.connections import Connections
+from esb.config.sections.access.cookie_readers import routes_without_cookie
+from esb.config.sections.access.logins import read_auth, read_secrets
+from esb.config.sections.access.users import complete_groups, without_default_role
 from esb.config.sections.alerts import check_alerts, read_alerts, read_channels
-from esb.config.sections.caller_logins import with_plugin
 from esb.config.sections.class_retention import with_class_retention
 from esb.config.sections.component_options import ComponentReader
-from esb.config.sections.config_files import ConfigFiles, compute_hashes, describe_wrong_format, is_format
-from esb.config.sections.connections import Connections
-from esb.config.sections.cookie_readers import routes_without_cookie
 from esb.config.sections.dead_letters import add_dead_letter_routes
-from esb.config.sections.decisions import read_decision
 from esb.config.sections.empty_tree import routes_without_body
 from esb.config.sections.error_policies import apply_policies
 from esb.config.sections.expressions import with_bus_times
-from esb.config.sections.holidays import read_holiday_files
+from esb.config.sections.files.config_files import ConfigFiles, compute_hashes, describe_wrong_format, is_format
+from esb.config.sections.files.overlay import ComponentNames
+from esb.config.sections.files.templates import RouteTemplates
 from esb.config.sections.inherited_keys import InheritedKeys
-from esb.config.sections.logins import read_auth, read_secrets
-from esb.config.sections.lookups import check_lookup_secrets, read_lookup
 from esb.config.sections.maps import read_maps
-from esb.config.sections.overlay import ComponentNames
 from esb.config.sections.overwrites import with_overwrite_order
 from esb.config.sections.parse_context import DefinedNames, ParseContext
 from esb.config.sections.plain_texts import with_plain_folders, with_plain_texts
 from esb.config.sections.queue_readers import with_sole_readers
 from esb.config.sections.relayed_keys import with_relayed_keys
 from esb.config.sections.routes import read_route
-from esb.config.sections.table_uses import check_table_rights
+from esb.config.sections.tables.decisions import read_decision
+from esb.config.sections.tables.holidays import read_holiday_files
+from esb.config.sections.tables.lookups import check_lookup_secrets, read_lookup
+from esb.config.sections.tables.table_uses import check_table_rights
 from esb.config.sections.targets import read_target
-from esb.config.sections.templates import RouteTemplates
 from esb.config.sections.tests import read_probes, read_tests
 from esb.config.sections.topics import read_topics
 from esb.config.sections.unavailable import find_stopped_routes
-from esb.config.sections.users import complete_groups, without_default_role
 from esb.config.sections.waivers import read_waiver
 from esb.config.store_key import note_store_key
 from esb.config.stored_tables import describe_unfit_edits, read_kept_tables, read_stored_tables

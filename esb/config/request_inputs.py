@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.config.lint.variables import route_readings
+from esb.config.lint.fields.variables import route_readings
 from esb.config.model import Config, StepSpec, TargetSpec
 from esb.config.passed_logins import called_routes, called_targets, listed_headers
 from esb.groups import group_pairs

@@ -8,7 +8,7 @@ from typing import Final
 
 from esb.config.model import Config
 from esb.dry_run.replan import Replanner
-from esb.message.diff import changed_values
+from esb.message.bodies.diff import changed_values
 
 MAX_FIELDS: Final = 20
 """Fields that are named for one difference."""

@@ -17,8 +17,8 @@ from esb.dry_run.replayed_requests import OutputKind
 from esb.dry_run.request_changes import find_request_change
 from esb.engine.store.outbox.rows import fingerprint
 from esb.engine.store.records import NewDelivery
+from esb.message.bodies.diff import describe_changes, describe_placeholders
 from esb.message.delivery_marks import planned_values
-from esb.message.diff import describe_changes, describe_placeholders
 from esb.message.masking import Mask
 from esb.message.part_names import Names
 from esb.message.topic_names import TOPIC_PREFIX

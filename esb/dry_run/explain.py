@@ -17,17 +17,17 @@ from esb.dry_run.explain_lines import ExplainLine, ExplainWriter
 from esb.dry_run.field_findings import FieldFindings, builds_body
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, hidden_fields
-from esb.engine.routing.guess_places import MAX_PLACE_CHARS, MadeGuess, format_line, list_lines, locate_guess
+from esb.engine.routing.guesses.guess_places import MAX_PLACE_CHARS, MadeGuess, format_line, list_lines, locate_guess
 from esb.engine.routing.masked_text import with_message
 from esb.engine.routing.purpose import planning_with, previewing
-from esb.engine.routing.route_reads import CASES, PointKey
 from esb.engine.routing.step_runner import PlanListener
+from esb.engine.routing.watches.route_reads import CASES, PointKey
 from esb.engine.store.records import NewDelivery
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import Closing, counted
 from esb.message.config_format import describe_difference
+from esb.message.csv.joined_rows import name_part
 from esb.message.ids import new_uid
-from esb.message.joined_rows import name_part
 from esb.message.masking import Mask
 from esb.message.message import Message, MessageScope
 from esb.message.part_names import NO_NAMES, Names

@@ -17,14 +17,14 @@ from esb.engine.routing.masked_text import with_message
 from esb.engine.routing.step_runner import PlanListener
 from esb.engine.store.records import NewDelivery
 from esb.errors import EsbError, ExpressionError, MessageError, describe
-from esb.message.comparison import format_json
+from esb.message.bodies.comparison import format_json
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, planned_values
-from esb.message.element_text import element_text
 from esb.message.guesses import without_guesses
 from esb.message.masking import Mask
 from esb.message.message import Message, MessageScope
 from esb.message.part_names import NO_NAMES, Names
 from esb.message.shapes.walks import declared_fields
+from esb.message.xml.element_text import element_text
 from esb.plugin.members import CodecMembers
 from esb.plugin.option_types import Duration
 from esb.redaction import one_line

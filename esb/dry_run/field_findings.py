@@ -7,12 +7,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from esb.config.contracts.contract import field_path
-from esb.engine.routing.absence_watch import suggestion
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep
-from esb.engine.routing.route_reads import PointKey, RouteReads
+from esb.engine.routing.watches.absence_watch import suggestion
+from esb.engine.routing.watches.route_reads import PointKey, RouteReads
 from esb.errors import join_first
 from esb.expressions.body_reads import Keys
-from esb.message.tree_rules import TreeRules
+from esb.message.trees.tree_rules import TreeRules
 
 _MAX_FIELDS: Final = 12
 """Fields that one line names at most."""

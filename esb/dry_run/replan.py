@@ -15,7 +15,7 @@ from esb.config.model import Config, RouteSpec
 from esb.config.route_graph import RouteGraph
 from esb.dry_run.replayed_requests import Output, RecordedReplies, output_of, replay_requests
 from esb.engine.routing.component_services import BusServices
-from esb.engine.routing.guess_places import MadeGuess, add_origin
+from esb.engine.routing.guesses.guess_places import MadeGuess, add_origin
 from esb.engine.routing.plan_registry import compile_planners
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.purpose import MissedRow

@@ -7,8 +7,8 @@ from urllib.parse import unquote
 
 from msgspec import Struct
 
+from esb.message.bodies.diff import TreeReader, describe_changes
 from esb.message.built_request import BuiltRequest
-from esb.message.diff import TreeReader, describe_changes
 from esb.message.masking import Mask
 
 

@@ -10,8 +10,8 @@ from typing import Any
 from esb.config.model import Config, StepSpec
 from esb.config.ways import ways_of
 from esb.errors import EsbError
-from esb.message.comparison import DocumentFormat, read_document
-from esb.message.content_type import ContentType
+from esb.message.bodies.comparison import DocumentFormat, read_document
+from esb.message.bodies.content_type import ContentType
 from esb.plugin.codecs import Codec
 
 OpenCodec = Callable[[str, Mapping[str, Any]], Codec]

@@ -28,8 +28,8 @@ from esb.engine.store.staged.final_answers import SENDER_STEP
 from esb.engine.store.staged.open_messages import messages_with_answers, stored_messages
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.staged.step_requests import read_sender_answer
+from esb.message.csv.joined_rows import ANY_KEY, DeliveryRows
 from esb.message.delivery_marks import LISTED_KEY, planned_values
-from esb.message.joined_rows import ANY_KEY, DeliveryRows
 
 _PREVIEW_HEADER: Final = "esb-pgp"
 """Marks a body that a preview has left as it is, because its encryption gives other bytes each time."""

@@ -17,8 +17,8 @@ from msgspec.structs import fields
 
 from esb.config.locations import read_companion_files
 from esb.config.model import ComponentSpec, Config, Place, RouteSpec, StepSpec, TargetSpec
-from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.sections.option_values import leaves
+from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 from esb.config.tools.affected_routes import used_places
 from esb.config.tools.hot_reload_rules import NO_RESTART
 from esb.config.ways import steps_of, with_inner_steps

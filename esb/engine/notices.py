@@ -13,7 +13,14 @@ from msgspec.structs import replace
 from esb.config.model import Config
 from esb.config.sections.waivers import first_not_waived
 from esb.config.tools.affected_routes import affected_routes, changed_targets, routes_planning_for
-from esb.engine.routing.guess_places import GuessLines, MadeGuess, add_origin, format_line, list_lines, locate_guess
+from esb.engine.routing.guesses.guess_places import (
+    GuessLines,
+    MadeGuess,
+    add_origin,
+    format_line,
+    list_lines,
+    locate_guess,
+)
 from esb.engine.running_config import RunningConfig
 from esb.engine.store.store import Store
 from esb.engine.wrong_results import WrongResults, name_notice

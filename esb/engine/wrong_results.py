@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from esb.config.model import Config, Place
 from esb.config.sections.waivers import first_not_waived
-from esb.engine.routing.guess_places import MadeGuess, list_lines, locate_guess
-from esb.engine.routing.guess_settings import hash_settings
+from esb.engine.routing.guesses.guess_places import MadeGuess, list_lines, locate_guess
+from esb.engine.routing.guesses.guess_settings import hash_settings
 from esb.engine.running_config import RunningConfig
 from esb.engine.store import notice_table
 from esb.engine.store.notice_table import NoticeRow, Occurrence

@@ -6,6 +6,6 @@ reading in `environment.py`; then follow a text through `lexer.py`, `parser.py`,
 
 from esb.expressions.environment import Environment
 from esb.expressions.program import Program, TemplateProgram
-from esb.expressions.syntax_tree import ExpressionProblems, Finding
+from esb.expressions.syntax.syntax_tree import ExpressionProblems, Finding
 
 __all__ = ["Environment", "ExpressionProblems", "Finding", "Program", "TemplateProgram"]

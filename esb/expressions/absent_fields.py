@@ -7,10 +7,10 @@ from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from esb.expressions.body_reads import ANY_KEY, Keys, Read
-from esb.message.absent_list import is_misspelling
-from esb.message.element_text import TEXT_KEY
-from esb.message.tree_rules import TreeRules
-from esb.message.tree_types import TreeTypes
+from esb.message.trees.absent_list import is_misspelling
+from esb.message.trees.tree_rules import TreeRules
+from esb.message.trees.tree_types import TreeTypes
+from esb.message.xml.element_text import TEXT_KEY
 
 _MAX_COMPARED_NAMES: Final = 300
 

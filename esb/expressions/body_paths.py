@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from esb.expressions.body_reads import Keys
 from esb.expressions.program import Program
-from esb.expressions.syntax_tree import Call, Constant, Index, Macro, Name, Select, children
+from esb.expressions.syntax.syntax_tree import Call, Constant, Index, Macro, Name, Select, children
 
 PRESENCE: Final = ""
 """The last name of a path of which `has` only asks whether it exists."""

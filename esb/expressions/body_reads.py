@@ -11,8 +11,8 @@ from functools import reduce
 from typing import Any, Final, Literal, NamedTuple
 
 from esb.expressions.environment import SHIPPED_FUNCTIONS
-from esb.expressions.macros import FOLDS
-from esb.expressions.syntax_tree import (
+from esb.expressions.syntax.macros import FOLDS
+from esb.expressions.syntax.syntax_tree import (
     Call,
     Constant,
     Index,

@@ -8,15 +8,15 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from esb.expressions import encoding_functions, text_functions, text_parts
-from esb.expressions.functions import STANDARD, Function
-from esb.expressions.repetition_codegen import INDEX_NAME, Names, is_single_value, loop_use, origin, spelling
+from esb.expressions.generation.repetition_codegen import INDEX_NAME, Names, is_single_value, loop_use, origin, spelling
+from esb.expressions.library import encoding_functions, text_functions, text_parts
+from esb.expressions.library.functions import STANDARD, Function
 from esb.expressions.repetitions import loop_hint
 from esb.expressions.selectors import EVERY, all_matches
-from esb.expressions.syntax_tree import Call, Constant, Macro, is_new
-from esb.message.absent_list import is_list_of
-from esb.message.item_scope import ONE_ITEM
-from esb.message.positions import is_position
+from esb.expressions.syntax.syntax_tree import Call, Constant, Macro, is_new
+from esb.message.trees.absent_list import is_list_of
+from esb.message.trees.item_scope import ONE_ITEM
+from esb.message.trees.positions import is_position
 
 _UNCLEAR_NAME: Final = re.compile(r"[a-hl-z_]|no|nr|num|number|seq|count|row|line")
 """Names of a first variable that may stand for an index or for the name of a field."""

@@ -10,21 +10,21 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.errors import ExpressionError, MissingField
+from esb.expressions.checks.operator_types import is_text_cast
 from esb.expressions.evaluation_trace import LeafResult, leaves_of
+from esb.expressions.generation.value_codegen import needs_value, rule_of
 from esb.expressions.missing_fields import check_missing, refuse_misspelt
 from esb.expressions.no_value import require_compared
-from esb.expressions.operator_types import is_text_cast
 from esb.expressions.program import Program
 from esb.expressions.spellings import with_mark_of_scope, zone_of_scope
-from esb.expressions.syntax_tree import Call, Constant, ListLiteral, Logic, is_new, is_same_expression, path_of
+from esb.expressions.syntax.syntax_tree import Call, Constant, ListLiteral, Logic, is_new, is_same_expression, path_of
 from esb.expressions.tree_access import refuse_repeated
-from esb.expressions.value_codegen import needs_value, rule_of
 from esb.expressions.value_comparisons import truth_of
 from esb.groups import group_pairs
-from esb.message.element_text import operand_text
-from esb.message.readings import is_number
-from esb.message.value_equality import ValueIndex
-from esb.message.value_rules import has_no_value
+from esb.message.values.readings import is_number
+from esb.message.values.value_equality import ValueIndex
+from esb.message.values.value_rules import has_no_value
+from esb.message.xml.element_text import operand_text
 
 _MIN_LOOKUP_CASES: Final = 3
 """Fewer consecutive comparisons are evaluated one by one."""

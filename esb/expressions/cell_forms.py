@@ -8,7 +8,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from esb.expressions.file_numbers import cell_number
-from esb.message.days import time_text
+from esb.message.values.days import time_text
 
 _MAX_CHARS: Final = 60
 _NUMBER: Final = re.compile(r"[-+\u2212]?[0-9.,'’ \u00a0\u202f]*[0-9]-?")

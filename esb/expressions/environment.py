@@ -10,19 +10,19 @@ from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
-from esb.expressions import collection_functions, encoding_functions, number_functions, text_parts
-from esb.expressions.calendar_functions import CalendarFunctions, Holidays, no_holidays
 from esb.expressions.case_list import Cases
-from esb.expressions.date_functions import DateFunctions
-from esb.expressions.functions import STANDARD, Function, key_functions, plugin_functions
-from esb.expressions.lexer import syntax_error
-from esb.expressions.parser import parse, parse_placeholder
+from esb.expressions.checks.time_checks import TimeChecks
+from esb.expressions.checks.type_checker import TypeChecker
+from esb.expressions.library import collection_functions, encoding_functions, number_functions, text_parts
+from esb.expressions.library.calendar_functions import CalendarFunctions, Holidays, no_holidays
+from esb.expressions.library.date_functions import DateFunctions
+from esb.expressions.library.functions import STANDARD, Function, key_functions, plugin_functions
+from esb.expressions.library.time_functions import GETTERS
 from esb.expressions.program import Program, TemplateProgram
 from esb.expressions.secret_references import BRACED_REFERENCE
-from esb.expressions.syntax_tree import Call, Constant, ExpressionProblems, Finding, Node
-from esb.expressions.time_checks import TimeChecks
-from esb.expressions.time_functions import GETTERS
-from esb.expressions.type_checker import TypeChecker
+from esb.expressions.syntax.lexer import syntax_error
+from esb.expressions.syntax.parser import parse, parse_placeholder
+from esb.expressions.syntax.syntax_tree import Call, Constant, ExpressionProblems, Finding, Node
 from esb.message.config_format import ConfigFormat
 from esb.message.masking import Mask
 from esb.message.part_names import NO_NAMES, Names

@@ -12,23 +12,23 @@ from types import FrameType, TracebackType
 from typing import Any
 
 from esb.errors import ExpressionError, MessageError, MissingField, Problem, counted
-from esb.expressions.functions import Function
+from esb.expressions.checks.suggestions import did_you_mean, is_money
+from esb.expressions.generation.path_codegen import field_chain
+from esb.expressions.library.functions import Function
 from esb.expressions.list_advice import ListAdvice
 from esb.expressions.no_value import NoValue
 from esb.expressions.operators import InexactMismatch, TypeMismatch, UnreadableValue
-from esb.expressions.path_codegen import field_chain
 from esb.expressions.repetitions import several_messages
 from esb.expressions.running_part import Line
-from esb.expressions.suggestions import did_you_mean, is_money
-from esb.expressions.syntax_tree import Call, Index, Macro, Name, Select, Selector, children
+from esb.expressions.syntax.syntax_tree import Call, Index, Macro, Name, Select, Selector, children
 from esb.expressions.tree_access import KeyAbsent, NotBool, is_bare_element
 from esb.expressions.values import NUMBERS, describe_value
-from esb.message.element_text import element_text
-from esb.message.item_scope import body_scope
 from esb.message.masking import Mask
 from esb.message.message import MessageScope
-from esb.message.tree_rules import TREE_RULES
-from esb.message.value_equality import UnclearValue
+from esb.message.trees.item_scope import body_scope
+from esb.message.trees.tree_rules import TREE_RULES
+from esb.message.values.value_equality import UnclearValue
+from esb.message.xml.element_text import element_text
 from esb.redaction import HIDDEN, quoted
 
 _END_CHARS = 200

@@ -11,10 +11,10 @@ from typing import Any
 from urllib.parse import quote as percent
 
 from esb.errors import ExpressionError
-from esb.expressions.conversions import to_string
+from esb.expressions.library.conversions import to_string
 from esb.expressions.values import Optional, describe_value
-from esb.message.element_text import element_text
-from esb.message.written_values import refuse_misread_numbers
+from esb.message.values.written_values import refuse_misread_numbers
+from esb.message.xml.element_text import element_text
 
 _FORBIDDEN = {"header": "\r\n\0", "file": "/\\\0", "topic": "/+#\0"}
 _READ_BY_PROGRAMS = ("url", "header", "json", "filter")

@@ -11,7 +11,7 @@ from typing import Any, Protocol
 from msgspec import Struct
 
 from esb.errors import ExpressionError
-from esb.expressions.syntax_tree import Call, Logic, Ternary
+from esb.expressions.syntax.syntax_tree import Call, Logic, Ternary
 
 _COMPARISONS = frozenset(("==", "!=", "<", "<=", ">", ">=", "in"))
 _MAX_DEPTH = 8

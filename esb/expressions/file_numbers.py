@@ -9,13 +9,13 @@ from functools import lru_cache
 from typing import Any, Final, Literal
 
 from esb.errors import ExpressionError
-from esb.expressions.cleansing import decimal
-from esb.expressions.conversions import read_decimal, to_double
+from esb.expressions.library.cleansing import decimal
+from esb.expressions.library.conversions import read_decimal, to_double
 from esb.expressions.operators import UnreadableValue
 from esb.expressions.running_part import running_part
 from esb.message.guesses import WORK, GuessedRows, call_for_sent, note_guess
-from esb.message.item_scope import BodyScope, body_scope
-from esb.message.typed_values import has_doubted_comma
+from esb.message.trees.item_scope import BodyScope, body_scope
+from esb.message.values.typed_values import has_doubted_comma
 
 Mark = Literal["", ".", ","]
 """The decimal mark. "" means that none is declared: a point, unless it could also separate thousands."""

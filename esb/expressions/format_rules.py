@@ -13,10 +13,10 @@ from esb.expressions.no_value import is_absent
 from esb.expressions.operators import Meter
 from esb.expressions.spellings import exact_number
 from esb.message.config_format import ConfigFormat
-from esb.message.element_text import element_text
 from esb.message.guesses import without_guesses
-from esb.message.readings import is_number
-from esb.message.value_rules import has_no_value
+from esb.message.values.readings import is_number
+from esb.message.values.value_rules import has_no_value
+from esb.message.xml.element_text import element_text
 
 _SECOND_BUDGET: Final = 100_000
 """The steps for the rule of format 2. They are not taken from the budget of the expression."""

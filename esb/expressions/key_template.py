@@ -10,17 +10,16 @@ from msgspec import Struct
 
 from esb.errors import MessageError, MissingField
 from esb.expressions.escaping import placeholder_text, require_value
-from esb.expressions.key_functions import defaults_in, has_default, note_empty_keys
+from esb.expressions.library.key_functions import defaults_in, has_default, note_empty_keys
 from esb.expressions.program import Program, TemplateProgram, root_of
 from esb.expressions.spellings import mark_of_scope
-from esb.expressions.syntax_tree import ListLiteral
+from esb.expressions.syntax.syntax_tree import ListLiteral
 from esb.expressions.values import Optional
 from esb.message.bus_state import require_bus
 from esb.message.config_format import ConfigFormat
-from esb.message.element_text import element_text, key_text
 from esb.message.part_names import FIELDS_WITH_NAMES, NO_NAMES, Names
-from esb.message.typed_values import DeclaredText, plain_tree
-from esb.message.value_rules import (
+from esb.message.values.typed_values import DeclaredText, plain_tree
+from esb.message.values.value_rules import (
     TRUTH_KEYS,
     SharedKey,
     guessed_key,
@@ -28,6 +27,7 @@ from esb.message.value_rules import (
     has_thousands,
     key_of,
 )
+from esb.message.xml.element_text import element_text, key_text
 
 MAX_REMEMBERED_KEYS: Final = 4096
 """In format 1, two spellings of a key are noticed when no more keys than this lie between them."""

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from itertools import count
 from typing import Any, Final
 
-from esb.expressions.functions import Function
-from esb.expressions.syntax_tree import (
+from esb.expressions.library.functions import Function
+from esb.expressions.syntax.syntax_tree import (
     Call,
     Index,
     ListLiteral,

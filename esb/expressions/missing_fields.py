@@ -7,11 +7,11 @@ from typing import Any, Final
 
 from esb.errors import ExpressionError, MissingField
 from esb.expressions.operators import ORDER_FUNCTIONS
-from esb.expressions.syntax_tree import Call, Constant, Name, children
+from esb.expressions.syntax.syntax_tree import Call, Constant, Name, children
 from esb.expressions.tree_access import KeyAbsent
 from esb.message.guesses import LISTENER, WORK, Guess
-from esb.message.item_scope import body_scope
-from esb.message.missing_names import find_other_case, refuse_other_case
+from esb.message.trees.item_scope import body_scope
+from esb.message.trees.missing_names import find_other_case, refuse_other_case
 
 MISSING_REMEDY: Final = (
     "if the sender has renamed it, correct the name and replay from this message; if it is optional, write"

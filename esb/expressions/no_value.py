@@ -9,10 +9,10 @@ from esb.errors import ExpressionError, MissingField
 from esb.expressions.missing_fields import check_missing
 from esb.expressions.tree_access import get_item, unwrap_optional
 from esb.expressions.values import NONE, Optional
-from esb.message.absent_list import find_similar_name
-from esb.message.element_text import element_text, operand_text
 from esb.message.guesses import note_guess
-from esb.message.value_rules import has_no_value
+from esb.message.trees.absent_list import find_similar_name
+from esb.message.values.value_rules import has_no_value
+from esb.message.xml.element_text import element_text, operand_text
 
 
 class NoValue(MissingField):

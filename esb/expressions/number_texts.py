@@ -9,15 +9,15 @@ from decimal import Decimal
 from typing import Any, Final
 
 from esb.errors import ExpressionError
-from esb.expressions.date_functions import day_of_number
-from esb.expressions.repetition_codegen import Names, item_origin, known_origins, spelling
+from esb.expressions.generation.repetition_codegen import Names, item_origin, known_origins, spelling
+from esb.expressions.generation.value_codegen import Compiler, rule_of
+from esb.expressions.library.date_functions import day_of_number
 from esb.expressions.selectors import is_plural
-from esb.expressions.syntax_tree import Index, Macro, Name, Select
-from esb.expressions.value_codegen import Compiler, rule_of
+from esb.expressions.syntax.syntax_tree import Index, Macro, Name, Select
 from esb.message.guesses import note_guess
-from esb.message.item_scope import body_scope, declared_field
-from esb.message.tree_rules import TreeRules
-from esb.message.value_rules import letters_of
+from esb.message.trees.item_scope import body_scope, declared_field
+from esb.message.trees.tree_rules import TreeRules
+from esb.message.values.value_rules import letters_of
 
 _MONTH: Final = "(?:0[1-9]|1[0-2])"
 _DAY: Final = "(?:0[1-9]|[12][0-9]|3[01])"

@@ -24,8 +24,8 @@ from esb.expressions.values import (
     Uint,
     describe_value,
 )
-from esb.message.element_text import element_text, note_compared_children, operand_text
-from esb.message.typed_values import with_mark_of
+from esb.message.values.typed_values import with_mark_of
+from esb.message.xml.element_text import element_text, note_compared_children, operand_text
 from esb.redaction import one_line
 
 _TRAPS: Final = [InvalidOperation, DecimalOverflow, DecimalUnderflow]

@@ -8,20 +8,20 @@ from types import CodeType
 from typing import Any, Final
 
 from esb.errors import ExpressionError, MissingField
-from esb.expressions.codegen import CODE_FILE_NAME, NEVER_ABSORBED, ExpressionCompiler
+from esb.expressions.checks.operator_types import variable_type
 from esb.expressions.error_mapping import ErrorMapper, hide_values
 from esb.expressions.escaping import placeholder_text, require_value
 from esb.expressions.evaluation_trace import LeafResult, Trace, deciding_leaves, trace_evaluation
-from esb.expressions.functions import Function
-from esb.expressions.invariants import ITEM_VARIABLES
+from esb.expressions.generation.codegen import CODE_FILE_NAME, NEVER_ABSORBED, ExpressionCompiler
+from esb.expressions.generation.invariants import ITEM_VARIABLES
+from esb.expressions.generation.repetition_codegen import item_origin
+from esb.expressions.library.functions import Function
 from esb.expressions.missing_fields import check_missing
 from esb.expressions.no_value import is_absent
 from esb.expressions.number_texts import check_digits, is_field
-from esb.expressions.operator_types import variable_type
-from esb.expressions.repetition_codegen import item_origin
 from esb.expressions.running_part import PARTS_NAME, LineParts
 from esb.expressions.selectors import MATCHES, all_matches, is_selection
-from esb.expressions.syntax_tree import (
+from esb.expressions.syntax.syntax_tree import (
     Finding,
     Index,
     Macro,
@@ -36,9 +36,9 @@ from esb.expressions.syntax_tree import (
 from esb.expressions.url_query import AS_PARAMETER, is_parameter, join_filled, parameter_text
 from esb.expressions.value_comparisons import truth_of
 from esb.expressions.values import describe_value
-from esb.message.element_text import element_text
 from esb.message.masking import Mask
-from esb.message.path_choice import PathChoice
+from esb.message.trees.path_choice import PathChoice
+from esb.message.xml.element_text import element_text
 
 _NO_MESSAGE = frozenset(("now", "today", "status", "reply", "i", "result", "state", "period", "Link"))
 """Variables that are no part of a message."""

@@ -13,14 +13,14 @@ from esb.errors import ExpressionError
 from esb.expressions.format_rules import Rule
 from esb.expressions.missing_fields import check_missing
 from esb.expressions.values import Optional
-from esb.message.absent_list import find_similar_name, is_list_of
-from esb.message.element_text import TEXT_KEY, element_text, is_attribute, operand_text
 from esb.message.guesses import is_noting_guesses, note_guess
-from esb.message.item_scope import ONE_ITEM, body_scope, declared_field, full_names, without_indexes
-from esb.message.positions import is_position
-from esb.message.tree_rules import TREE_RULES, TreeRules
-from esb.message.typed_values import may_repeat, with_repeat
-from esb.message.value_rules import has_no_value
+from esb.message.trees.absent_list import find_similar_name, is_list_of
+from esb.message.trees.item_scope import ONE_ITEM, body_scope, declared_field, full_names, without_indexes
+from esb.message.trees.positions import is_position
+from esb.message.trees.tree_rules import TREE_RULES, TreeRules
+from esb.message.values.typed_values import may_repeat, with_repeat
+from esb.message.values.value_rules import has_no_value
+from esb.message.xml.element_text import TEXT_KEY, element_text, is_attribute, operand_text
 
 KEEPS_MISSING: Final = "#keeps missing"
 """A key of the scopes in which an absent list stays a missing field."""

@@ -10,16 +10,16 @@ from typing import Any, Final, NamedTuple
 
 from esb.errors import ExpressionError
 from esb.expressions.operators import Meter, TypeMismatch
-from esb.expressions.syntax_tree import Call, Index, Select, Selector, is_same_expression
+from esb.expressions.syntax.syntax_tree import Call, Index, Select, Selector, is_same_expression
 from esb.expressions.tree_access import KeyAbsent, is_bare_element, list_index, position_owner, unwrap_optional
-from esb.message.absent_list import find_similar_name
-from esb.message.element_text import TEXT_KEY, element_text, note_cut_text
-from esb.message.item_scope import body_scope
-from esb.message.path_choice import PathChoice
-from esb.message.positions import is_position
-from esb.message.tree_rules import TREE_RULES
-from esb.message.value_equality import ValueIndex
-from esb.message.value_rules import key_of
+from esb.message.trees.absent_list import find_similar_name
+from esb.message.trees.item_scope import body_scope
+from esb.message.trees.path_choice import PathChoice
+from esb.message.trees.positions import is_position
+from esb.message.trees.tree_rules import TREE_RULES
+from esb.message.values.value_equality import ValueIndex
+from esb.message.values.value_rules import key_of
+from esb.message.xml.element_text import TEXT_KEY, element_text, note_cut_text
 
 EVERY: Final = PathChoice("*")
 MATCHES: Final = "matches"

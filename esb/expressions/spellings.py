@@ -7,12 +7,12 @@ from datetime import date, datetime, tzinfo
 from decimal import Decimal
 from typing import Any, Final
 
-from esb.expressions.conversions import to_decimal
 from esb.expressions.file_numbers import cell_number, decimal_of_file
+from esb.expressions.library.conversions import to_decimal
 from esb.expressions.operators import UnreadableValue
-from esb.message.days import as_day_or_time, moment_in
-from esb.message.item_scope import body_scope
-from esb.message.typed_values import decimal_mark_of, with_decimal_mark
+from esb.message.trees.item_scope import body_scope
+from esb.message.values.days import as_day_or_time, moment_in
+from esb.message.values.typed_values import decimal_mark_of, with_decimal_mark
 
 _MAY_BE_NUMBER: Final = re.compile(r"\s*[-+\u2212]?[.,]?\d[\d.,' eE+-]{0,60}\s*")
 _TRUTHS: Final = {"true": True, "false": False}

@@ -17,7 +17,7 @@ from esb.expressions.values import (
     timestamp_ns,
     zone_of,
 )
-from esb.message.days import as_day_or_time, day_in, moment_in
+from esb.message.values.days import as_day_or_time, day_in, moment_in
 
 NS_PER_DAY: Final = 86_400 * 10**9
 _MAX_DURATION_NS: Final = 315_576_000_000 * 10**9

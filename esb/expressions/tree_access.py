@@ -10,10 +10,10 @@ from typing import Any, Final, NoReturn
 from esb.errors import ExpressionError
 from esb.expressions.operators import ABSENT, Meter, TypeMismatch, find
 from esb.expressions.values import NONE, KeyedMap, Optional, describe_value
-from esb.message.element_text import TEXT_KEY, element_text, is_attribute, note_cut_text
-from esb.message.item_scope import body_scope
-from esb.message.positions import numbered_parts
-from esb.message.tree_rules import TREE_RULES
+from esb.message.trees.item_scope import body_scope
+from esb.message.trees.positions import numbered_parts
+from esb.message.trees.tree_rules import TREE_RULES
+from esb.message.xml.element_text import TEXT_KEY, element_text, is_attribute, note_cut_text
 from esb.redaction import shown
 
 MAP_TYPES: Final = (dict, Mapping)

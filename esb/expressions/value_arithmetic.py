@@ -11,13 +11,13 @@ from typing import Any, Final
 
 from esb.errors import ExpressionError
 from esb.expressions import operators
-from esb.expressions.conversions import to_string
+from esb.expressions.library.conversions import to_string
 from esb.expressions.no_value import NoValue
 from esb.expressions.spellings import exact_number, number_in, read_number, time_in, zone_of_scope
 from esb.expressions.time_arithmetic import as_bus_time, calculate_times
 from esb.expressions.values import INT_MAX, INT_MIN
-from esb.message.readings import is_number
-from esb.message.value_rules import has_no_value
+from esb.message.values.readings import is_number
+from esb.message.values.value_rules import has_no_value
 
 Calculation = Callable[[Any, Any, Any], Any]
 """Takes the scope and two values."""

@@ -21,14 +21,14 @@ from esb.expressions.operators import (
 )
 from esb.expressions.spellings import mark_of_scope, number_in, read_number, truth_in, with_mark_of_scope, zone_of_scope
 from esb.expressions.tree_access import KeyAbsent, unwrap_optional
-from esb.message import readings, value_order
-from esb.message.element_text import element_text, operand_text
-from esb.message.item_scope import body_scope
-from esb.message.readings import is_number
-from esb.message.typed_keys import is_typed_key, note_missed_key, sent_key
-from esb.message.typed_values import DeclaredText, SchemaText, TimeText, decimal_mark_of
-from esb.message.value_equality import are_equal, equal_among
-from esb.message.value_rules import has_no_value, key_of, letters_of, usual_spellings
+from esb.message.trees.item_scope import body_scope
+from esb.message.values import readings, value_order
+from esb.message.values.readings import is_number
+from esb.message.values.typed_keys import is_typed_key, note_missed_key, sent_key
+from esb.message.values.typed_values import DeclaredText, SchemaText, TimeText, decimal_mark_of
+from esb.message.values.value_equality import are_equal, equal_among
+from esb.message.values.value_rules import has_no_value, key_of, letters_of, usual_spellings
+from esb.message.xml.element_text import element_text, operand_text
 
 Comparison = Callable[[Any, Any, Any, Any], bool]
 """Takes the scope, two values, and the meter."""

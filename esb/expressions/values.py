@@ -8,8 +8,8 @@ from decimal import Decimal
 from functools import lru_cache
 from typing import Any, Final, TypeGuard
 
-from esb.message.typed_values import DeclaredText
-from esb.message.value_rules import key_of, letters_of
+from esb.message.values.typed_values import DeclaredText
+from esb.message.values.value_rules import key_of, letters_of
 
 INT_MIN: Final = -(2**63)
 INT_MAX: Final = 2**63 - 1

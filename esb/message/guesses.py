@@ -58,7 +58,7 @@ Listener = Callable[[Guess], None]
 
 
 class NameWatch(Protocol):
-    """Knows the names that a route reads (esb.engine.routing.absence_watch.AbsenceWatch)."""
+    """Knows the names that a route reads (esb.engine.routing.watches.absence_watch.AbsenceWatch)."""
 
     def names_only(self, name: str, other: str, *, is_removed: bool) -> bool: ...
 

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import force_setattr
 
-from esb.message.scalar_format import spell_moment, spell_number
+from esb.message.values.scalar_format import spell_moment, spell_number
 
 
 def header_text(value: object) -> str:

@@ -17,16 +17,16 @@ from esb.message.delivery_marks import source_fields
 from esb.message.exchange import Exchange
 from esb.message.guesses import note_guess
 from esb.message.header_texts import are_texts, header_text, header_texts
-from esb.message.item_scope import BodyScope
 from esb.message.part_names import NO_NAMES, Names
-from esb.message.tree import levels_of
-from esb.message.tree_path import TreePath
-from esb.message.tree_rules import TREE_RULES, TreeRules
-from esb.message.tree_types import TreeTypes, without_types
-from esb.message.typed_keys import TypedFrom
-from esb.message.typed_values import tree_for, with_decimal_mark, with_doubted_comma
-from esb.message.written_values import refuse_misread_numbers
-from esb.message.xml_document import XmlDocument
+from esb.message.trees.item_scope import BodyScope
+from esb.message.trees.tree import levels_of
+from esb.message.trees.tree_path import TreePath
+from esb.message.trees.tree_rules import TREE_RULES, TreeRules
+from esb.message.trees.tree_types import TreeTypes, without_types
+from esb.message.values.typed_keys import TypedFrom
+from esb.message.values.typed_values import tree_for, with_decimal_mark, with_doubted_comma
+from esb.message.values.written_values import refuse_misread_numbers
+from esb.message.xml.xml_document import XmlDocument
 
 
 class CaselessHeaders(dict[str, str]):

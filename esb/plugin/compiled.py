@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
 from esb.errors import MessageError, MissingField
-from esb.message.element_text import element_text
 from esb.message.message import Message
 from esb.message.sent_secrets import SentSecrets
+from esb.message.xml.element_text import element_text
 from esb.plugin.option_types import RequestMap
 
 

@@ -16,7 +16,7 @@ from msgspec import UNSET, Struct, UnsetType
 from esb.errors import OptionError
 from esb.message.built_request import BuiltRequest
 from esb.message.message import Delivery
-from esb.message.tree_rules import TreeRules
+from esb.message.trees.tree_rules import TreeRules
 from esb.plugin.context import Context
 from esb.plugin.effects import StepEffect
 from esb.plugin.leftover import Leftover

@@ -1,4 +1,4 @@
-"""Remembers the good documents of each partner, as the evidence for `esb.message.expected_documents`."""
+"""Remembers the good documents of each partner, as the evidence for `esb.message.trees.expected_documents`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from esb.message.expected_documents import (
+from esb.message.guesses import note_guess
+from esb.message.trees.expected_documents import (
     MAX_NAMES,
     Evidence,
     Kind,
@@ -23,7 +24,6 @@ from esb.message.expected_documents import (
     reports_error,
     with_names,
 )
-from esb.message.guesses import note_guess
 
 MAX_PARTNERS: Final = 5000
 DATA_RUN: Final = 5

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from esb.message.message import Message
-from esb.message.tree_path import TreePath
+from esb.message.trees.tree_path import TreePath
 
 log = logging.getLogger("esb.steps")
 

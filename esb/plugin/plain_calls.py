@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from esb.expressions.values import KeyedMap, Optional
 from esb.message.message import Message
-from esb.message.typed_values import TypedText, may_repeat, with_repeat
+from esb.message.values.typed_values import TypedText, may_repeat, with_repeat
 from esb.plugin.loop_affinity import WrappedFunction
 
 _FIELDS_WITH_TREES: Final = frozenset(("body", "tree", "local", "parent", "outer", "message", "item", "gives"))

@@ -19,8 +19,8 @@ from msgspec.structs import asdict, replace
 
 import esb.plugin.hookspecs
 from esb.errors import ConfigError, OptionError, Problem, describe
-from esb.expressions.suggestions import did_you_mean
-from esb.message.tree_rules import TreeRules, declare_tree_rules
+from esb.expressions.checks.suggestions import did_you_mean
+from esb.message.trees.tree_rules import TreeRules, declare_tree_rules
 from esb.plugin.callers import Authenticator
 from esb.plugin.component import Component, Kind
 from esb.plugin.local_files import find_plugins, hash_plugin, source_files

@@ -10,10 +10,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.errors import DecodeError, MessageError
-from esb.message.content_type import ContentType
+from esb.message.bodies.content_type import ContentType
 from esb.message.header_texts import set_texts
 from esb.message.message import Message
-from esb.message.typed_values import DEFAULT_POINT, with_decimal_mark
+from esb.message.values.typed_values import DEFAULT_POINT, with_decimal_mark
 from esb.plugin.old_names import EitherName, renamed
 from esb.plugin.plain_calls import for_caller
 

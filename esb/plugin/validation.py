@@ -12,7 +12,7 @@ import pluggy
 from msgspec import Struct
 
 from esb.errors import ConfigError, Problem, describe, failing_line
-from esb.expressions.suggestions import did_you_mean
+from esb.expressions.checks.suggestions import did_you_mean
 from esb.plugin.callers import Authenticator
 from esb.plugin.component import RESERVED_KEYS, TRAITS, Component, Kind
 from esb.plugin.effects import StepEffect

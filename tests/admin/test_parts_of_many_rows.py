@@ -13,9 +13,9 @@ from support.workbooks import workbook
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
-from esb.cli import dead_letters
-from esb.cli import messages as commands
+from esb.cli.monitoring import messages as commands
 from esb.cli.output import CommandError
+from esb.cli.repair import dead_letters
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.repairs import REPAIRS_BOOK
 from esb.features.canary.control import start_configured

@@ -53,7 +53,9 @@ def counting_calls():
 
 @pytest.fixture(autouse=True)
 def as_in_the_benchmark(monkeypatch):
-    monkeypatch.setattr("esb.message.typed_values._WithThousands.has_made_thousands", False)  # set by other tests
+    monkeypatch.setattr(
+        "esb.message.values.typed_values._WithThousands.has_made_thousands", False
+    )  # set by other tests
     keep_plans_on_loop(monkeypatch)
     monkeypatch.syspath_prepend(PEERS)
     monkeypatch.syspath_prepend(PEERS.parent)

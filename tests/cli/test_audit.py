@@ -20,8 +20,8 @@ from support.store_builders import accept, opened
 from support.waiting import block_until
 
 from esb.admin.changes.other_stores import chain_retired_stores
-from esb.cli import audit
-from esb.cli.audit import format_syslog
+from esb.cli.monitoring import audit
+from esb.cli.monitoring.audit import format_syslog
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.sqlite import migrations
 

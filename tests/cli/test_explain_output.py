@@ -14,8 +14,8 @@ from support.bus_process import ESB
 from support.waiting import block_until
 
 from esb.cli import esb
-from esb.message.comparison import DocumentFormat
-from esb.message.readable import readable_document
+from esb.message.bodies.comparison import DocumentFormat
+from esb.message.bodies.readable import readable_document
 
 CONFIG = """
 esb = 2

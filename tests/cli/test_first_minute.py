@@ -173,7 +173,7 @@ async def test_apply_shows_the_plan_and_needs_a_yes(shop: Path, monkeypatch: pyt
         before = bus.config.hash
         stop_acme(shop)
         for is_terminal, answer, code in (False, "y\n", 2), (True, "\n", 1), (True, "y\n", 0):
-            monkeypatch.setattr("esb.cli.apply_rollback.can_ask", lambda is_terminal=is_terminal: is_terminal)
+            monkeypatch.setattr("esb.cli.changes.apply_rollback.can_ask", lambda is_terminal=is_terminal: is_terminal)
             output = await typed(shop, "apply", text=answer)
             assert (output.exit_code, "unpaid" in output.stdout, bus.config.hash == before) == (code, True, code != 0)
 
@@ -182,7 +182,7 @@ async def test_apply_shows_the_plan_and_needs_a_yes(shop: Path, monkeypatch: pyt
 async def test_a_file_that_changes_during_the_question_is_not_applied(
     shop: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("esb.cli.apply_rollback.can_ask", lambda: True)
+    monkeypatch.setattr("esb.cli.changes.apply_rollback.can_ask", lambda: True)
     monkeypatch.setattr("click.confirm", lambda *_, **__: edit(shop, "you@", "me@") or True)
     async with running(shop) as bus:
         before = bus.config.hash

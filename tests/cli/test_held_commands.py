@@ -93,7 +93,7 @@ def test_one_command_finds_and_repairs_all_kinds(tmp_path: Path, workers: str) -
         assert count_kinds("--since", "2020-01-01", "--route", "picky") == {"parked": 1}
         assert shop.call("held", "--headers").stdout.split()[:3] == ["kind", "count", "route"]
         assert shop.call("held", "--fail-if-any").stderr.endswith("5 items are held\n")
-        with patch("esb.cli.selection._PAGE_SIZE", 1):
+        with patch("esb.cli.repair.selection._PAGE_SIZE", 1):
             shown = [item["id"] for item in shop.json("held", "show", "--all")["letters"]]
         assert sorted(shown) == sorted([*dead, *invalid, parked])
         assert shop.call("held", "export", invalid[0]).stdout == '{"total": 7}'

@@ -67,7 +67,7 @@ def test_resume_warns_a_script_asks_a_person_and_a_key_sends_again(
             (tmp_path / "routes.toml").write_text(config.replace("WRONG", f"A{number}"))
             shop.json("apply", shop.json("plan")["hash"])
             if number == 3:
-                monkeypatch.setattr("esb.cli.waiting_update.can_ask", lambda: True)
+                monkeypatch.setattr("esb.cli.changes.waiting_update.can_ask", lambda: True)
                 monkeypatch.setattr("click.confirm", lambda *_, default, **__: default)
             result = shop.call("resume", "target", "erp", *options)
             assert (result.exit_code, result.stdout) == (0, "resumed target erp\n"), result.output

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 import pytest
 
-from esb.cli.messages import messages
+from esb.cli.monitoring.messages import messages
 from esb.features.replay.verb_commands import replay_messages
 
 

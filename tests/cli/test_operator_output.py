@@ -18,7 +18,7 @@ from esb.admin.request_parsing import BadRequest
 from esb.admin.store.part_activity import read_last_messages
 from esb.cli.config_files import load_config
 from esb.cli.logging_setup import JsonFormatter, TextFormatter
-from esb.cli.status_problems import next_command
+from esb.cli.monitoring.status_problems import next_command
 from esb.engine.bus import open_bus
 from esb.engine.store.pause_table import read_pauses
 from esb.engine.store.reader import open_reader

@@ -8,7 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from esb.admin.held.failed_deliveries import DeliveryTrial
-from esb.cli import dead_letters, esb, release, selection
+from esb.cli import esb
+from esb.cli.repair import dead_letters, release, selection
 from esb.features.replay import planned_commands
 from esb.message.part_names import NO_NAMES
 

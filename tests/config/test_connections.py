@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from support.config_schema import fits
 from support.small_configs import errors, found, lint_messages, loaded, registry, written
 
-from esb.cli.check import check_config
+from esb.cli.authoring.check import check_config
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.config.tools.affected_routes import affected_routes, changed_routes

@@ -9,7 +9,7 @@ import pytest
 from support.days import configure, delivered
 
 from esb.config.loader import load
-from esb.config.sections.table_uses import find_table_uses
+from esb.config.sections.tables.table_uses import find_table_uses
 from esb.plugin.registry import load_plugins
 
 DAY = 'date(body.day, "%d.%m.%Y")'

@@ -3,7 +3,7 @@
 import pytest
 
 from esb.config.loader import load
-from esb.config.sections.users import is_person
+from esb.config.sections.access.users import is_person
 from esb.errors import ConfigError
 from esb.plugin.registry import load_plugins
 

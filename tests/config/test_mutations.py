@@ -10,7 +10,7 @@ import pytest
 from support.paths import ROOT
 from support.small_configs import registry
 
-from esb.cli.check import check_config
+from esb.cli.authoring.check import check_config
 from esb.errors import ConfigError, Problem
 
 pytestmark = pytest.mark.slow

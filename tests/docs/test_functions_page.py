@@ -14,7 +14,7 @@ from support.small_configs import registry
 from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.engine.routing.component_services import BusServices
-from esb.expressions.macros import LOOP_FORMS
+from esb.expressions.syntax.macros import LOOP_FORMS
 from esb.message.message import Headers, Message
 
 PAGE = ROOT / "docs" / "reference" / "functions.md"

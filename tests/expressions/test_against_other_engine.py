@@ -13,7 +13,7 @@ from support.generated_cel import BODY, expression
 from esb.errors import ExpressionError
 from esb.expressions import Environment, ExpressionProblems
 from esb.expressions.values import type_name
-from esb.message.typed_values import plain_tree
+from esb.message.values.typed_values import plain_tree
 
 pytestmark = pytest.mark.slow
 

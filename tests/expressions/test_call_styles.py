@@ -6,9 +6,9 @@ import pytest
 from support.expression_scope import ENVIRONMENT, SCOPE, finding, value
 
 from esb.expressions import Environment
-from esb.expressions.functions import Function
-from esb.expressions.macros import LOOP_FORMS
-from esb.expressions.syntax_tree import is_same_expression
+from esb.expressions.library.functions import Function
+from esb.expressions.syntax.macros import LOOP_FORMS
+from esb.expressions.syntax.syntax_tree import is_same_expression
 
 WITH_ARGUMENTS = [function for function in ENVIRONMENT.functions.values() if function.argument_types]
 

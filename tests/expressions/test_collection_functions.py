@@ -10,7 +10,7 @@ from support.expression_scope import ENVIRONMENT, SCOPE, error, finding, value
 
 from esb.errors import BudgetExceeded, MissingField
 from esb.expressions import Environment
-from esb.message.item_scope import BodyScope
+from esb.message.trees.item_scope import BodyScope
 
 
 class XmlScope(BodyScope):

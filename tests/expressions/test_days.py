@@ -12,7 +12,7 @@ from support.days import environment_in, findings, result, scope_of
 
 from esb.engine.routing.stored_variables import decode_variables, encode_variables
 from esb.errors import ExpressionError
-from esb.message.scalar_format import spell_moment
+from esb.message.values.scalar_format import spell_moment
 
 DAY = 'date(body, "%d.%m.%Y")'
 SPELLINGS = ["2026-01-31", " 2026-01-31\n", "2026-01-31+01:00", "2026-01-31T00:00:00", "2026-01-30T23:00:00Z",

@@ -14,7 +14,7 @@ from esb.config.tools.affected_routes import affected_routes
 from esb.errors import BudgetExceeded, ExpressionError
 from esb.expressions import Environment
 from esb.message.config_format import FORMATS, ConfigFormat
-from esb.message.item_scope import BodyScope
+from esb.message.trees.item_scope import BodyScope
 from esb.redaction import Secrets
 
 FOX = "The quick brown fox jumps over the lazy dog"

@@ -9,8 +9,8 @@ import pytest
 from support.expression_scope import ENVIRONMENT, value
 
 from esb.errors import ExpressionError
-from esb.message.item_scope import BodyScope
-from esb.message.typed_values import TypedText
+from esb.message.trees.item_scope import BodyScope
+from esb.message.values.typed_values import TypedText
 
 DICE = random.Random(19)
 VALUES = [

@@ -15,11 +15,11 @@ from esb.config.tables.decision import Decision, Rule
 from esb.config.tables.rule_finder import RuleFinder
 from esb.errors import MessageError
 from esb.expressions import Environment
+from esb.expressions.generation.value_codegen import COMPARISONS
 from esb.expressions.operators import ORDER_FUNCTIONS
-from esb.expressions.value_codegen import COMPARISONS
 from esb.message.config_format import ConfigFormat
 from esb.message.guesses import noting_guesses
-from esb.message.typed_values import decimal_mark_of, with_decimal_mark
+from esb.message.values.typed_values import decimal_mark_of, with_decimal_mark
 
 ENVIRONMENT = Environment(zone=UTC, format=ConfigFormat(2))
 MEANINGS = {"==": operator.eq, "!=": operator.ne, "in": operator.eq, **ORDER_FUNCTIONS}

@@ -12,7 +12,7 @@ from support.small_configs import BEGIN, lint_messages, registry
 from esb.errors import MissingField
 from esb.expressions import Environment
 from esb.message.config_format import FORMATS, ConfigFormat
-from esb.message.item_scope import BodyScope
+from esb.message.trees.item_scope import BodyScope
 
 LINE = {"Sku": "A", "Qty": "5"}
 

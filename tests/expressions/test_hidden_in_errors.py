@@ -11,7 +11,7 @@ from support.list_apis import Response, serving
 
 from esb import Expression, ExpressionError, Invalid
 from esb.config.model import Config
-from esb.config.sections.case_file import CaseFileOptions
+from esb.config.sections.tables.case_file import CaseFileOptions
 from esb.dry_run.explain import example_message, explain
 from esb.dry_run.replan import open_replanner
 from esb.expressions import Environment, Program

@@ -13,15 +13,17 @@ from typing import Any
 import pytest
 
 from esb.errors import BudgetExceeded, ExpressionError
-from esb.expressions import Environment, inline_code, list_functions, operators, text_functions
+from esb.expressions import Environment, operators
 from esb.expressions.environment import SHIPPED_FUNCTIONS
+from esb.expressions.generation import inline_code
+from esb.expressions.library import list_functions, text_functions
 from esb.expressions.operators import Meter
 from esb.expressions.running_part import running_part
 from esb.expressions.selectors import EVERY, follow_path
 from esb.message.config_format import ConfigFormat
 from esb.message.guesses import Guess, noting_guesses
-from esb.message.path_choice import PathChoice
-from esb.message.typed_values import declared_text, with_decimal_mark
+from esb.message.trees.path_choice import PathChoice
+from esb.message.values.typed_values import declared_text, with_decimal_mark
 from tests.support.maps import compiled
 
 PIECES = ("a", "B", "ß", "İ", " ", "\x1c", "\xa0", "-", "1", "0", ".", ",", "{0}", "'")

@@ -12,7 +12,7 @@ from support.expression_scope import SCOPE, error, finding, value
 
 from esb.errors import BudgetExceeded
 from esb.expressions import Environment
-from esb.message.item_scope import BodyScope
+from esb.message.trees.item_scope import BodyScope
 
 LINES = [{"no": "10", "vat": "A"}, {"no": "9", "vat": "B"}, {"no": "1", "vat": "A"}]
 

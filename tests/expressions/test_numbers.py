@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from support.expression_scope import error, value
 
 from esb.expressions.values import Uint
-from esb.message.typed_values import plain_tree
+from esb.message.values.typed_values import plain_tree
 
 D = Decimal
 

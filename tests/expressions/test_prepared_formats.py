@@ -14,15 +14,16 @@ from support.days import BERLIN, environment_in
 from support.formatted_values import DAYS, damaged, date_format, formatted_call, iso_value, moment, number_value
 
 from esb.errors import ExpressionError
-from esb.expressions import Environment, call_codegen
-from esb.expressions.number_functions import parse_pattern
-from esb.expressions.time_functions import find_timestamp, read_timestamp
+from esb.expressions import Environment
+from esb.expressions.generation import call_codegen
+from esb.expressions.library.number_functions import parse_pattern
+from esb.expressions.library.time_functions import find_timestamp, read_timestamp
 from esb.message.config_format import ConfigFormat
 from esb.message.dates.date_format import parse_format
 from esb.message.dates.reading import date_reader
 from esb.message.dates.writing import date_writer, write_date
-from esb.message.item_scope import FileScope
-from esb.message.typed_values import declared_text
+from esb.message.trees.item_scope import FileScope
+from esb.message.values.typed_values import declared_text
 
 
 def outcome(call: Callable[[], Any]) -> tuple[object, str]:

@@ -11,9 +11,9 @@ from esb.errors import ExpressionError
 from esb.expressions import Environment
 from esb.message.config_format import ConfigFormat
 from esb.message.guesses import noting_guesses
-from esb.message.typed_values import DeclaredText, TimeText, with_decimal_mark
-from esb.message.value_equality import ValueIndex, are_equal, equal_among
-from esb.message.value_rules import key_of
+from esb.message.values.typed_values import DeclaredText, TimeText, with_decimal_mark
+from esb.message.values.value_equality import ValueIndex, are_equal, equal_among
+from esb.message.values.value_rules import key_of
 
 BERLIN = ZoneInfo("Europe/Berlin")
 NEW = Environment(zone=BERLIN, format=ConfigFormat(2))

@@ -11,7 +11,7 @@ from esb import PathChoice
 from esb.errors import ExpressionError, MissingField
 from esb.expressions import Environment, ExpressionProblems
 from esb.message.config_format import ConfigFormat
-from esb.message.item_scope import BodyScope
+from esb.message.trees.item_scope import BodyScope
 
 BODY = {
     "Party": [

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from esb.errors import ExpressionError
 from esb.expressions import Environment
 from esb.expressions.case_list import Cases
-from esb.expressions.unreachable_cases import EarlierCases, is_never_true
+from esb.expressions.checks.unreachable_cases import EarlierCases, is_never_true
 
 ENVIRONMENT = Environment()
 NOTHING = object()

@@ -17,10 +17,10 @@ from esb.expressions.operators import Meter
 from esb.expressions.value_comparisons import equal_values, ordering
 from esb.expressions.values import NONE
 from esb.message.config_format import ConfigFormat
-from esb.message.item_scope import BodyScope
 from esb.message.message import Headers
-from esb.message.typed_values import DeclaredText
-from esb.message.value_order import is_limit_of_letters
+from esb.message.trees.item_scope import BodyScope
+from esb.message.values.typed_values import DeclaredText
+from esb.message.values.value_order import is_limit_of_letters
 
 BERLIN = ZoneInfo("Europe/Berlin")
 ABSENT = object()

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from esb.message.diff import describe_changes
+from esb.message.bodies.diff import describe_changes
 from esb.message.masking import Mask
 
 

@@ -12,7 +12,7 @@ from esb_plugins.formats.csv import CsvCodec, Options, file_form
 from support.workbooks import workbook, xlsx_codec
 
 from esb import BadPart, DecodeError
-from esb.config.sections.csv_file import FileForm
+from esb.config.sections.tables.csv_file import FileForm
 from esb.features.tables.files import read_table, rewrite_table
 from esb.message.guesses import LISTENER, Guess, call_with
 from esb.testing.harness import open_harness

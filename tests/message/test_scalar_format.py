@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from esb.message.scalar_format import read_moment, spell_moment, spell_number
+from esb.message.values.scalar_format import read_moment, spell_moment, spell_number
 from esb.plugin.option_types import Encoding, decode_option
 
 

@@ -15,7 +15,7 @@ from esb.config.contracts.folder import ContractFolder
 from esb.message.shapes.json_shapes import json_shape
 from esb.message.shapes.shape import Shape
 from esb.message.shapes.walks import declared_fields, first_paths, places_of
-from esb.message.xml_order import ElementOrder
+from esb.message.xml.xml_order import ElementOrder
 
 XS = 'xmlns:xs="http://www.w3.org/2001/XMLSchema"'
 ORDER = f"""<xs:schema {XS} xmlns="urn:o" xmlns:b="urn:b" xmlns:c="urn:ccts" targetNamespace="urn:o" elementFormDefault="qualified">

@@ -18,8 +18,8 @@ from esb import DateFormat, cell_value
 from esb.config.contracts.value_types import from_text
 from esb.config.key_files import parse_expiry
 from esb.expressions.file_numbers import decimal_of_file
-from esb.message.item_scope import FileScope
 from esb.message.masking import Mask
+from esb.message.trees.item_scope import FileScope
 
 
 @settings(derandomize=True, deadline=None, max_examples=300)

@@ -6,7 +6,7 @@ from collections import OrderedDict
 from decimal import Decimal
 from typing import Any
 
-from esb.message.tree import copy_tree
+from esb.message.trees.tree import copy_tree
 
 
 def test_a_copied_tree_is_equal_and_shares_nothing_that_could_be_changed() -> None:

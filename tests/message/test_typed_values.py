@@ -12,14 +12,14 @@ from support.open_codecs import opened
 
 from esb import ConfigFormat, MessageError
 from esb.expressions import Environment, ExpressionProblems
-from esb.expressions.macros import LOOP_FORMS
+from esb.expressions.generation.value_codegen import COMPARISONS
+from esb.expressions.syntax.macros import LOOP_FORMS
 from esb.expressions.value_arithmetic import CEL_FUNCTIONS
-from esb.expressions.value_codegen import COMPARISONS
-from esb.message.comparison import compare_trees
-from esb.message.diff import changed_values
+from esb.message.bodies.comparison import compare_trees
+from esb.message.bodies.diff import changed_values
 from esb.message.message import Headers, Message, MessageScope
-from esb.message.tree import copy_tree
-from esb.message.typed_values import (
+from esb.message.trees.tree import copy_tree
+from esb.message.values.typed_values import (
     DeclaredText,
     TimeText,
     TypedText,
@@ -29,7 +29,7 @@ from esb.message.typed_values import (
     with_decimal_mark,
     with_repeat,
 )
-from esb.message.written_values import refuse_misread_numbers
+from esb.message.values.written_values import refuse_misread_numbers
 from esb.plugin.registry import load_plugins
 from esb.testing.plugin_checks.examples import Example
 
@@ -191,7 +191,7 @@ def test_a_copy_keeps_the_types(copied):
 
 @pytest.mark.parametrize("text", ["1.250", " -12.500 ", "999.000-"])
 def test_the_first_text_with_thousands_of_a_process_is_refused(text: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("esb.message.typed_values._CommaText.has_made_thousands", False)
+    monkeypatch.setattr("esb.message.values.typed_values._CommaText.has_made_thousands", False)
     refuse_misread_numbers(with_decimal_mark(["1.250,00", "15.01.2026", "0.125"], ","))
     with pytest.raises(MessageError, match=r"body\.rows\[1\] has the point of thousands"):
         refuse_misread_numbers(with_decimal_mark({"rows": ["1,5", text]}, ","))

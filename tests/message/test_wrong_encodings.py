@@ -8,7 +8,7 @@ import pytest
 from support.open_codecs import cut
 
 from esb.errors import DecodeError
-from esb.message.encoding import as_declared
+from esb.message.bodies.encoding import as_declared
 
 ORDERS = "id;name\n1;Bolt\n2;Müller\n"
 

@@ -6,8 +6,8 @@ from random import Random
 
 from lxml import etree
 
-from esb.message.xml_document import XmlDocument
-from esb.message.xml_losses import Markup, find_lost_attribute_namespaces, find_lost_element_namespaces
+from esb.message.xml.xml_document import XmlDocument
+from esb.message.xml.xml_losses import Markup, find_lost_attribute_namespaces, find_lost_element_namespaces
 
 NAMES = ("unit", "lang", "a.b-c", "größe")
 

@@ -13,8 +13,8 @@ from lxml import etree
 from support.profiles import count_python_calls
 
 from esb import ElementOrder, MessageError
-from esb.message import xml_known_tags, xml_pieces
 from esb.message.guesses import Guess, noting_guesses
+from esb.message.xml import xml_known_tags, xml_pieces
 
 XSI = 'xmlns:i="http://www.w3.org/2001/XMLSchema-instance"'
 OCCURRENCES = ["", "", 'minOccurs="0"', 'minOccurs="0" maxOccurs="unbounded"']

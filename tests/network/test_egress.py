@@ -22,7 +22,7 @@ from esb.admin.changes.trial_components import open_components
 from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.config.model import Config
-from esb.config.sections.lookups import postgres_servers
+from esb.config.sections.tables.lookups import postgres_servers
 from esb.engine.routing.component_services import BusServices
 from esb.features.alerts.channels import NotSent, send_notification
 from esb.features.alerts.notification import describe_test

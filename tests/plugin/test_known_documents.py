@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from esb.message.expected_documents import MAX_NAMES, is_web_page
+from esb.message.trees.expected_documents import MAX_NAMES, is_web_page
 from esb.plugin import known_documents
 from esb.plugin.known_documents import DATA_RUN, KnownDocuments
 

@@ -22,7 +22,7 @@ from esb.cli import esb
 from esb.cli.config_files import load_config
 from esb.config.loader import load_with_problems
 from esb.config.locations import hash_files
-from esb.config.sections.shared_library import SharedLibrary
+from esb.config.sections.files.shared_library import SharedLibrary
 from esb.config.tools.diff import compare_configs
 from esb.plugin.registry import is_unchanged, load_plugins
 from esb.testing.harness import open_config_harness

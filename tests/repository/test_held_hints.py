@@ -8,7 +8,7 @@ from pathlib import Path
 
 from click.testing import CliRunner
 
-from esb.cli.dead_letters import held
+from esb.cli.repair.dead_letters import held
 
 ROOT = Path(__file__).parents[2]
 SOURCES = ("esb/**/*.py", "esb/**/*.html", "esb/**/*.toml", "plugins/**/*.py", "examples/**/*.py")

@@ -15,12 +15,12 @@ WALK_IN_ORDER = {
     "esb/admin/changes/config_view.py",
     "esb/admin/changes/lost_protection.py",
     "esb/config/columns/routes.py",
-    "esb/config/lint/body_state.py",
+    "esb/config/lint/fields/body_state.py",
     "esb/config/lint/loops.py",
     "esb/config/lint/partial_results.py",
     "esb/config/lint/route_order.py",
-    "esb/config/lint/unencrypted_fields.py",
-    "esb/config/lint/variables.py",
+    "esb/config/lint/fields/unencrypted_fields.py",
+    "esb/config/lint/fields/variables.py",
     "esb/config/maps/attributes.py",
     "esb/config/tools/describe.py",
     "esb/dry_run/key_routes.py",
@@ -132,7 +132,7 @@ def test_no_other_file_has_a_helper_for_the_ways_of_a_route() -> None:
 def test_lists_for_download_have_one_csv_writer() -> None:
     writing = r"""csv\.(?:writer|DictWriter)\(|from csv import|\bquote_cell\(|replace\('"', '""'\)"""
     assert set(files_with(writing, outside="plugins/")) == {
-        "esb/message/csv_formulas.py",
+        "esb/message/csv/csv_formulas.py",
         # These write tables that esb reads itself, or mask a body.
         "esb/features/new_map/map_text.py",
         "esb/features/sql_lookups/lookup_refresh.py",
@@ -141,4 +141,4 @@ def test_lists_for_download_have_one_csv_writer() -> None:
         "esb/message/masking/encodings.py",
         "esb/message/masking/named_fields.py",
     }, "use write_list"
-    assert files_with(r'\.encode\("utf-8-sig"\)') == ["esb/message/csv_formulas.py"]
+    assert files_with(r'\.encode\("utf-8-sig"\)') == ["esb/message/csv/csv_formulas.py"]

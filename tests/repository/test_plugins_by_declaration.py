@@ -15,7 +15,7 @@ from esb.plugin.registry import load_plugins
 LOADER = {"esb/plugin/registry.py", "esb/plugin/on_demand.py"}
 NAME_HOLDERS = ("component.name", "step.name", ".step")
 """The endings of expressions whose value is the name of a component."""
-BY_MEDIA_TYPE = {"esb/message/body_lines.py", "esb/plugin/remote_steps.py", "esb/message/diff.py"}
+BY_MEDIA_TYPE = {"esb/message/bodies/body_lines.py", "esb/plugin/remote_steps.py", "esb/message/bodies/diff.py"}
 """The modules that ask a media type for its format, such as XML. That is a standard's name, not a plugin's."""
 OF_SAMPLES = "esb/features/new_map/"
 """It writes the steps for five shipped formats, and so knows the options and the habits of each."""

@@ -98,7 +98,7 @@ def test_the_type_named_at_a_call_is_that_of_its_endpoint() -> None:
 )
 def test_a_missing_or_wrong_type_is_found(line: str) -> None:
     source = Source(f"from esb.admin.monitoring.health import Health\n{line}")
-    assert len(list(wrong_calls("esb/cli/status.py", describe_calls(source)))) == 1
+    assert len(list(wrong_calls("esb/cli/monitoring/status.py", describe_calls(source)))) == 1
 
 
 def find_loose_arguments(source: Source) -> list[str]:

@@ -15,11 +15,11 @@ from msgspec import Struct
 
 from esb.errors import EsbError
 from esb.expressions import Environment
-from esb.expressions.conversions import to_duration
-from esb.expressions.time_functions import read_timestamp
+from esb.expressions.library.conversions import to_duration
+from esb.expressions.library.time_functions import read_timestamp
 from esb.expressions.values import Optional, TypeName, Uint
 from esb.message.config_format import ConfigFormat
-from esb.message.typed_values import plain_tree
+from esb.message.values.typed_values import plain_tree
 
 OFFERED = (
     "basic", "comparisons", "conversions", "fields", "fp_math", "integer_math", "lists", "logic", "macros", "macros2",

@@ -3,7 +3,7 @@
 from datetime import date, time
 from decimal import Decimal
 
-from esb.message.typed_values import with_decimal_mark
+from esb.message.values.typed_values import with_decimal_mark
 
 _GERMAN = str.maketrans(",.", ".,")
 _GERMAN_MONTHS = [

@@ -12,7 +12,7 @@ from support.days import BERLIN
 from esb.message.dates.date_format import parse_format
 from esb.message.dates.names import LANGUAGES
 from esb.message.dates.writing import write_date
-from esb.message.typed_values import declared_text, with_decimal_mark
+from esb.message.values.typed_values import declared_text, with_decimal_mark
 
 DAYS = [
     *("%d.%m.%Y", "%m.%d.%Y", "%Y%m%d", "%F", "%D", "%-d.%-m.%y", "%e %b %1930y", "%A, %d. %B %Y", "%^b %Y", "%Y"),

@@ -9,7 +9,7 @@ from random import Random
 from typing import Any
 
 from esb.expressions.values import DoubleLiteral, Uint
-from esb.message.typed_values import declared_text, with_repeat
+from esb.message.values.typed_values import declared_text, with_repeat
 
 USUAL = ["a", "NaN", "ä", 1, 2**70, True, None, Decimal("1.50"), Decimal("1E+3"), date(9, 1, 2), declared_text("7")]
 CONVERTED = [1.5, -0.0, 1e22, datetime(2026, 1, 2, 3), datetime.max.replace(tzinfo=UTC), timedelta(seconds=90)]

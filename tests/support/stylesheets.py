@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping
 from pathlib import Path
 
-from esb.cli.check import check_config
+from esb.cli.authoring.check import check_config
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import Problem
 from esb.plugin.registry import load_plugins

@@ -15,9 +15,9 @@ from support import order_expressions as orders
 from support.release_trials import Series, Trial
 from support.spelt_orders import READS, make_order, spell_order, write_rows
 
-from esb.expressions.macros import LOOP_FORMS
+from esb.expressions.generation.value_codegen import COMPARISONS
+from esb.expressions.syntax.macros import LOOP_FORMS
 from esb.expressions.value_arithmetic import CEL_FUNCTIONS
-from esb.expressions.value_codegen import COMPARISONS
 
 CODES = ["999", "0999", "9.999", "999.999", "9.90", "9,999", "99.9.99", "09-09-09", "9E9", "A99", "99A", "AA", "9/99"]
 """Articles, positions, versions, bins and names. 9 is a digit, and A a letter."""

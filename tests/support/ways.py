@@ -26,7 +26,7 @@ from esb.engine.routing import placement, planner
 from esb.engine.staged import alike_rows, part_reader
 from esb.engine.store.sqlite import body_files
 from esb.engine.store.sqlite.body_file import BodyFile
-from esb.message.csv_reader import CsvReader
+from esb.message.csv.csv_reader import CsvReader
 
 Change = tuple[Any, str, Any]
 """A module or a class, one of its names, and another value for it."""

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from lxml import etree
 from support.small_configs import registry, written
 
-from esb.cli.test import test as run_test_command
+from esb.cli.authoring.test import test as run_test_command
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.dry_run.replan import open_watched_replanner

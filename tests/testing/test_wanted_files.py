@@ -12,7 +12,7 @@ from msgspec import UNSET
 from support.small_configs import registry, written
 
 from esb.config.loader import load
-from esb.message.comparison import Difference, DocumentFormat, compare_documents, compare_trees
+from esb.message.bodies.comparison import Difference, DocumentFormat, compare_documents, compare_trees
 from esb.testing.config_tests import Result, run_tests
 
 ROWS = '{"rows": [{"id": 7, "name": "Müller"}, {"id": 8, "name": "Roe"}]}'

@@ -43,9 +43,9 @@ from esb.config.locations import (
 from esb.config.model import Config
 from esb.config.names.renames import with_later_names
 from esb.config.rules import check_rules
-from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
-from esb.config.sections.csv_file import LOOKUPS_FOLDER
-from esb.config.sections.table_uses import find_table_uses
+from esb.config.sections.files.config_files import QUERY_RESULT_SUFFIX
+from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
+from esb.config.sections.tables.table_uses import find_table_uses
 from esb.config.tools.affected_routes import affected_routes
 from esb.config.tools.hot_reload_rules import find_restart_problems
 from esb.config.with_plugins import load_definition

@@ -19,9 +19,9 @@ from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import map_expressions
 from esb.config.ways import with_inner_steps, with_linked_targets
 from esb.expressions import Environment, ExpressionProblems
-from esb.expressions.parser import parse, parse_placeholder
 from esb.expressions.program import fields_of
-from esb.expressions.syntax_tree import Call, children
+from esb.expressions.syntax.parser import parse, parse_placeholder
+from esb.expressions.syntax.syntax_tree import Call, children
 from esb.message.masking import Mask
 from esb.plugin.option_types import Expression
 from esb.plugin.registry import Registry

@@ -8,10 +8,10 @@ from esb.clock import SystemClock
 from esb.config.contracts.review import check_contracts
 from esb.config.key_files import check_key_files
 from esb.config.lint.component_files import check_component_files
+from esb.config.lint.fields.unencrypted_fields import UnencryptedFields
 from esb.config.lint.named_files import find_missing_files
 from esb.config.lint.remotes import find_unchecked_adapters, find_unlisted_hosts
 from esb.config.lint.trial_open import try_open_steps
-from esb.config.lint.unencrypted_fields import UnencryptedFields
 from esb.config.model import Config
 from esb.config.sections.expressions import build_environment
 from esb.engine.routing.component_services import BusServices

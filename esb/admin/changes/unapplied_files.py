@@ -25,7 +25,7 @@ from esb.config.locations import (
     read_replaced_tables,
 )
 from esb.config.model import Config
-from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
+from esb.config.sections.files.config_files import QUERY_RESULT_SUFFIX
 from esb.config.tools.leftovers import describe_leftovers
 from esb.config.with_plugins import load_definition
 from esb.engine.bus import Bus

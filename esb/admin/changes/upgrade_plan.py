@@ -27,7 +27,7 @@ from esb.dry_run.seen_messages import SeenMessages
 from esb.dry_run.stored_plans import StoredPlans
 from esb.dry_run.successors import is_successor, read_successors
 from esb.engine.notices import notice_reason, notice_title
-from esb.engine.routing.guess_places import MadeGuess, list_lines, locate_guess
+from esb.engine.routing.guesses.guess_places import MadeGuess, list_lines, locate_guess
 from esb.engine.routing.purpose import previewing
 from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS
 from esb.engine.store.config_changes import read_history

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from esb.admin.plain_values import body_bytes
 from esb.admin.request_values import BadRequest
-from esb.message.content_type import ContentType
+from esb.message.bodies.content_type import ContentType
 from esb.message.masking.encodings import count_equal
 
 if TYPE_CHECKING:

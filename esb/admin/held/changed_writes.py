@@ -10,8 +10,8 @@ from esb.engine.staged.repeated_requests import WriteChanged
 from esb.engine.store.outbox.facts import IS_REQUEST
 from esb.engine.store.outbox.transaction import read_deliveries
 from esb.engine.store.records import StoredDelivery
+from esb.message.bodies.diff import TreeReader, describe_changes
 from esb.message.delivery_marks import planned_values
-from esb.message.diff import TreeReader, describe_changes
 from esb.message.masking import Mask
 
 _REQUESTS: Final = f"SELECT id FROM delivery WHERE message = ? AND {IS_REQUEST}"

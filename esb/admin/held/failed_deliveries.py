@@ -44,8 +44,8 @@ from esb.engine.store.staged.open_messages import messages_with_answers
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import BodyDamaged, NotReady
 from esb.groups import group_by
+from esb.message.csv.joined_rows import DeliveryRows, has_joined_rows, name_part, with_rows
 from esb.message.delivery_marks import planned_values
-from esb.message.joined_rows import DeliveryRows, has_joined_rows, name_part, with_rows
 from esb.message.masking import Mask
 from esb.plugin.registry import Registry
 

@@ -25,7 +25,7 @@ from esb.engine.store.staged.open_messages import message_with_answers
 from esb.engine.store.staged.part_keys import part_key_scope
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import EsbError, StoreCorrupt
-from esb.message.diff import describe_changes
+from esb.message.bodies.diff import describe_changes
 from esb.message.masking import Mask
 
 NOT_COMPARED: Final = "not compared: a body is deleted, too large, or kept by another worker or node"

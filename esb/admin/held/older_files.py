@@ -21,8 +21,8 @@ from esb.admin.held.overwritten_places import MAX_WRITES, OverwrittenPlaces
 from esb.config.model import RouteSpec
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.engine.bus import Bus
-from esb.engine.routing.doubts import Doubt
-from esb.engine.routing.guess_places import add_origin
+from esb.engine.routing.guesses.doubts import Doubt
+from esb.engine.routing.guesses.guess_places import add_origin
 from esb.engine.store.notice_table import is_acknowledged
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
 from esb.engine.store.outbox.record_keys import WHOLE_LIST
@@ -33,8 +33,8 @@ from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.engine.store.staged import inherited
 from esb.engine.wrong_results import name_notice
+from esb.message.csv.joined_rows import ANY_KEY, ORIGINALS_KEY
 from esb.message.guesses import WORK, Guess, call_with
-from esb.message.joined_rows import ANY_KEY, ORIGINALS_KEY
 
 T = TypeVar("T")
 CLEARLY_OLDER_S: Final = 60.0

@@ -25,7 +25,7 @@ from esb.engine.store.outbox.record_keys import NEEDS_STEPS, RecordKeys, Write
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import ConfigError, EsbError, MessageError
-from esb.message.joined_rows import ANY_KEY
+from esb.message.csv.joined_rows import ANY_KEY
 
 MAX_WRITES: Final = 100_000
 """A held message with more keys is left to a person."""

@@ -13,9 +13,9 @@ from msgspec import Struct
 
 from esb.admin.request_parsing import BadRequest
 from esb.config.model import Config
-from esb.message.column_names import spell_columns
-from esb.message.header_rule import HeaderRule
-from esb.message.known_header import KnownHeader
+from esb.message.csv.column_names import spell_columns
+from esb.message.csv.header_rule import HeaderRule
+from esb.message.csv.known_header import KnownHeader
 
 MAX_FIELDS: Final = 300
 _LINE_END: Final = re.compile(r"\r\n|\r|\n")

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from esb.errors import counted
-from esb.message.joined_rows import name_row
+from esb.message.csv.joined_rows import name_row
 from esb.redaction import one_line, printable
 
 if TYPE_CHECKING:

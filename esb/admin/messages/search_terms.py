@@ -18,7 +18,7 @@ from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.file_names import fold_text
 from esb.message.config_format import ConfigFormat
 from esb.message.ids import UID_PATTERN
-from esb.message.value_rules import usual_spellings
+from esb.message.values.value_rules import usual_spellings
 
 MIN_START_CHARS: Final = 2
 MAX_SPELLINGS: Final = 50

@@ -17,7 +17,7 @@ from esb.config.model import Config
 from esb.config.sections.waivers import first_not_waived
 from esb.config.ways import links_of
 from esb.engine.notices import notice_reason, notice_title
-from esb.engine.routing.guess_places import MadeGuess, list_lines, locate_guess
+from esb.engine.routing.guesses.guess_places import MadeGuess, list_lines, locate_guess
 from esb.engine.store import notice_table
 from esb.engine.store.notice_table import MAX_NAMED_MESSAGES, NoticeRow
 from esb.engine.wrong_results import is_problem, name_notice, restore_guess

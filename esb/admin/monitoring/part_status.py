@@ -31,7 +31,7 @@ from esb.engine.store.journeys import AttemptRow
 from esb.engine.store.pause_table import read_pauses
 from esb.errors import DEFAULT_CODES, Unauthorized
 from esb.groups import group_by
-from esb.message.joined_rows import JOINED_DELIVERIES, JOINED_MESSAGES
+from esb.message.csv.joined_rows import JOINED_DELIVERIES, JOINED_MESSAGES
 from esb.message.masking import mask
 
 

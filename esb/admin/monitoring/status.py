@@ -20,7 +20,7 @@ from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import InboxJson, InformationJson, LossJson, ProblemJson, format_time
 from esb.admin.store import dead_letter_queries, route_figures
-from esb.config.sections.table_uses import find_table_uses
+from esb.config.sections.tables.table_uses import find_table_uses
 from esb.engine.store.outbox import accounting
 from esb.hooks import call_hook, esb_status
 from esb.message.part_names import Names

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Literal
 
-from esb.message.joined_rows import JOINED_DELIVERIES, JOINED_MESSAGES
+from esb.message.csv.joined_rows import JOINED_DELIVERIES, JOINED_MESSAGES
 
 if TYPE_CHECKING:
     from esb.clock import Clock

@@ -20,8 +20,8 @@ from esb.config.model import Config
 from esb.dry_run.replan import Replanner
 from esb.engine.routing.purpose import planning_with
 from esb.engine.store.records import NewDelivery, StoredDelivery
+from esb.message.bodies.diff import changed_values, describe_changes
 from esb.message.delivery_marks import PROCESSED_KEY, planned_values
-from esb.message.diff import changed_values, describe_changes
 from esb.message.message import HOPS_HEADER
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.component import ListKey

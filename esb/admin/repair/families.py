@@ -46,8 +46,8 @@ from esb.engine.store.staged.step_requests import read_sender_answer
 from esb.errors import BodyDamaged, StoreError
 from esb.groups import batched, group_by
 from esb.message.built_request import BuiltRequest
+from esb.message.csv.joined_rows import UNSTORED_KEY, DeliveryRows, Layout, read_part_rows
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, UNEDITED_KEY, VARIABLES_KEY
-from esb.message.joined_rows import UNSTORED_KEY, DeliveryRows, Layout, read_part_rows
 
 BATCH_BYTES: Final = 1_000_000
 """No further family is read with others that have this size."""

@@ -25,7 +25,7 @@ from esb.engine.store.outbox.newer_values import NewerValues, Outdated, Planned
 from esb.engine.store.outbox.other_stores import OtherStore, find_age, list_other_stores, read_time
 from esb.engine.store.outbox.rows import keyed_rows
 from esb.errors import StoreError
-from esb.message.joined_rows import ANY_KEY
+from esb.message.csv.joined_rows import ANY_KEY
 from esb.message.topic_names import TOPIC_PREFIX
 
 SelectRows = Callable[[sqlite3.Connection], Sequence[int]]

@@ -15,9 +15,9 @@ from esb.engine.store.outbox.reentry import Add, Output, PlanAgain, Replay, Upda
 from esb.engine.store.outbox.rows import DeliveryParams
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.groups import group_by
+from esb.message.csv.joined_rows import ANY_KEY, DeliveryRows, has_joined_rows, join_bodies, read_part_rows
 from esb.message.delivery_marks import PAIR_KEY, PROCESSED_KEY, ROWS_KEY, UNEDITED_KEY
 from esb.message.ids import derived_uid
-from esb.message.joined_rows import ANY_KEY, DeliveryRows, has_joined_rows, join_bodies, read_part_rows
 
 SINGLE_ROUNDS = 1000
 

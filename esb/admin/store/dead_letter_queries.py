@@ -41,7 +41,7 @@ from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.message.causes import Cause
-from esb.message.joined_rows import name_part
+from esb.message.csv.joined_rows import name_part
 
 Kind = Literal["delivery", "message"]
 

@@ -21,7 +21,7 @@ from esb.engine.store.records import SentRecord
 from esb.engine.store.sqlite.selects import select_rows
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
 from esb.engine.store.staged import inherited
-from esb.message.value_rules import usual_spellings
+from esb.message.values.value_rules import usual_spellings
 
 Outer = TypeVar("Outer")
 Inner = TypeVar("Inner")

@@ -15,7 +15,7 @@ from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, IS_TO_RECIPIENT
 from esb.engine.store.outbox.reentry import IS_HELD
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, unpack_values
 from esb.engine.store.sqlite.selects import Columns
-from esb.message.joined_rows import UNSTORED_KEY
+from esb.message.csv.joined_rows import UNSTORED_KEY
 
 MAX_HELD_AGAIN: Final = 1000
 

@@ -15,7 +15,7 @@ from esb.engine.store.outbox.repairs import REPAIRS_BOOK
 from esb.engine.store.outbox.unsaved_counts import UNSAVED_BOOK
 from esb.engine.store.reader import as_of_one_moment
 from esb.engine.store.sqlite.selects import select_rows
-from esb.message.joined_rows import ROWS_BOOK
+from esb.message.csv.joined_rows import ROWS_BOOK
 
 _IS_ARRIVAL = "(entry = 'accepted' OR entry IN ('made route', 'made call', 'made tap', 'made event'))"
 """Parts, aggregates and replays are made of messages that were counted already."""

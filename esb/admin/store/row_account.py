@@ -10,8 +10,8 @@ from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, Stage
 from esb.engine.store.outbox.rows import read_params, unpack_values
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.message.csv.joined_rows import UNSTORED_KEY, DeliveryRows
 from esb.message.delivery_marks import DELETED_KEY, LISTED_KEY
-from esb.message.joined_rows import UNSTORED_KEY, DeliveryRows
 
 
 class RowAccount(TypedDict):

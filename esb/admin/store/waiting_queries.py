@@ -21,7 +21,7 @@ from esb.engine.store.journeys import (
 from esb.engine.store.outbox import ordering, turns
 from esb.engine.store.outbox.rows import read_params
 from esb.engine.store.sqlite.selects import select_value
-from esb.message.joined_rows import count_joined
+from esb.message.csv.joined_rows import count_joined
 
 _DUE = """SELECT id FROM delivery WHERE target = ?1 AND state = 'due' AND due IS NOT NULL UNION ALL
 SELECT id FROM delivery WHERE target = ?1 AND line IS NOT NULL AND +state = 'due' AND due IS NULL"""

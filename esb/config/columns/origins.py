@@ -14,9 +14,9 @@ from esb.config.maps.text_template import template_tokens
 from esb.config.model import Place
 from esb.errors import OptionError
 from esb.expressions import ExpressionProblems
-from esb.expressions.macros import LOOP_FORMS
-from esb.expressions.parser import parse
-from esb.expressions.syntax_tree import (
+from esb.expressions.syntax.macros import LOOP_FORMS
+from esb.expressions.syntax.parser import parse
+from esb.expressions.syntax.syntax_tree import (
     Call,
     Constant,
     Index,
@@ -29,7 +29,7 @@ from esb.expressions.syntax_tree import (
     Ternary,
     children,
 )
-from esb.message.column_names import SetName
+from esb.message.csv.column_names import SetName
 from esb.message.shapes.shape import Shape
 
 _CONVERTING: Final = {*LOOP_FORMS, "bind"} - {"filter"}

@@ -19,8 +19,8 @@ from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import each_of_step
 from esb.config.ways import steps_of_routes
 from esb.errors import OptionError
-from esb.message.column_names import SetName, UsedColumns
-from esb.message.tree_path import TreePath
+from esb.message.csv.column_names import SetName, UsedColumns
+from esb.message.trees.tree_path import TreePath
 from esb.plugin.option_types import Expression, RequestMap, Template
 from esb.plugin.remote_steps import requested_route
 

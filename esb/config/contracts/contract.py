@@ -13,7 +13,7 @@ from typing import Final, Literal, Protocol
 from esb.errors import Problem
 from esb.message.message import Message
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape
-from esb.message.xml_order import ElementOrder
+from esb.message.xml.xml_order import ElementOrder
 from esb.redaction import one_line
 
 _IDENTIFIER: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")

@@ -19,18 +19,18 @@ from esb.config.contracts.waivers import RULE_PREFIX
 from esb.errors import MessageError, MissingField, Problem
 from esb.expressions import Environment
 from esb.expressions.cell_forms import find_cell_form
-from esb.expressions.date_functions import DateFunctions
 from esb.expressions.file_numbers import cell_number
-from esb.expressions.repetition_codegen import body_fields
+from esb.expressions.generation.repetition_codegen import body_fields
+from esb.expressions.library.date_functions import DateFunctions
 from esb.expressions.repetitions import KEEPS_MISSING
 from esb.message.bus_state import require_bus
-from esb.message.element_text import element_text
 from esb.message.message import Message, MessageScope
-from esb.message.path_choice import PathChoice
-from esb.message.positions import is_position, numbered_parts
-from esb.message.tree_path import TreePath
-from esb.message.tree_rules import TreeRules
-from esb.message.typed_values import decimal_mark_of
+from esb.message.trees.path_choice import PathChoice
+from esb.message.trees.positions import is_position, numbered_parts
+from esb.message.trees.tree_path import TreePath
+from esb.message.trees.tree_rules import TreeRules
+from esb.message.values.typed_values import decimal_mark_of
+from esb.message.xml.element_text import element_text
 from esb.redaction import is_hidden_name, shown
 
 _ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")

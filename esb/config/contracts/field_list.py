@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from esb.config.contracts.value_types import Kind, Range
 from esb.errors import Problem
 from esb.expressions import Program
-from esb.message.path_choice import PathChoice
-from esb.message.positions import is_position
-from esb.message.tree_path import TreePath
-from esb.message.tree_rules import TreeRules
+from esb.message.trees.path_choice import PathChoice
+from esb.message.trees.positions import is_position
+from esb.message.trees.tree_path import TreePath
+from esb.message.trees.tree_rules import TreeRules
 
 Severity = Literal["note", "warn", "quarantine", "reject"]
 RULE_VARIABLES: Final = frozenset({"body", "header", "codes", "now", "today", "message"})

@@ -21,11 +21,11 @@ from esb.config.toml.date_formats import check_date_format
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, closest_name, suggest_name
 from esb.errors import ConfigError, ExpressionError
 from esb.expressions import Environment, ExpressionProblems
-from esb.expressions.date_functions import DateFunctions
-from esb.expressions.text_functions import compile_pattern
-from esb.message.path_choice import PathChoice
-from esb.message.tree_edits import spell_steps
-from esb.message.tree_path import TreePath
+from esb.expressions.library.date_functions import DateFunctions
+from esb.expressions.library.text_functions import compile_pattern
+from esb.message.trees.path_choice import PathChoice
+from esb.message.trees.tree_edits import spell_steps
+from esb.message.trees.tree_path import TreePath
 
 Finding = tuple[Place, str, str]
 """The place, the message and the hint."""

@@ -11,7 +11,7 @@ from typing import Any, Final
 from esb.config.contracts.schema_bundle import Dialect, SchemaBundle
 from esb.config.contracts.schema_files import FOLDER_PREFIX, SchemaFolder, read_json
 from esb.errors import MessageError, OptionError
-from esb.message.json_pointer import resolve_pointer
+from esb.message.trees.json_pointer import resolve_pointer
 from esb.plugin.extras import install_hint
 from esb.plugin.on_demand import file_reader
 from esb.redaction import one_line

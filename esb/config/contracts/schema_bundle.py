@@ -11,7 +11,7 @@ from typing import Any, Final, Literal
 from urllib.parse import unquote, urljoin
 
 from esb.config.contracts.schema_files import BASE_URI, SchemaFolder
-from esb.message.json_pointer import resolve_pointer
+from esb.message.trees.json_pointer import resolve_pointer
 
 Dialect = Literal["3.0", "json"]
 """The schemas of OpenAPI 3.0, or JSON Schema, which OpenAPI 3.1 uses."""

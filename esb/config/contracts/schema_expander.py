@@ -19,7 +19,7 @@ from esb.config.contracts.schema_files import (
     read_json,
     with_absolute_references,
 )
-from esb.message.json_pointer import resolve_pointer
+from esb.message.trees.json_pointer import resolve_pointer
 
 SUFFIXES: Final = (".json", ".xsd", ".toml", ".avsc", ".proto", *SCHEMATRON_SUFFIXES)
 """JSON Schema, XML Schema, a field list, an Avro schema, a Protobuf schema, Schematron."""

@@ -11,7 +11,7 @@ from esb.config.contracts.contract import Contract
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.contracts.openapi import read_document
 from esb.errors import ConfigError, EsbError
-from esb.message.tree_rules import TreeRules
+from esb.message.trees.tree_rules import TreeRules
 
 DATA_CLASSES: Final = ("pii", "phi", "pci", "secret")
 _KEYWORDS: Final = (b"x-class", b"writeOnly")

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from esb.config.contracts.contract import field_path
 from esb.config.contracts.field_list import Field, FieldList, Rule, Severity
 from esb.errors import Problem
-from esb.expressions.repetition_codegen import body_fields
+from esb.expressions.generation.repetition_codegen import body_fields
 from esb.message.bus_state import require_bus
 from esb.message.message import Message
 from esb.redaction import shown

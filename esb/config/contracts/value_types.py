@@ -11,11 +11,11 @@ from typing import Any, Final, Literal, NamedTuple
 from msgspec import Struct
 
 from esb.errors import ExpressionError
-from esb.expressions.cleansing import decimal
-from esb.expressions.date_functions import DateFunctions
 from esb.expressions.file_numbers import cell_number, decimal_of_file
-from esb.message.item_scope import FileScope
-from esb.message.scalar_format import read_moment
+from esb.expressions.library.cleansing import decimal
+from esb.expressions.library.date_functions import DateFunctions
+from esb.message.trees.item_scope import FileScope
+from esb.message.values.scalar_format import read_moment
 
 Kind = Literal["text", "int", "decimal", "boolean", "date", "timestamp", "list", "map"]
 Reader = Callable[[Any], Any]

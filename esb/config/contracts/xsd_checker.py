@@ -19,10 +19,10 @@ from esb.errors import DecodeError, MessageError, OptionError, Problem
 from esb.expressions.cell_forms import advise_conversion
 from esb.message.message import Message
 from esb.message.shapes.shape import Shape
-from esb.message.tree_rules import TREE_RULES
-from esb.message.xml_doctype import split_doctype
-from esb.message.xml_order import ElementOrder
-from esb.message.xml_threads import prepare_lxml
+from esb.message.trees.tree_rules import TREE_RULES
+from esb.message.xml.xml_doctype import split_doctype
+from esb.message.xml.xml_order import ElementOrder
+from esb.message.xml.xml_threads import prepare_lxml
 from esb.redaction import is_hidden_name, one_line
 
 prepare_lxml()

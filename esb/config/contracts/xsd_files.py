@@ -13,7 +13,7 @@ from lxml import etree
 from esb.config.contracts.schema_files import BASE_URI, SchemaFolder
 from esb.config.toml.diagnostics import suggest_name
 from esb.errors import OptionError
-from esb.message.xml_threads import prepare_lxml
+from esb.message.xml.xml_threads import prepare_lxml
 from esb.plugin.on_demand import wsdl_reader
 from esb.redaction import one_line
 

@@ -10,8 +10,8 @@ from math import inf
 from typing import Any, Final
 
 from esb.message.shapes.shape import Field, Shape
-from esb.message.xsd_content import local_name
-from esb.message.xsd_particles import ANY, Particle
+from esb.message.xml.xsd_content import local_name
+from esb.message.xml.xsd_particles import ANY, Particle
 
 _BITS: Final = {"long": 64, "int": 32, "short": 16, "byte": 8}
 _RANGES: Final[Mapping[str, Mapping[str, int]]] = {

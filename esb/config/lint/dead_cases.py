@@ -9,8 +9,8 @@ from msgspec import Struct
 from esb.config.model import CaseSpec, Config, RouteSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.toml.diagnostics import Diagnostics
-from esb.expressions.syntax_tree import Constant
-from esb.expressions.unreachable_cases import EarlierCases, is_never_true
+from esb.expressions.checks.unreachable_cases import EarlierCases, is_never_true
+from esb.expressions.syntax.syntax_tree import Constant
 
 
 class CaseReachability(Struct, frozen=True):

@@ -11,16 +11,17 @@ from msgspec.structs import replace
 
 from esb.config.contracts.known_fields import KnownFields
 from esb.config.lint.assumed_meanings import check_assumed_meanings
-from esb.config.lint.bodies_aside import BodiesAside
-from esb.config.lint.body_state import BodyFlow, BodyState, option_place
 from esb.config.lint.dead_cases import CaseReachability
-from esb.config.lint.escaped_values import check_escaped_values
 from esb.config.lint.exclusive_names import ExclusiveNames
 from esb.config.lint.feedback import check_feedback
-from esb.config.lint.given_fields import check_given_fields
+from esb.config.lint.fields.bodies_aside import BodiesAside
+from esb.config.lint.fields.body_state import BodyFlow, BodyState, option_place
+from esb.config.lint.fields.given_fields import check_given_fields
+from esb.config.lint.fields.unknown_fields import FieldAccessChecker
+from esb.config.lint.fields.unsent_values import UnsentValues
+from esb.config.lint.fields.untyped_columns import check_untyped_columns
+from esb.config.lint.fields.variables import check_variables
 from esb.config.lint.homes import check_homes
-from esb.config.lint.idle_braces import check_idle_braces
-from esb.config.lint.idle_spellings import check_idle_spellings
 from esb.config.lint.loops import RouteLoops
 from esb.config.lint.map_checks import MapChecker
 from esb.config.lint.named_files import warn_of_environment_path
@@ -31,8 +32,6 @@ from esb.config.lint.replies import ReplyRules, check_reply_headers
 from esb.config.lint.resent_files import check_resent_files
 from esb.config.lint.route_order import check_route_order
 from esb.config.lint.row_parts import check_row_parts
-from esb.config.lint.secret_names import SecretNames
-from esb.config.lint.spelt_values import check_spelt_values
 from esb.config.lint.split_reach import check_split_reach
 from esb.config.lint.step_keys import check_step_keys
 from esb.config.lint.targets import (
@@ -47,19 +46,20 @@ from esb.config.lint.targets import (
     check_waiting_batches,
 )
 from esb.config.lint.time_zones import zone_warnings
-from esb.config.lint.unknown_fields import FieldAccessChecker
-from esb.config.lint.unsent_values import UnsentValues
-from esb.config.lint.untyped_columns import check_untyped_columns
 from esb.config.lint.unused import check_unused, used_targets
-from esb.config.lint.variables import check_variables
+from esb.config.lint.values.escaped_values import check_escaped_values
+from esb.config.lint.values.idle_braces import check_idle_braces
+from esb.config.lint.values.idle_spellings import check_idle_spellings
+from esb.config.lint.values.secret_names import SecretNames
+from esb.config.lint.values.spelt_values import check_spelt_values
 from esb.config.lint.whole_lists import check_whole_lists
 from esb.config.map_fields import Computed, Fixed
 from esb.config.model import ComponentSpec, Config, Place, RouteSpec, SourceSpec, StepSpec, TargetSpec
 from esb.config.passed_writes import list_unrepeated_targets
+from esb.config.sections.access.logins import check_reference
 from esb.config.sections.batches import check_batches
 from esb.config.sections.callable_routes import check_calls, request_recipients
 from esb.config.sections.expressions import ExpressionChecker, Scope
-from esb.config.sections.logins import check_reference
 from esb.config.sections.option_values import leaves
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.part_keys import part_order
@@ -75,9 +75,9 @@ from esb.config.toml.structs import fields_of
 from esb.config.ways import OUTSIDE_TO, receivers_of, steps_of, steps_of_routes, with_distinct_rows
 from esb.errors import OptionError, Problem
 from esb.expressions.secret_references import REFERENCE
-from esb.expressions.syntax_tree import Constant
+from esb.expressions.syntax.syntax_tree import Constant
 from esb.groups import group_pairs
-from esb.message.tree_path import chooses_items
+from esb.message.trees.tree_path import chooses_items
 from esb.plugin.component import Component
 from esb.plugin.effects import UNKNOWN_EFFECT
 from esb.plugin.option_types import DateFormat, Expression, RequestMap, RequestTemplate, Secret, Template

@@ -14,7 +14,7 @@ from esb.config.sections.unavailable import each_of_step, used_maps
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.config.ways import steps_of_config
 from esb.expressions import Program
-from esb.expressions.syntax_tree import Name
+from esb.expressions.syntax.syntax_tree import Name
 from esb.expressions.values import type_name
 
 Named = Mapping[str, str]

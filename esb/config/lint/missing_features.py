@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from esb.config.model import Config
-from esb.config.sections.lookups import read_queries
+from esb.config.sections.tables.lookups import read_queries
 from esb.errors import Problem
 from esb.hooks import list_features
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final
 
-from esb.config.lint.table_columns import table_of
+from esb.config.lint.fields.table_columns import table_of
 from esb.config.model import Config, StepSpec
 from esb.config.sections.short_forms import parse_or_report, parse_outcome
 from esb.config.toml.diagnostics import Diagnostics, message_prefix

@@ -8,14 +8,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
-from esb.config.lint.given_fields import GivenFields
+from esb.config.lint.fields.given_fields import GivenFields
 from esb.config.model import CaseSpec, Config, RecipientSpec, RouteSpec, StepSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.part_keys import find_split, is_streamed
 from esb.config.sections.stateful import joins_parts
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import with_inner_steps
-from esb.expressions.unreachable_cases import is_never_true
+from esb.expressions.checks.unreachable_cases import is_never_true
 
 _READS_FAILURES: Final = re.compile(r"""\bsource\W+gathered\b(?![.?\[\]"']+(?:count|key|why|dropped|error)\b)""")
 

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from esb.config.head import bus_time_zone
-from esb.config.lint.variables import route_readings
+from esb.config.lint.fields.variables import route_readings
 from esb.config.model import ComponentSpec, Config
 from esb.config.sections.expressions import ExpressionChecker
 from esb.errors import OptionError
-from esb.expressions.time_checks import is_utc
+from esb.expressions.checks.time_checks import is_utc
 
 _DAY_OF_CLOCK: Final = re.compile(
     r"(?:Date|Days|Months?|Workdays|Between)\(\s*(?:now|source\.scheduled)\b|\b(?:now|scheduled)\.get(?:Da|Month|Full)"

@@ -7,12 +7,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack
 from typing import Any, Protocol
 
-from esb.config.lint.edited_paths import Advice
-from esb.config.lint.given_fields import GivenFields
+from esb.config.lint.fields.edited_paths import Advice
+from esb.config.lint.fields.given_fields import GivenFields
+from esb.config.lint.fields.unknown_fields import doubts_about_reads
+from esb.config.lint.fields.variables import unset_in_step
 from esb.config.lint.linter import locate_option_error
-from esb.config.lint.spelt_values import doubts_about
-from esb.config.lint.unknown_fields import doubts_about_reads
-from esb.config.lint.variables import unset_in_step
+from esb.config.lint.values.spelt_values import doubts_about
 from esb.config.model import ComponentSpec, Config, StepSpec
 from esb.config.sections.expressions import warnings_of_written
 from esb.config.toml.diagnostics import message_prefix

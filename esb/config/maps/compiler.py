@@ -12,10 +12,10 @@ from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec, item
 from esb.config.maps.mapping import CompiledMap, Field, InnerMap, MappedList
 from esb.errors import OptionError
 from esb.expressions import Environment
-from esb.expressions.repetition_codegen import item_origin
+from esb.expressions.generation.repetition_codegen import item_origin
 from esb.expressions.selectors import EVERY
 from esb.expressions.values import type_name
-from esb.message.item_scope import ONE_ITEM
+from esb.message.trees.item_scope import ONE_ITEM
 from esb.plugin.option_types import RequestMap
 
 

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from esb.config.maps.mapping import CompiledMap, MappedList
 from esb.config.model import Config
 from esb.config.ways import steps_of_routes
-from esb.expressions.syntax_tree import Call, Index, ListLiteral, Macro, MapLiteral, Name, Select
+from esb.expressions.syntax.syntax_tree import Call, Index, ListLiteral, Macro, MapLiteral, Name, Select
 from esb.expressions.values import Optional
-from esb.message.typed_values import ComposedText
+from esb.message.values.typed_values import ComposedText
 
 Places: TypeAlias = "bool | Mapping[str, Places]"
 """Whether a value is composed, or the same for each field of an object. A list has the places of its items."""

@@ -23,16 +23,16 @@ from esb.config.maps.scopes import (
 )
 from esb.errors import ExpressionError, MissingField, StepTimeout
 from esb.expressions import Program
-from esb.expressions.codegen import ExpressionCompiler
 from esb.expressions.error_mapping import LazyMissingField
-from esb.expressions.functions import Function
-from esb.expressions.invariants import ITEM_VARIABLES, InvariantParts, keep_result
+from esb.expressions.generation.codegen import ExpressionCompiler
+from esb.expressions.generation.invariants import ITEM_VARIABLES, InvariantParts, keep_result
+from esb.expressions.generation.repetition_codegen import item_origin, known_origins
+from esb.expressions.library.functions import Function
 from esb.expressions.program import EvaluateFunction, build_function, root_of
-from esb.expressions.repetition_codegen import item_origin, known_origins
-from esb.expressions.syntax_tree import Call, Constant, Index, Macro, MapLiteral, Name, Select
+from esb.expressions.syntax.syntax_tree import Call, Constant, Index, Macro, MapLiteral, Name, Select
 from esb.expressions.tree_access import KeyAbsent
-from esb.message.element_text import element_text, is_attribute
-from esb.message.item_scope import ItemScope
+from esb.message.trees.item_scope import ItemScope
+from esb.message.xml.element_text import element_text, is_attribute
 
 log = logging.getLogger("esb.steps")
 InnerMap = Callable[[], "CompiledMap"]

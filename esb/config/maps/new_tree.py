@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from esb.errors import ExpressionError
-from esb.expressions.codegen import ExpressionCompiler
+from esb.expressions.generation.codegen import ExpressionCompiler
 from esb.expressions.tree_access import unwrap_optional
 from esb.expressions.values import Optional, Uint, describe_value
-from esb.message.value_rules import has_no_value
+from esb.message.values.value_rules import has_no_value
 
 _CEL_TYPES: Final = frozenset({Optional, Uint})
 """Types of the expression engine that a plain tree cannot contain."""

@@ -9,22 +9,22 @@ from typing import Any
 from esb.errors import ExpressionError, MissingField
 from esb.expressions import Program
 from esb.expressions.error_mapping import LazyMissingField
-from esb.expressions.invariants import Failure, memo_of
-from esb.expressions.key_functions import defaults_in, note_empty_keys
+from esb.expressions.generation.invariants import Failure, memo_of
+from esb.expressions.generation.path_codegen import field_chain
+from esb.expressions.generation.repetition_codegen import Names, fields_of_variable, item_origin, list_use, origin
+from esb.expressions.library.key_functions import defaults_in, note_empty_keys
 from esb.expressions.missing_fields import check_missing, note_missing
-from esb.expressions.path_codegen import field_chain
-from esb.expressions.repetition_codegen import Names, fields_of_variable, item_origin, list_use, origin
 from esb.expressions.repetitions import ListUse, as_list, refuse_member
 from esb.expressions.selectors import split_path
 from esb.expressions.spellings import mark_of_scope
-from esb.expressions.syntax_tree import Constant, Index, Name, Select
+from esb.expressions.syntax.syntax_tree import Constant, Index, Name, Select
 from esb.expressions.tree_access import unwrap_optional
-from esb.message.absent_list import find_similar_name
 from esb.message.guesses import WORK, note_guess
-from esb.message.item_scope import ONE_ITEM, InnerScope, ItemScope, body_scope, full_names, without_indexes
-from esb.message.missing_names import find_other_case, refuse_other_case
-from esb.message.tree_rules import TREE_RULES
-from esb.message.value_rules import guessed_key, has_no_value
+from esb.message.trees.absent_list import find_similar_name
+from esb.message.trees.item_scope import ONE_ITEM, InnerScope, ItemScope, body_scope, full_names, without_indexes
+from esb.message.trees.missing_names import find_other_case, refuse_other_case
+from esb.message.trees.tree_rules import TREE_RULES
+from esb.message.values.value_rules import guessed_key, has_no_value
 
 Scope = Mapping[str, Any]
 

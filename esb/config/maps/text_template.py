@@ -15,13 +15,13 @@ from esb.config.maps.scopes import EachList, program_in
 from esb.errors import ExpressionError, MessageError, OptionError, Problem
 from esb.expressions import Environment, ExpressionProblems, Program
 from esb.expressions.body_reads import BODY, ReadCollector, Variables
-from esb.expressions.double_escapes import double_escapes
+from esb.expressions.checks.double_escapes import double_escapes
 from esb.expressions.escaping import placeholder_text
-from esb.expressions.lexer import tokenize
 from esb.expressions.selectors import EVERY
+from esb.expressions.syntax.lexer import tokenize
 from esb.expressions.tree_access import unwrap_optional
 from esb.message.message import Message
-from esb.message.written_values import refuse_misread_numbers
+from esb.message.values.written_values import refuse_misread_numbers
 from esb.plugin.compiled import TextFormat, ValueWriter
 
 MAX_TEMPLATE_CHARACTERS: Final = 1_000_000

@@ -13,10 +13,10 @@ from esb.config.model import Config, Place, RouteSpec
 from esb.config.person_names import listed_names, without_provider
 from esb.config.policies.alerts import CHANNEL_KINDS, CONDITIONS, Alert, AlertSpec, Channel, mail_addresses
 from esb.config.route_graph import RouteGraph
-from esb.config.sections.logins import check_reference
+from esb.config.sections.access.logins import check_reference
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.section_reader import SectionReader
-from esb.config.sections.table_uses import find_table_uses
+from esb.config.sections.tables.table_uses import find_table_uses
 from esb.config.sections.windows import read_window
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name

@@ -13,8 +13,8 @@ from esb.config.sections.option_values import leaves
 from esb.config.sections.parse_context import ParseContext
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_word
 from esb.expressions.secret_references import BRACED_REFERENCE
-from esb.message.batch_envelope import BatchEnvelope
-from esb.message.bulk_items import BULK_RESULTS
+from esb.message.bodies.batch_envelope import BatchEnvelope
+from esb.message.bodies.bulk_items import BULK_RESULTS
 from esb.plugin.option_types import Expression, NameTemplate, Template
 
 MAX_WAIT_S = 600

@@ -10,19 +10,19 @@ from functools import cache
 from typing import Any, Final, Literal
 
 from esb.config.head import bus_time_zone
-from esb.config.lint.constants import check_calculated, is_digits_and_signs
-from esb.config.lint.lost_values import lost_values
-from esb.config.lint.step_reads import StepReads
-from esb.config.lint.table_columns import missing_in_calls
+from esb.config.lint.fields.step_reads import StepReads
+from esb.config.lint.fields.table_columns import missing_in_calls
+from esb.config.lint.values.constants import check_calculated, is_digits_and_signs
+from esb.config.lint.values.lost_values import lost_values
 from esb.config.model import Config, Place
-from esb.config.sections.holidays import holidays_in
-from esb.config.sections.lookups import expression_functions
+from esb.config.sections.tables.holidays import holidays_in
+from esb.config.sections.tables.lookups import expression_functions
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.toml.writer import format_key, format_value
 from esb.expressions import Environment, ExpressionProblems, Finding, Program, TemplateProgram
-from esb.expressions.date_functions import DateFunctions
+from esb.expressions.checks.time_checks import review_written
+from esb.expressions.library.date_functions import DateFunctions
 from esb.expressions.secret_references import BRACED_REFERENCE
-from esb.expressions.time_checks import review_written
 from esb.message.config_format import ConfigFormat
 from esb.message.masking import Mask
 from esb.plugin.option_types import QuotedText

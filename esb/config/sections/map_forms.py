@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from esb.config.sections.expressions import MESSAGE_VARIABLES
 from esb.expressions import Environment, ExpressionProblems
-from esb.expressions.parser import parse
-from esb.expressions.syntax_tree import Macro, Name, Selector, children
+from esb.expressions.syntax.parser import parse
+from esb.expressions.syntax.syntax_tree import Macro, Name, Selector, children
 
 COPY_KEY: Final = "..."
 LET_KEY: Final = re.compile(r"let +([A-Za-z_][A-Za-z0-9_]*)")

@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from esb.config.model import CaseSpec, OutcomeSpec, Place, ReplySpec, Retention, RouteSpec, SourceSpec
 from esb.config.sections import short_forms as forms
 from esb.config.sections.callable_routes import can_end_route, has_reply_step
-from esb.config.sections.case_file import read_case_file
 from esb.config.sections.empty_tree import with_empty_tree
 from esb.config.sections.parse_context import ExpressionText, ParseContext
 from esb.config.sections.part_keys import find_split, move_keys_to_split
 from esb.config.sections.section_reader import SectionReader
 from esb.config.sections.steps import read_steps
+from esb.config.sections.tables.case_file import read_case_file
 from esb.config.sections.targets import read_recipients
 from esb.config.sections.windows import read_window
 from esb.config.tables.decision import Decision

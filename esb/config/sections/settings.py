@@ -17,9 +17,9 @@ from esb.config.head import is_host_and_port
 from esb.config.model import LOCAL_ADMIN, BusSettings, Canary, Config, Listener, Place
 from esb.config.policies.canary_limits import parse_limit
 from esb.config.policies.retry import RetryPolicy
+from esb.config.sections.access.logins import check_reference
+from esb.config.sections.access.users import check_groups, check_rights, check_users
 from esb.config.sections.expressions import ExpressionChecker
-from esb.config.sections.logins import check_reference
-from esb.config.sections.users import check_groups, check_rights, check_users
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.network.egress import EgressRule

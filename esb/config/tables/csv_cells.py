@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, Literal
 
 from esb.expressions.file_numbers import Mark, cell_number
-from esb.message.days import time_text
-from esb.message.tree_types import FieldType
-from esb.message.typed_values import declared_text
+from esb.message.trees.tree_types import FieldType
+from esb.message.values.days import time_text
+from esb.message.values.typed_values import declared_text
 
 __all__ = ["CellType", "Mark", "cell_number", "cell_value", "find_boolean", "typed_value"]
 

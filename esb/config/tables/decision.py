@@ -11,8 +11,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.errors import MessageError
-from esb.message.column_names import spell_columns
-from esb.message.readings import read_number
+from esb.message.csv.column_names import spell_columns
+from esb.message.values.readings import read_number
 
 _ISO_DATE: Final = re.compile(r"\d{4}-\d{2}-\d{2}.*")
 _LOCAL_DATE: Final = re.compile(r"\d{1,2}([./-])\d{1,2}\1\d{2,4}\b.*")

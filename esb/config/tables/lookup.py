@@ -13,14 +13,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.errors import ExpressionError, MessageError, MissingField
-from esb.expressions.key_functions import is_other_text
+from esb.expressions.library.key_functions import is_other_text
 from esb.expressions.spellings import mark_of_scope
-from esb.message.column_names import spell_columns
 from esb.message.config_format import ConfigFormat
-from esb.message.element_text import element_text
+from esb.message.csv.column_names import spell_columns
 from esb.message.guesses import note_guess
-from esb.message.item_scope import body_scope
-from esb.message.typed_keys import (
+from esb.message.trees.item_scope import body_scope
+from esb.message.values.typed_keys import (
     TypedFrom,
     choose_key,
     is_typed_key,
@@ -28,8 +27,9 @@ from esb.message.typed_keys import (
     note_missed_key,
     sent_spellings,
 )
-from esb.message.typed_values import DeclaredText
-from esb.message.value_rules import has_no_value, key_of, letters_of, note_empty_key
+from esb.message.values.typed_values import DeclaredText
+from esb.message.values.value_rules import has_no_value, key_of, letters_of, note_empty_key
+from esb.message.xml.element_text import element_text
 
 Key = tuple[str, ...]
 _MISSING: Final = object()

@@ -27,14 +27,14 @@ from esb.config.tables.decision import (
 from esb.config.tables.rule_index import RuleIndex
 from esb.errors import ExpressionError, MessageError
 from esb.message.config_format import ConfigFormat
-from esb.message.days import day_in
 from esb.message.guesses import note_guess, without_guesses
-from esb.message.readings import is_word, read_day, read_number
-from esb.message.typed_keys import TypedFrom, may_be_respelled, note_missed_key, sent_key
-from esb.message.typed_values import DeclaredText, SchemaText, TimeText, with_decimal_mark
-from esb.message.value_equality import ValueIndex
-from esb.message.value_order import is_limit_of_letters, order_keys
-from esb.message.value_rules import is_number_key, key_of
+from esb.message.values.days import day_in
+from esb.message.values.readings import is_word, read_day, read_number
+from esb.message.values.typed_keys import TypedFrom, may_be_respelled, note_missed_key, sent_key
+from esb.message.values.typed_values import DeclaredText, SchemaText, TimeText, with_decimal_mark
+from esb.message.values.value_equality import ValueIndex
+from esb.message.values.value_order import is_limit_of_letters, order_keys
+from esb.message.values.value_rules import is_number_key, key_of
 
 _ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _PADDED_NUMBER: Final = re.compile(r"\+[\d.,]+|-?0\d[\d.,]*")

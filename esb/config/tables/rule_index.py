@@ -27,7 +27,7 @@ from esb.config.tables.decision import (
     normalize,
 )
 from esb.errors import MessageError
-from esb.message.readings import read_day
+from esb.message.values.readings import read_day
 
 Rows = int
 """A set of rows. The lowest bit stands for the first row."""

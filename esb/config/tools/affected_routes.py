@@ -15,7 +15,7 @@ from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import required_places, used_maps
 from esb.config.sections.waivers import GUESS_WARNING
 from esb.config.ways import receivers_of, steps_of, targets_of, with_inner_steps
-from esb.expressions.encoding_functions import SIGNING_PREFIX
+from esb.expressions.library.encoding_functions import SIGNING_PREFIX
 from esb.groups import group_pairs
 from esb.message.part_names import PartKind
 from esb.message.topic_names import TOPIC_PREFIX

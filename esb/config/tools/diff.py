@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from esb.config.model import ClassRetention, Config, Listener, MapSpec, RouteSpec
 from esb.config.names.renames import find_renames, with_later_names
-from esb.config.sections.lookups import read_queries
+from esb.config.sections.tables.lookups import read_queries
 from esb.config.tables.decision import Decision
 from esb.config.tables.lookup import Lookup
 from esb.config.tools import describe as facts

@@ -19,13 +19,13 @@ from esb.config.policies.circuit_breaker import OpenAfter
 from esb.config.policies.opening_hours import HolidayOptions, OpeningHours
 from esb.config.policies.retry import RetryPolicy
 from esb.config.sections import short_forms as forms
-from esb.config.sections.caller_logins import STRUCTURED_KEYS
-from esb.config.sections.case_file import CaseFileOptions
-from esb.config.sections.channel_connections import CHANNEL_KEYS
-from esb.config.sections.connections import BUS_KEYS, POOL_SIZE, find_adapters
-from esb.config.sections.decisions import DecisionOptions
-from esb.config.sections.login_requests import MAPPING_KEYS
-from esb.config.sections.lookups import LookupOptions
+from esb.config.sections.access.caller_logins import STRUCTURED_KEYS
+from esb.config.sections.access.channel_connections import CHANNEL_KEYS
+from esb.config.sections.access.connections import BUS_KEYS, POOL_SIZE, find_adapters
+from esb.config.sections.access.login_requests import MAPPING_KEYS
+from esb.config.sections.tables.case_file import CaseFileOptions
+from esb.config.sections.tables.decisions import DecisionOptions
+from esb.config.sections.tables.lookups import LookupOptions
 from esb.config.toml import keys
 from esb.config.toml.structs import NAME_PATTERN
 from esb.config.tools.words import read_words

@@ -17,7 +17,13 @@ from msgspec.structs import replace
 
 from esb.config.lint.remotes import ContextOf, remotes_of
 from esb.config.model import ComponentSpec, Config, Place
-from esb.config.sections.lookups import POSTGRES_PREFIXES, SQLITE_PREFIX, LookupQuery, postgres_servers, read_queries
+from esb.config.sections.tables.lookups import (
+    POSTGRES_PREFIXES,
+    SQLITE_PREFIX,
+    LookupQuery,
+    postgres_servers,
+    read_queries,
+)
 from esb.errors import OptionError
 from esb.message.masking import mask
 from esb.network.options import PORT_PREFIX

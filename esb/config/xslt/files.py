@@ -9,7 +9,7 @@ from urllib.parse import unquote
 
 from lxml import etree
 
-from esb.message.xml_threads import prepare_lxml
+from esb.message.xml.xml_threads import prepare_lxml
 from esb.redaction import one_line
 
 prepare_lxml()

@@ -11,9 +11,9 @@ import msgspec
 
 from esb.config.model import BATCH_FORMS, TargetSpec
 from esb.errors import MessageError, Rejected
-from esb.message.batch_envelope import BatchEnvelope, xml_element
-from esb.message.body_lines import BodyLines
-from esb.message.bulk_items import bulk_lines
+from esb.message.bodies.batch_envelope import BatchEnvelope, xml_element
+from esb.message.bodies.body_lines import BodyLines
+from esb.message.bodies.bulk_items import bulk_lines
 from esb.message.message import HOPS_HEADER, Delivery, hops_of
 from esb.plugin.codecs import Codec, Envelope, EnvelopeCodec
 

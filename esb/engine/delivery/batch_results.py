@@ -14,11 +14,11 @@ from esb.engine.delivery.outcomes import RefusedInBatch
 from esb.engine.delivery.sender import Result
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ExpressionError, MaybeSent, Rejected
-from esb.message.bulk_items import bulk_error
-from esb.message.diff import answer_reader
+from esb.message.bodies.bulk_items import bulk_error
+from esb.message.bodies.diff import answer_reader
 from esb.message.guesses import note_guess
 from esb.message.message import Delivery
-from esb.message.value_rules import has_no_value, keys_of
+from esb.message.values.value_rules import has_no_value, keys_of
 from esb.plugin.compiled import Program
 from esb.plugin.targets import Receipt, Reply
 

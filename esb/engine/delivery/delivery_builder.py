@@ -18,6 +18,7 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
 from esb.expressions import TemplateProgram
 from esb.expressions.secret_references import SecretWriter
+from esb.message.csv.joined_rows import has_joined_rows
 from esb.message.delivery_marks import (
     AGREED_KEY,
     JOINING_KEY,
@@ -28,7 +29,6 @@ from esb.message.delivery_marks import (
     UNDELETED_KEY,
 )
 from esb.message.exchange import Exchange
-from esb.message.joined_rows import has_joined_rows
 from esb.message.message import Delivery
 from esb.message.sent_secrets import SentSecrets
 from esb.plugin.component import takes_secrets

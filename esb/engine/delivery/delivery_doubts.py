@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.config.sections.waivers import GUESS_WARNING
-from esb.engine.routing.doubts import Doubt, DoubtWarnings
+from esb.engine.routing.guesses.doubts import Doubt, DoubtWarnings
 from esb.engine.routing.relay_notices import note_if_stale
 from esb.engine.running_config import RunningConfig
 from esb.engine.store.records import StoredDelivery

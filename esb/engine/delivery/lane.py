@@ -31,9 +31,9 @@ from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.errors import DeliveryError, MaybeSent, StoreError, Unauthorized, Unavailable, cause_code, describe
+from esb.message.csv.joined_rows import DeliveryRows
 from esb.message.delivery_marks import STALE_KEY, UNREADABLE_KEY
 from esb.message.guesses import WORK
-from esb.message.joined_rows import DeliveryRows
 from esb.plugin.targets import NotAttempted, Receipt
 from esb.plugin.thread_shares import threads_of
 from esb.plugin.unsent_attempts import POOLED_ATTEMPT, PooledAttempt

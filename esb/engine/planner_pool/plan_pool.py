@@ -19,7 +19,7 @@ from esb.engine.planner_pool.process import NoAnswer
 from esb.engine.planner_pool.processes import ProcessPool
 from esb.engine.planner_pool.questions import PooledPlan, Question, Request, Returned, find_tallies
 from esb.engine.routing.component_services import BusServices
-from esb.engine.routing.guess_places import MadeGuess
+from esb.engine.routing.guesses.guess_places import MadeGuess
 from esb.engine.routing.placement import PoolDemand
 from esb.engine.routing.planner import Plan, Planner
 from esb.engine.store.records import NewBody

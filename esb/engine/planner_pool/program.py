@@ -21,17 +21,17 @@ from msgspec.structs import replace
 from esb.clock import SystemClock
 from esb.config.file_paths import COMPANION_FOLDERS, LAST_GOOD_FOLDER
 from esb.config.model import ComponentSpec, Config
-from esb.config.sections.config_files import compute_hashes
+from esb.config.sections.files.config_files import compute_hashes
 from esb.engine.planner_pool.config_copy import ConfigCopy, decode_copy
 from esb.engine.planner_pool.questions import PartRequest, PooledPlan, Question, Request, Returned, find_tallies
 from esb.engine.routing.component_services import BusServices
-from esb.engine.routing.doubts import DoubtWarnings
-from esb.engine.routing.guess_places import MadeGuess, add_origin
+from esb.engine.routing.guesses.doubts import DoubtWarnings
+from esb.engine.routing.guesses.guess_places import MadeGuess, add_origin
 from esb.engine.routing.planner import Plan, Planner
 from esb.engine.routing.route_compiler import RouteCompiler
 from esb.engine.routing.short_read import with_short_read
 from esb.engine.routing.step_runner import DecisionLog
-from esb.engine.routing.watch_events import RecordingWatch
+from esb.engine.routing.watches.watch_events import RecordingWatch
 from esb.engine.staged.resume import decode_part
 from esb.engine.store.records import NewBody
 from esb.errors import EsbError

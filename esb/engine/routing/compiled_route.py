@@ -23,9 +23,9 @@ from esb.config.sender_properties import SenderProperties
 from esb.config.ways import Link, with_inner_steps
 from esb.engine.routing.content_router import Router
 from esb.engine.routing.held_row_keys import HeldRowKey
-from esb.engine.routing.indexed_reads import Path
 from esb.engine.routing.overwrite_key import FindKey
 from esb.engine.routing.topic_publisher import CompiledTopic
+from esb.engine.routing.watches.indexed_reads import Path
 from esb.expressions import Environment, Program, TemplateProgram
 from esb.expressions.address_parts import AddressPart, address_parts
 from esb.expressions.body_reads import Read

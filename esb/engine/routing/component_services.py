@@ -35,7 +35,7 @@ from esb.config.maps.text_template import TextTemplate
 from esb.config.model import ComponentSpec, Config, Listener, SourceSpec
 from esb.config.pseudonyms import build_mask
 from esb.config.sections.expressions import MESSAGE_VARIABLES, environment_of
-from esb.config.sections.lookups import expression_functions
+from esb.config.sections.tables.lookups import expression_functions
 from esb.config.tables.decision import Decision, Rule
 from esb.config.tables.lookup import Lookup
 from esb.config.tables.rule_finder import RuleFinder
@@ -53,12 +53,12 @@ from esb.expressions.key_template import KeyTemplate, value_or_null
 from esb.expressions.missing_fields import refuse_misspelt
 from esb.expressions.secret_references import SecretWriter
 from esb.message.config_format import ConfigFormat
-from esb.message.element_text import operand_text
-from esb.message.item_scope import ONE_ITEM, ItemScope
 from esb.message.masking import Mask
 from esb.message.masking.secret_search import search_for
 from esb.message.message import Message, MessageScope, RowScope
 from esb.message.sent_secrets import SentSecrets
+from esb.message.trees.item_scope import ONE_ITEM, ItemScope
+from esb.message.xml.element_text import operand_text
 from esb.network.callers.gate import Gate
 from esb.network.egress import enforce_egress
 from esb.network.schema_cache import SchemaCache

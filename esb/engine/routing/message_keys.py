@@ -15,7 +15,7 @@ from esb.engine.store.records import BusinessKeys, PartKey, Turn
 from esb.errors import MessageError
 from esb.expressions.key_template import FilledKey, KeyTemplate
 from esb.message.message import Message, MessageScope
-from esb.message.value_rules import with_keys
+from esb.message.values.value_rules import with_keys
 
 SPLIT_HINT = "; this is the whole message: for a field of each part write the option beside split"
 

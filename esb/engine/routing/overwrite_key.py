@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from esb.config.sections.overwrites import names_of_values
 from esb.expressions import Environment
-from esb.message.value_rules import key_of
+from esb.message.values.value_rules import key_of
 from esb.plugin.component import OverwrittenKey
 from esb.plugin.loop_affinity import loop_bound
 from esb.plugin.registry import is_shipped_file

@@ -25,7 +25,7 @@ from esb.engine.planner_pool.plan_pool import PlanPool
 from esb.engine.planner_pool.processes import ProcessPool
 from esb.engine.routing.compiled_route import CompiledRoute, all_steps
 from esb.engine.routing.component_services import BusServices
-from esb.engine.routing.doubts import DoubtWarnings
+from esb.engine.routing.guesses.doubts import DoubtWarnings
 from esb.engine.routing.placement import follow_handovers
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.route_compiler import RouteCompiler

@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.model import Place
-from esb.engine.routing.doubts import Doubt
+from esb.engine.routing.guesses.doubts import Doubt
 from esb.message.guesses import call_with, hide_guess, noting_guesses
 from esb.message.message import Message
 

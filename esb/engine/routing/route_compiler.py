@@ -13,8 +13,8 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
-from esb.config.lint.step_reads import reads_of_step
-from esb.config.lint.variables import Reading, route_readings
+from esb.config.lint.fields.step_reads import reads_of_step
+from esb.config.lint.fields.variables import Reading, route_readings
 from esb.config.maps.attributes import with_attribute_defaults
 from esb.config.maps.compiler import MapCompiler
 from esb.config.model import (
@@ -55,14 +55,14 @@ from esb.engine.routing.compiled_route import (
 )
 from esb.engine.routing.content_router import Router, build_router
 from esb.engine.routing.held_row_keys import compile_held_row_keys
-from esb.engine.routing.indexed_reads import Path, find_reads
 from esb.engine.routing.overwrite_key import compile_overwrite_key
 from esb.engine.routing.renamed_requests import with_stored_names
 from esb.engine.routing.topic_publisher import CompiledTopic
+from esb.engine.routing.watches.indexed_reads import Path, find_reads
 from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import Environment
 from esb.expressions.key_template import KeyTemplate
-from esb.message.joined_rows import ANY_KEY
+from esb.message.csv.joined_rows import ANY_KEY
 from esb.message.topic_names import topic_matches
 from esb.plugin.component import ListKey
 from esb.plugin.loop_affinity import loop_bound, noting_affinity

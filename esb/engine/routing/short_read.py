@@ -11,15 +11,15 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from esb.config.lint.step_reads import StepReads
+from esb.config.lint.fields.step_reads import StepReads
 from esb.config.model import Config, StepSpec
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, RecipientItem
 from esb.expressions import Environment, ExpressionProblems, Program, TemplateProgram
 from esb.expressions.body_reads import COMPUTED, Value, Variables
 from esb.expressions.key_template import KeyTemplate
-from esb.expressions.syntax_tree import Call, Constant, Index, Name, Select, children
-from esb.message.tree_path import TreePath
-from esb.message.tree_rules import TreeRules
+from esb.expressions.syntax.syntax_tree import Call, Constant, Index, Name, Select, children
+from esb.message.trees.tree_path import TreePath
+from esb.message.trees.tree_rules import TreeRules
 from esb.plugin.members import CodecMembers
 from esb.plugin.registry import is_shipped_file
 

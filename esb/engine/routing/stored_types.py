@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from esb.engine.routing.decimal_marks import NO_MARKS, Marks
-from esb.message.typed_values import (
+from esb.message.values.typed_values import (
     TYPED_TEXTS,
     DeclaredText,
     SchemaText,

@@ -30,7 +30,7 @@ from esb.expressions.values import (
 )
 from esb.message.delivery_marks import VARIABLES_KEY, without_variables
 from esb.message.message import Message
-from esb.message.typed_values import may_repeat
+from esb.message.values.typed_values import may_repeat
 
 MAX_STORED_BYTES: Final = 1_000_000
 _MADE_WITH_VARIABLES: Final = ("part", "gathered", "route")

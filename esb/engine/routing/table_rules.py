@@ -21,12 +21,12 @@ from esb.expressions.evaluation_trace import LeafResult
 from esb.expressions.key_template import value_or_null
 from esb.expressions.missing_fields import check_missing, note_compared, refuse_misspelt
 from esb.expressions.tree_access import refuse_repeated
-from esb.message.element_text import operand_text
 from esb.message.guesses import without_guesses
 from esb.message.message import MessageScope
-from esb.message.tree_rules import TreeRules
-from esb.message.typed_values import with_decimal_mark
-from esb.message.value_rules import has_no_value
+from esb.message.trees.tree_rules import TreeRules
+from esb.message.values.typed_values import with_decimal_mark
+from esb.message.values.value_rules import has_no_value
+from esb.message.xml.element_text import operand_text
 
 
 class TableRules:

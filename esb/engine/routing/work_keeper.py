@@ -19,7 +19,7 @@ from esb.engine.store.records import NewMessage
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.engine.store.staged.stages import OpenMessage, as_stored
 from esb.message.message import Decoded, Message
-from esb.message.tree import copy_tree
+from esb.message.trees.tree import copy_tree
 
 _FROM_BYTES: Final = ("source", "route")
 """The origins of messages whose planning begins with nothing but their row."""

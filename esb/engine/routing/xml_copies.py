@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from esb.errors import DecodeError
 from esb.message.guesses import WORK, call_with, note_guess
 from esb.message.message import Message
-from esb.message.stored_xml import StoredTree, join_losses
 from esb.message.time_limit import EXTRA_S_PER_BYTE, extra_time
-from esb.message.xml_document import XmlDocument
-from esb.message.xml_losses import Loss, Losses, Markup
+from esb.message.xml.stored_xml import StoredTree, join_losses
+from esb.message.xml.xml_document import XmlDocument
+from esb.message.xml.xml_losses import Loss, Losses, Markup
 
 NAMESPACE_LOSSES: Final = ("attribute namespaces", "element namespaces")
 _ALL_LOSSES: Final = frozenset(("order", *NAMESPACE_LOSSES))

@@ -11,16 +11,16 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.engine.routing.compiled_route import CompiledRecipients, CompiledRoute
-from esb.engine.routing.doubts import Doubt
+from esb.engine.routing.guesses.doubts import Doubt
 from esb.engine.routing.message_keys import fill_business_keys
 from esb.engine.routing.plan_record import Unplanned
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PLUGIN_ERRORS
 from esb.engine.staged.row_parts import Row
-from esb.message.flat_rows import are_read_back, list_numbers
+from esb.message.csv.flat_rows import are_read_back, list_numbers
 from esb.message.guesses import WORK, Guess, Work
 from esb.message.message import Message, Part, RowScope
-from esb.message.typed_values import mark_to_add
+from esb.message.values.typed_values import mark_to_add
 from esb.plugin.watchdog import GuardedCall
 
 

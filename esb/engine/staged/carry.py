@@ -25,9 +25,9 @@ from esb.expressions.body_reads import Keys
 from esb.message.guesses import WORK, call_with
 from esb.message.message import BadPart, Message, Part
 from esb.message.time_limit import suppress_bad_data
-from esb.message.tree_rules import TreeRules
-from esb.message.xml_document import XmlDocument
-from esb.message.xml_losses import Losses
+from esb.message.trees.tree_rules import TreeRules
+from esb.message.xml.xml_document import XmlDocument
+from esb.message.xml.xml_losses import Losses
 from esb.plugin.codecs import Codec
 from esb.plugin.members import CodecMembers
 

@@ -10,16 +10,16 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.routing.decimal_marks import NO_MARKS, Marks
-from esb.engine.routing.doubt_review import DoubtReview
-from esb.engine.routing.doubts import Doubt, add_doubt
+from esb.engine.routing.guesses.doubt_review import DoubtReview
+from esb.engine.routing.guesses.doubts import Doubt, add_doubt
 from esb.engine.routing.step_runner import DecisionLog
 from esb.engine.routing.xml_copies import list_possible_losses, list_written_losses
 from esb.engine.staged.resume import Resumed
 from esb.engine.store.records import NewMessage
 from esb.engine.store.staged.aggregates import GroupItem
 from esb.message.message import Message
-from esb.message.stored_xml import join_losses
-from esb.message.xml_losses import Losses
+from esb.message.xml.stored_xml import join_losses
+from esb.message.xml.xml_losses import Losses
 
 MAX_DOUBTFUL_ITEMS: Final = 1000
 """Each message of a group rewrites their places. Further ones count as delivered."""

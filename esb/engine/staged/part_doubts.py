@@ -8,8 +8,8 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from esb.engine.routing.doubt_review import DoubtReview, call_with_rows
-from esb.engine.routing.doubts import Doubt
+from esb.engine.routing.guesses.doubt_review import DoubtReview, call_with_rows
+from esb.engine.routing.guesses.doubts import Doubt
 from esb.message.guesses import Guess
 from esb.message.ids import NumberedUids
 from esb.message.message import Message

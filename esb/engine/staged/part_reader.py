@@ -46,16 +46,16 @@ from esb.engine.store.records import NewBody, NewMessage, file_name
 from esb.engine.store.staged.faulty_files import DIGEST_BYTES, Cell
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import DecodeError, MessageError, Problem
-from esb.message.absent_list import check_absent_list
-from esb.message.content_type import ContentType
+from esb.message.bodies.content_type import ContentType
+from esb.message.csv.joined_rows import name_part
 from esb.message.guesses import WORK, Work, call_with, ignore_guess, without_guesses
 from esb.message.ids import NumberedUids
-from esb.message.joined_rows import name_part
 from esb.message.message import PROBE_HEADER, BadPart, Message, Part
 from esb.message.time_limit import suppress_bad_data
-from esb.message.tree_types import TreeTypes
-from esb.message.typed_values import tree_for, tree_from
-from esb.message.xml_losses import Losses
+from esb.message.trees.absent_list import check_absent_list
+from esb.message.trees.tree_types import TreeTypes
+from esb.message.values.typed_values import tree_for, tree_from
+from esb.message.xml.xml_losses import Losses
 from esb.plugin.codecs import Codec
 from esb.plugin.members import CodecMembers, StepMembers
 from esb.plugin.watchdog import Watchdog

@@ -18,9 +18,9 @@ from esb.engine.routing.step_runner import DecisionLog
 from esb.engine.store.outbox.rows import HELD_STATES, pack
 from esb.engine.store.records import BusinessKeys, NewBody, NewDelivery, NewMessage
 from esb.engine.store.staged.stages import OpenMessage
-from esb.message.flat_rows import FlatRows
+from esb.message.csv.flat_rows import FlatRows
+from esb.message.csv.joined_rows import ANY_KEY, DeliveryRows, PartRows, RowPlace, join_bodies, name_row, to_steps
 from esb.message.ids import NumberedUids
-from esb.message.joined_rows import ANY_KEY, DeliveryRows, PartRows, RowPlace, join_bodies, name_row, to_steps
 from esb.message.message import PROBE_HEADER, Part
 
 _decode = msgspec.msgpack.Decoder(DecisionLog).decode

@@ -16,9 +16,9 @@ from esb.engine.delivery.sender import Result, Sender
 from esb.engine.store.body_rows import BodyRows
 from esb.engine.store.records import StoredDelivery
 from esb.errors import DeliveryError, MaybeSent, Rejected, Unavailable, counted
+from esb.message.csv.flat_rows import FlatRows
+from esb.message.csv.joined_rows import DeliveryRows, name_row
 from esb.message.delivery_marks import JOINING_KEY, ROWS_KEY, planned_values
-from esb.message.flat_rows import FlatRows
-from esb.message.joined_rows import DeliveryRows, name_row
 from esb.message.message import Delivery
 from esb.plugin.targets import Receipt
 

@@ -48,9 +48,9 @@ from esb.engine.store.staged.stages import KeyClaim, OpenMessage, Progress, Spli
 from esb.engine.wrong_results import SPLIT_MESSAGE
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
 from esb.message.causes import Cause
+from esb.message.csv.joined_rows import name_part
 from esb.message.guesses import WORK
-from esb.message.joined_rows import name_part
-from esb.message.value_rules import SharedKey
+from esb.message.values.value_rules import SharedKey
 from esb.plugin.sources import PlanResult, RefusedRows
 from esb.plugin.thread_shares import threads_of
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from esb.errors import DecodeError
 from esb.message.message import BadPart, Part
-from esb.message.tree_types import TreeTypes
+from esb.message.trees.tree_types import TreeTypes
 from esb.plugin.members import CodecMembers
 
 

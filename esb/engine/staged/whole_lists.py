@@ -32,8 +32,8 @@ from esb.engine.store.records import NewDelivery, NewMessage
 from esb.engine.store.sqlite.body_files import ORPHAN_AGE_S
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import MessageError, Problem
+from esb.message.csv.joined_rows import ANY_KEY, DeliveryRows, RowPlace, to_steps
 from esb.message.delivery_marks import LISTED_KEY
-from esb.message.joined_rows import ANY_KEY, DeliveryRows, RowPlace, to_steps
 
 NAMED_ROWS: Final = 10
 LINE_ROWS: Final = 1000

@@ -15,7 +15,7 @@ from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
 from esb.errors import StoreError
-from esb.message.flat_rows import KeptRows
+from esb.message.csv.flat_rows import KeptRows
 
 
 def has_large_bodies(message: NewMessage) -> bool:

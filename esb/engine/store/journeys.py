@@ -16,7 +16,7 @@ from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.engine.store.staged import inherited
 from esb.message.causes import Cause
-from esb.message.joined_rows import name_part
+from esb.message.csv.joined_rows import name_part
 
 
 class MessageRow(Struct, frozen=True, kw_only=True):

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from esb.engine.store.outbox.transaction import Transaction
 from esb.groups import group_pairs
-from esb.message.expected_documents import Evidence
+from esb.message.trees.expected_documents import Evidence
 
 
 def read_evidence(db: sqlite3.Connection) -> dict[str, Evidence]:

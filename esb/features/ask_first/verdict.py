@@ -11,7 +11,7 @@ from msgspec import Struct
 from esb.config.model import AskFirst
 from esb.engine.routing.component_services import BusServices
 from esb.errors import EsbError, ExpressionError
-from esb.message.diff import answer_reader
+from esb.message.bodies.diff import answer_reader
 from esb.message.guesses import note_guess
 from esb.plugin.compiled import Program
 from esb.plugin.targets import Reply

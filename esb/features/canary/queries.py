@@ -13,7 +13,7 @@ from esb.config.policies.canary_limits import DeliveryCounts
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.staged import inherited
-from esb.message.joined_rows import read_part_rows
+from esb.message.csv.joined_rows import read_part_rows
 
 MAX_MESSAGES: Final = 10_000
 """The newest messages that are counted for a judgement."""

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 import click
 
 from esb.cli.bus_config import find_bus
+from esb.cli.changes.waiting_update import can_ask
 from esb.cli.client import call_api
 from esb.cli.local_time import with_local_times
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.terminal import print_line
-from esb.cli.waiting_update import can_ask
 from esb.errors import counted
 from esb.message.config_format import ConfigFormat
 

@@ -20,8 +20,8 @@ from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.staged import inherited
 from esb.engine.store.staged.responses import add_successor
 from esb.errors import StoreError, StoreFull
+from esb.message.csv.joined_rows import DeliveryRows, read_part_rows
 from esb.message.ids import new_uid
-from esb.message.joined_rows import DeliveryRows, read_part_rows
 from esb.message.message import HOPS_HEADER, PROBE_HEADER, hops_of
 
 _ORIGINAL: Final = Columns(f"m.body, b.media, m.trace, {inherited.HEADERS} AS headers, {inherited.SOURCE} AS source")

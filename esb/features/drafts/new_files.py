@@ -9,7 +9,7 @@ from pathlib import Path
 
 from esb.admin.request_parsing import DraftOutdated
 from esb.config.durable_write import write_whole
-from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 
 
 def select_lookups(files: Mapping[str, bytes]) -> dict[str, bytes]:

@@ -10,11 +10,11 @@ from uuid import uuid4
 import click
 
 from esb.cli.bus_config import load_reachable_config
+from esb.cli.changes.waiting_update import can_ask
 from esb.cli.client import call_api, describe_absent, record_command
 from esb.cli.options import config_option, json_option, table_options, unmask_option
 from esb.cli.output import CommandError, print_response, print_table
 from esb.cli.terminal import print_json, print_line, print_lines
-from esb.cli.waiting_update import can_ask
 from esb.errors import counted
 
 if TYPE_CHECKING:

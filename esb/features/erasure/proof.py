@@ -13,7 +13,7 @@ import msgspec
 from esb.admin.api.merge_rules import Identity, Listed
 from esb.admin.control_bus import ControlBus
 from esb.config.model import Config
-from esb.config.sections.config_files import TEST_FILES
+from esb.config.sections.files.config_files import TEST_FILES
 from esb.config.sections.part_keys import part_keys
 from esb.engine.store.outbox.rows import MAYBE_SENT_NOTE
 from esb.errors import EsbError
@@ -21,7 +21,7 @@ from esb.features.erasure.store.content_search import ContentSearch
 from esb.features.erasure.store.full_search import Finds, FullSearch
 from esb.features.erasure.store.subject import ERASED, Subject
 from esb.features.erasure.store.tokens import UNUSED_KEY_ADVICE, Tokens, read_tokens
-from esb.message.value_rules import usual_spellings
+from esb.message.values.value_rules import usual_spellings
 
 REQUEST_S: Final = 10.0
 """Seconds that one request of a running bus searches. Workers and nodes have a limited time to answer."""

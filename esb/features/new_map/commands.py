@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final
 import click
 from msgspec import to_builtins
 
+from esb.cli.authoring.init import machine_zone
 from esb.cli.config_files import load_config
-from esb.cli.init import machine_zone
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, format_next, print_response
 from esb.cli.terminal import print_line, print_lines
@@ -24,7 +24,7 @@ from esb.config.file_paths import optional_environment
 from esb.config.loader import load
 from esb.config.marks import Mark, read_marks
 from esb.config.model import Config
-from esb.config.sections.table_uses import find_table_uses
+from esb.config.sections.tables.table_uses import find_table_uses
 from esb.config.toml.structs import NAME_PATTERN
 from esb.errors import ConfigError, counted
 from esb.features.new_map.project import NEW_PROJECT, list_files

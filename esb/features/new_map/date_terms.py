@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from esb.expressions.date_functions import DateFunctions
+from esb.expressions.library.date_functions import DateFunctions
 from esb.features.new_map.expression import compose, literal
 from esb.features.new_map.scopes import Column, Scope
 from esb.features.new_map.terms import Term, Wanted, fit

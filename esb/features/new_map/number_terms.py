@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from esb.expressions.conversions import round_half_up
 from esb.expressions.file_numbers import Mark
+from esb.expressions.library.conversions import round_half_up
 from esb.features.new_map.expression import Expression, Ref, compose, literal, with_variables
 from esb.features.new_map.flat_lists import flatten
 from esb.features.new_map.marks import ONE_ITEM

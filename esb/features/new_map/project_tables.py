@@ -12,14 +12,14 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
-from esb.config.sections.csv_file import LOOKUPS_FOLDER, CsvFile
-from esb.config.sections.lookups import LookupOptions
+from esb.config.sections.files.config_files import QUERY_RESULT_SUFFIX
+from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER, CsvFile
+from esb.config.sections.tables.lookups import LookupOptions
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
 from esb.config.toml.writer import format_value
 from esb.errors import DecodeError, EsbError
 from esb.features.new_map.values import text_of
-from esb.message.value_rules import key_of
+from esb.message.values.value_rules import key_of
 from esb.plugin.option_types import decode_option
 
 MAX_TABLE_BYTES: Final = 10_000_000

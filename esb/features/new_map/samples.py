@@ -18,8 +18,8 @@ from esb.expressions.file_numbers import Mark
 from esb.features.new_map.names import local_name
 from esb.features.new_map.schema_kinds import describe_unreadable, find_schema_kind, parse_xml
 from esb.features.new_map.values import ABSENT, PLAIN_NUMBER, find_decimal_mark, has_value, is_number, leaves_of
-from esb.message.encoding_advice import is_plausible
-from esb.message.header_rule import HeaderRule
+from esb.message.bodies.encoding_advice import is_plausible
+from esb.message.csv.header_rule import HeaderRule
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape
 from esb.plugin.codecs import Codec
 

@@ -9,8 +9,8 @@ from typing import Any, Final, Literal
 
 from lxml import etree
 
-from esb.message.csv_reader import CsvDialect, CsvReader
-from esb.message.header_rule import HeaderRule
+from esb.message.csv.csv_reader import CsvDialect, CsvReader
+from esb.message.csv.header_rule import HeaderRule
 
 SchemaKind = Literal["", "XML Schema", "WSDL", "JSON Schema", "OpenAPI document", "CSV header"]
 

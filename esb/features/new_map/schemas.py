@@ -15,7 +15,7 @@ from urllib.parse import quote, unquote, urljoin
 
 from msgspec import Struct
 
-from esb.cli.openapi_route import list_operations
+from esb.cli.authoring.openapi_route import list_operations
 from esb.config.contracts import openapi
 from esb.config.contracts.folder import ContractFolder
 from esb.config.locations import write_files

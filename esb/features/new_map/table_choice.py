@@ -14,7 +14,7 @@ from esb.features.new_map.project_tables import CodeTable
 from esb.features.new_map.scopes import Column, Scope
 from esb.features.new_map.terms import Term, Wanted, fit
 from esb.features.new_map.values import ABSENT, has_value, show, text_of, weigh_evidence
-from esb.message.value_rules import key_of
+from esb.message.values.value_rules import key_of
 
 _ROWS_EVIDENCE: Final = 6
 """Several rows prove a lookup if their keys and values together have so much evidence."""

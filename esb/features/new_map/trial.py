@@ -18,7 +18,7 @@ from esb.config.loader import load
 from esb.config.locations import write_files
 from esb.config.marks import Mark
 from esb.config.model import BusSettings, Config, Defaults
-from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 from esb.config.toml.writer import format_value
 from esb.dry_run.explain import example_message
 from esb.dry_run.replan import ReplanResult, open_replanner
@@ -29,7 +29,7 @@ from esb.features.new_map.project_tables import CodeTable
 from esb.features.new_map.samples import MakeCodec, Sample, Side, UnusableSample, read_tree
 from esb.features.new_map.scopes import Keys, as_items, child_of, keys_of
 from esb.features.new_map.values import has_value, show
-from esb.message.comparison import DocumentFormat, compare_documents
+from esb.message.bodies.comparison import DocumentFormat, compare_documents
 from esb.message.config_format import LATEST_FORMAT
 from esb.plugin.registry import Registry
 from esb.plugin.watchdog import Watchdog

@@ -18,9 +18,9 @@ from esb.cli.bus_config import find_bus
 from esb.cli.client import call_api, call_http
 from esb.cli.connection import BusConfig
 from esb.cli.local_time import current_zone
+from esb.cli.monitoring.status_problems import QUEUES
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_response
-from esb.cli.status_problems import QUEUES
 from esb.cli.terminal import current_user, print_line
 from esb.config.file_paths import LOCAL_ADMIN
 from esb.features.page.figures import Overview, build_overview, has_held

@@ -16,7 +16,7 @@ from esb.engine.store.outbox.rows import IS_HELD, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.uid_index import row_of
 from esb.engine.store.staged import inherited
-from esb.message.joined_rows import ROWS_BOOK
+from esb.message.csv.joined_rows import ROWS_BOOK
 from esb.message.source_names import receiving_source, source_name
 
 BOOK: Final = "quality"

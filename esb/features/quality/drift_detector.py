@@ -22,7 +22,7 @@ from esb.engine.store.staged.stages import OpenMessage
 from esb.features.quality import field_profile
 from esb.features.quality.used_fields import UsedFields
 from esb.groups import group_pairs
-from esb.message.tree_rules import TreeRules
+from esb.message.trees.tree_rules import TreeRules
 
 MAX_MESSAGES: Final = 1000
 """The newest messages, among which one check chooses."""

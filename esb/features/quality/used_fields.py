@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 
-from esb.config.lint.variables import route_readings
+from esb.config.lint.fields.variables import route_readings
 from esb.config.model import Config
 from esb.config.tools.affected_routes import places_of_route
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRecipients, CompiledRoute, CompiledStep

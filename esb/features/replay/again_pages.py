@@ -36,7 +36,7 @@ from esb.features.replay.again.report import (
 from esb.features.replay.defaults import list_repeatable
 from esb.features.replay.handlers import ReplayJson, ReplayStarted
 from esb.groups import group_by
-from esb.message.csv_formulas import write_list
+from esb.message.csv.csv_formulas import write_list
 from esb.plugin.on_demand import table_writer
 
 ADDRESS: Final = "/ui/process-again"

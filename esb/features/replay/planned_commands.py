@@ -27,13 +27,13 @@ from esb.admin.request_parsing import BadRequest, parse_selection
 from esb.admin.request_types import Selecting
 from esb.admin.store.replay import EncodedOutput
 from esb.cli.bus_config import load_reachable_config
+from esb.cli.changes.waiting_update import print_report, request_report
 from esb.cli.client import call_api, record_view
 from esb.cli.config_files import load_config
 from esb.cli.local_time import read_typed_times
 from esb.cli.message_names import read_names
 from esb.cli.output import CommandError, format_next, print_other_nodes, print_with_next
 from esb.cli.terminal import print_line, print_lines
-from esb.cli.waiting_update import print_report, request_report
 from esb.clock import SystemClock
 from esb.config.model import Config
 from esb.dry_run.replan import open_watched_replanner
@@ -230,9 +230,9 @@ def _try_deliveries(
 ) -> tuple[list[DeliveryTrial], int, list[str], list[str], Names]:
     """The selected deliveries of all stores on this machine, reprocessed, the oldest first; how many are missing
     because they were not kept; the other nodes of the group; the warnings; and the written names."""
+    from esb.cli.changes.plan import silence_logging
+    from esb.cli.changes.running_config import open_planned_config, open_running_config
     from esb.cli.offline_store import read_other_nodes
-    from esb.cli.plan import silence_logging
-    from esb.cli.running_config import open_planned_config, open_running_config
 
     try:
         parse_selection(request)

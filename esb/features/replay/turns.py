@@ -22,7 +22,7 @@ from esb.engine.store.outbox.other_stores import OtherStore, list_other_stores
 from esb.errors import StoreError
 from esb.features.replay import records
 from esb.features.replay.records import NextItems, Turn
-from esb.message.joined_rows import ANY_KEY
+from esb.message.csv.joined_rows import ANY_KEY
 
 MAX_LISTED: Final = 1000
 MAX_KEYS: Final = 20

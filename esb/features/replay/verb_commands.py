@@ -16,11 +16,11 @@ from esb.cli.bus_config import find_bus
 from esb.cli.client import call_api
 from esb.cli.connection import BusConfig
 from esb.cli.local_time import with_local_times
+from esb.cli.monitoring.status_problems import STATE_OF_KIND
 from esb.cli.options import combine_options, config_option, json_option
 from esb.cli.output import CommandError, print_with_next
-from esb.cli.release import choice_options, overwrite_option, run_release, take_choice
-from esb.cli.selection import change_fields, require_selection, selection_fields, selection_options
-from esb.cli.status_problems import STATE_OF_KIND
+from esb.cli.repair.release import choice_options, overwrite_option, run_release, take_choice
+from esb.cli.repair.selection import change_fields, require_selection, selection_fields, selection_options
 from esb.cli.terminal import print_line, print_lines
 from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT, MISSING_HINT, ReplayOptions, list_repeatable
 from esb.redaction import printable

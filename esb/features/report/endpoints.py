@@ -21,7 +21,7 @@ from esb.features.alerts.records import MAX_RESOLVED, AlertIncident, read_incide
 from esb.features.caller_limits.counts import CallerCounts, Calls, read_calls
 from esb.features.report.buckets import BUCKET_NAMES, DEFAULT_PERIOD
 from esb.features.report.period_figures import Cause, PeriodFigures, period_start, read_counts, read_period
-from esb.message.joined_rows import JOINED_ENTRY
+from esb.message.csv.joined_rows import JOINED_ENTRY
 
 
 class ReportRequest(TypedDict, total=False):

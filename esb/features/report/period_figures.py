@@ -17,7 +17,7 @@ from esb.engine.store.outbox.accounting import IS_PROBE, PROBED_DELIVERIES, PROB
 from esb.engine.store.outbox.rows import IS_HELD, unpack_values
 from esb.features.quality.daily_figures import BOOK, REFUSED
 from esb.features.report.buckets import DELAY_BOUNDS_S
-from esb.message.joined_rows import ROWS_BOOK
+from esb.message.csv.joined_rows import ROWS_BOOK
 
 _NEVER: Final = 2**53
 _IN_PERIOD = f"m.accepted_at >= :since AND NOT ({IS_PROBE})"

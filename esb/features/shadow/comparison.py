@@ -16,8 +16,8 @@ from esb.config.pseudonyms import build_mask
 from esb.engine.bus import Bus
 from esb.engine.store.records import DeliveryAnswer, ShadowAnswer, StoredDelivery
 from esb.features.shadow import queries
+from esb.message.bodies.diff import TreeReader, answer_reader, changed_values, describe_changes
 from esb.message.delivery_marks import PAIR_KEY
-from esb.message.diff import TreeReader, answer_reader, changed_values, describe_changes
 from esb.message.masking import Mask
 from esb.plugin.targets import Receipt
 

@@ -10,7 +10,7 @@ import click
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
-from esb.config.sections.lookups import read_queries
+from esb.config.sections.tables.lookups import read_queries
 from esb.config.toml.diagnostics import suggest_name
 from esb.errors import EsbError
 from esb.features.sql_lookups.lookup_refresh import fetch

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 
 from esb.config.policies.retry import AuthPolicy
-from esb.config.sections.lookups import POSTGRES_PREFIXES, LookupQuery, postgres_servers
+from esb.config.sections.tables.lookups import POSTGRES_PREFIXES, LookupQuery, postgres_servers
 from esb.engine.logins.account import Account
 from esb.engine.routing.component_services import BusServices
 from esb.errors import EsbError, Unauthorized

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-from esb.config.sections.lookups import POSTGRES_PREFIXES, LookupQuery
+from esb.config.sections.tables.lookups import POSTGRES_PREFIXES, LookupQuery
 from esb.engine.bus import Bus
 from esb.network.client_pool import ClientPool
 from esb.network.server_pool import PoolServer

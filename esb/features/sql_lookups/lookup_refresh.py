@@ -25,13 +25,13 @@ from esb.admin.changes.applying import PlanOutdated, apply_lookup_rows
 from esb.admin.endpoints import find_endpoint
 from esb.config.locations import rejection_reason
 from esb.config.model import Config
-from esb.config.sections.lookups import SQLITE_PREFIX, LookupQuery, first_fault, postgres_servers, read_queries
+from esb.config.sections.tables.lookups import SQLITE_PREFIX, LookupQuery, first_fault, postgres_servers, read_queries
 from esb.engine.bus import Bus
 from esb.errors import Busy, EsbError, Unavailable, cause_code, describe
 from esb.features.sql_lookups.lookup_logins import LookupLogins
 from esb.features.sql_lookups.lookup_pool import room_in_pool
-from esb.message.database_zones import DatabaseZones
 from esb.message.guesses import Guess, noting_guesses
+from esb.message.values.database_zones import DatabaseZones
 from esb.network.egress import check_egress
 from esb.network.tls import Tls
 from esb.plugin.extras import install_hint

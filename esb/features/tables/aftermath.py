@@ -25,7 +25,7 @@ from esb.admin.request_parsing import parse_action
 from esb.admin.store.dead_letter_queries import DeadLetter
 from esb.admin.store.message_queries import HeldQueue
 from esb.config.route_graph import RouteGraph
-from esb.config.sections.case_file import NAME_SEPARATOR
+from esb.config.sections.tables.case_file import NAME_SEPARATOR
 from esb.config.tools.affected_routes import targets_behind
 from esb.dry_run.replan import Replanner
 from esb.engine.store.journal_chain import OperatorAction

@@ -11,8 +11,8 @@ from esb.admin.control_bus import ControlBus
 from esb.config.locations import decode_companion_files
 from esb.config.model import Config
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
-from esb.config.sections.csv_file import LOOKUPS_FOLDER
-from esb.config.sections.table_uses import find_table_uses
+from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
+from esb.config.sections.tables.table_uses import find_table_uses
 from esb.engine.bus import Bus
 from esb.features.tables.changes import read_definition
 from esb.features.tables.table import Table

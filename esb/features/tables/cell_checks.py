@@ -8,8 +8,8 @@ from typing import Final
 
 from esb.config.model import Config
 from esb.config.policies.opening_hours import parse_closed_days, split_closed_days
-from esb.config.sections.case_file import NAME_SEPARATOR, describe_allowed
-from esb.config.sections.table_uses import TableUse
+from esb.config.sections.tables.case_file import NAME_SEPARATOR, describe_allowed
+from esb.config.sections.tables.table_uses import TableUse
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import cell_value
 from esb.config.toml.diagnostics import suggest_word

@@ -30,8 +30,8 @@ from esb.config.durable_write import write_whole
 from esb.config.loader import load_with_warnings
 from esb.config.model import Config
 from esb.config.rules import RulesBroken
-from esb.config.sections.config_files import compute_hashes
-from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.sections.files.config_files import compute_hashes
+from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 from esb.config.stored_tables import (
     EDITS_FOLDER,
     STORED_FOLDER,

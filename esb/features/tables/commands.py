@@ -164,7 +164,7 @@ def _read_unexported(file: Path | None, config: Config) -> dict[str, StoredTable
 @click.argument("folder", required=False, type=click.Path(file_okay=False, path_type=Path))
 def export(folder: Path | None, file: Path | None, as_json: bool) -> None:
     """Write the tables whose changes are only in the store: into the configuration's folder, or a copy of it."""
-    from esb.config.sections.csv_file import LOOKUPS_FOLDER
+    from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 
     config, written = load_reachable_config(file)[0], []
     for name, table in _read_unexported(file, config).items():

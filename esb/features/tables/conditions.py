@@ -14,8 +14,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from esb.admin.request_parsing import BadRequest
-from esb.config.sections.decisions import MAX_COMPARED_ROWS, describe_unreachable
-from esb.config.sections.table_uses import TableUse
+from esb.config.sections.tables.decisions import MAX_COMPARED_ROWS, describe_unreachable
+from esb.config.sections.tables.table_uses import TableUse
 from esb.config.tables.condition_parser import parse_condition, write_condition
 from esb.config.tables.decision import Decision, Rule, normalize
 from esb.config.tables.rule_checks import find_unreachable
@@ -27,7 +27,7 @@ from esb.features.tables.responses import CellProblem, MatchingRow
 from esb.features.tables.table import Row, Table, is_blank
 from esb.message.config_format import ConfigFormat
 from esb.message.guesses import without_guesses
-from esb.message.readings import read_day
+from esb.message.values.readings import read_day
 
 MAX_NAMED_ROWS: Final = 1000
 MAX_DIGITS: Final = 100

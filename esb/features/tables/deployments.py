@@ -15,7 +15,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import ProblemJson
 from esb.admin.store.config_history import read_planned_by
 from esb.config.model import Config
-from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 from esb.config.stored_tables import version_of
 from esb.errors import ConfigError, DecodeError
 from esb.features.drafts import queries

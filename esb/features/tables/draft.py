@@ -23,7 +23,7 @@ from esb.features.tables.history import Decision
 from esb.features.tables.responses import CellProblem, ChangeCounts, DraftJson, DraftState
 from esb.features.tables.rights import may_approve, open_table
 from esb.features.tables.table import Row, Table, search_texts
-from esb.message.column_names import spell_columns
+from esb.message.csv.column_names import spell_columns
 
 _OUTDATED: Final = "the draft was changed meanwhile, or its revision was not named; look at it again"
 

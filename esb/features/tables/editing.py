@@ -34,7 +34,7 @@ from esb.features.tables.responses import Edited, RowChange
 from esb.features.tables.rights import open_table, require_editor
 from esb.features.tables.table import Cells, Row, Table
 from esb.features.tables.uploads import MAX_ROWS, open_upload, rows_of_upload, version_of_upload
-from esb.message.column_names import spell_columns
+from esb.message.csv.column_names import spell_columns
 
 MAX_CELL_CHARACTERS: Final = 32_767
 """The limit of a cell in a spreadsheet."""

@@ -13,11 +13,11 @@ from itertools import zip_longest
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from esb.config.sections.csv_file import CsvFile, FileForm
+from esb.config.sections.tables.csv_file import CsvFile, FileForm
 from esb.config.tables.csv_cells import Mark
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
 from esb.errors import DecodeError, EncodeError, OptionError
-from esb.message.csv_reader import CsvDialect
+from esb.message.csv.csv_reader import CsvDialect
 from esb.plugin.extras import install_hint
 from esb.plugin.on_demand import table_extra, table_writer
 

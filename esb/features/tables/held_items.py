@@ -34,8 +34,8 @@ from esb.features.tables.conditions import write_cell
 from esb.features.tables.requests import MissingRequest
 from esb.features.tables.responses import MissingRow, MissingRows
 from esb.features.tables.table import Table
-from esb.message.element_text import operand_text
 from esb.message.masking import Mask
+from esb.message.xml.element_text import operand_text
 
 T = TypeVar("T")
 MAX_SEARCHED, MAX_EXAMPLES = 200, 5

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from typing import Final
 
-from esb.config.sections.csv_file import CsvFile
+from esb.config.sections.tables.csv_file import CsvFile
 from esb.config.tables.csv_cells import Mark, cell_number
 from esb.errors import DecodeError
 from esb.features.tables.table import Cells, Table

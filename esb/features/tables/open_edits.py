@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from esb.config.durable_write import write_whole
 from esb.config.locations import bus_data_folder, read_companion_files
 from esb.config.model import Config
-from esb.config.sections.csv_file import LOOKUPS_FOLDER
-from esb.config.sections.table_uses import find_table_uses
+from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
+from esb.config.sections.tables.table_uses import find_table_uses
 from esb.config.stored_tables import describe_unfit_edits, edits_path, list_edited, read_stored_tables, version_of
 from esb.errors import ConfigError, DecodeError, Problem
 from esb.features.tables.history import TableChange

@@ -11,7 +11,7 @@ from urllib.parse import quote
 from aiohttp import web
 
 from esb.admin.serializers import GroupJson
-from esb.config.sections.csv_file import MAX_LINES
+from esb.config.sections.tables.csv_file import MAX_LINES
 from esb.features.page.overview import Paging, parse_paging
 from esb.features.page.page_part import Correction, Page
 from esb.features.page.rendering import url

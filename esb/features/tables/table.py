@@ -11,17 +11,17 @@ from typing import Final
 from esb.config.model import CaseSpec, Config, RouteSpec
 from esb.config.person_names import listed_names
 from esb.config.policies.opening_hours import split_closed_days
-from esb.config.sections.case_file import CASE_COLUMNS
-from esb.config.sections.csv_file import CsvFile, FileForm
-from esb.config.sections.table_uses import TableUse
+from esb.config.sections.tables.case_file import CASE_COLUMNS
+from esb.config.sections.tables.csv_file import CsvFile, FileForm
+from esb.config.sections.tables.table_uses import TableUse
 from esb.config.stored_tables import version_of
 from esb.config.tables.csv_cells import Mark, cell_number
 from esb.errors import DecodeError
 from esb.features.tables.files import quote_cell, read_table, rewrite_table
 from esb.features.tables.row_uses import KEY_SEPARATOR
-from esb.message.column_names import spell_columns
 from esb.message.config_format import ConfigFormat
-from esb.message.value_rules import key_of
+from esb.message.csv.column_names import spell_columns
+from esb.message.values.value_rules import key_of
 
 Cells = list[str]
 Row = tuple[int, Cells]

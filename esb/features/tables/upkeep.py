@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus, create_control_bus
-from esb.config.sections.table_uses import find_table_uses
+from esb.config.sections.tables.table_uses import find_table_uses
 from esb.engine.bus import Bus
 from esb.errors import EsbError, Refusal, describe
 from esb.features.tables.aftermath import finish_change

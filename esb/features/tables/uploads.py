@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from esb.config.sections.csv_file import CsvFile, FileForm
+from esb.config.sections.tables.csv_file import CsvFile, FileForm
 from esb.errors import DecodeError
 from esb.features.tables.files import WORKBOOK_SUFFIX, read_table, refusing_as_decode_error, sheet_name
-from esb.message.csv_formulas import unguard_cell
-from esb.message.encoding_advice import is_plausible
+from esb.message.bodies.encoding_advice import is_plausible
+from esb.message.csv.csv_formulas import unguard_cell
 from esb.plugin.on_demand import table_writer
 from esb.plugin.option_types import Encoding
 

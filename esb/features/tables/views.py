@@ -17,7 +17,7 @@ from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest, parse_limit
 from esb.admin.request_types import OnBehalf
 from esb.admin.serializers import format_time
-from esb.config.sections.csv_file import LOOKUPS_FOLDER, CsvFile
+from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER, CsvFile
 from esb.features.tables import history, rights
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.cell_checks import describe_columns
@@ -39,7 +39,7 @@ from esb.features.tables.responses import (
 )
 from esb.features.tables.row_uses import UseRecorder
 from esb.features.tables.table import Table
-from esb.message.csv_formulas import write_list
+from esb.message.csv.csv_formulas import write_list
 from esb.plugin.on_demand import table_writer
 
 Format = Literal["csv", "xlsx"]

@@ -14,8 +14,8 @@ import msgspec
 from msgspec import Struct
 
 from esb.admin.request_parsing import BadRequest, DraftOutdated, check_name
-from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
-from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.sections.files.config_files import QUERY_RESULT_SUFFIX
+from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 from esb.config.stored_tables import version_of
 from esb.config.toml import syntax
 from esb.config.toml.structs import NAME_PATTERN

@@ -28,7 +28,7 @@ from esb.admin.api.runner import create_runner
 from esb.admin.changes.trial_components import open_components
 from esb.admin.endpoints import Endpoint
 from esb.admin.request_parsing import DraftOutdated
-from esb.cli.init import machine_zone
+from esb.cli.authoring.init import machine_zone
 from esb.clock import SystemClock
 from esb.config.file_paths import current_environment
 from esb.config.loader import load

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from esb.message.dates.date_format import FRACTIONS, ParsedFormat, Part, fraction_digits
 from esb.message.dates.names import ENGLISH, Language
-from esb.message.days import moment_in, shown_in
+from esb.message.values.days import moment_in, shown_in
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _NUMBERS: Final = {

@@ -10,8 +10,8 @@ from urllib.parse import urljoin
 
 from msgspec.structs import replace
 
-from esb.message.json_pointer import resolve_pointer
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Field, Shape, ValueType, both, either
+from esb.message.trees.json_pointer import resolve_pointer
 
 FOLDER_URI: Final = "file:///"
 """Stands for the folder of the schema, in the addresses of other files."""

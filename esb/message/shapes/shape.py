@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.groups import group_pairs
-from esb.message.xsd_particles import Particle
+from esb.message.xml.xsd_particles import Particle
 
 ValueType = Literal["", "text", "int", "decimal", "boolean", "date", "timestamp"]
 Branches = Sequence[Sequence[str]]

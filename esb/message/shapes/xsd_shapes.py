@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from esb.groups import group_pairs
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Branches, Field, Shape, ValueType, either, either_field
-from esb.message.xsd_content import (
+from esb.message.xml.xsd_content import (
     MAX_NESTED_GROUPS,
     Content,
     Node,
@@ -21,7 +21,7 @@ from esb.message.xsd_content import (
     kind_of,
     local_name,
 )
-from esb.message.xsd_particles import ANY, Particle
+from esb.message.xml.xsd_particles import ANY, Particle
 
 _TYPES: Final[Mapping[str, ValueType]] = {
     **dict.fromkeys(("integer", "long", "int", "short", "byte", "positiveInteger", "negativeInteger"), "int"),

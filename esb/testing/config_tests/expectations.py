@@ -20,11 +20,18 @@ from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.request_builders import RequestBuilders
 from esb.errors import MessageError, counted
 from esb.expressions.evaluation_trace import Trace
+from esb.message.bodies.comparison import (
+    Difference,
+    DocumentFormat,
+    Keys,
+    compare_documents,
+    format_value,
+    read_document,
+)
+from esb.message.bodies.content_type import ContentType
 from esb.message.built_request import TEXT_MEDIA, shown_body
-from esb.message.comparison import Difference, DocumentFormat, Keys, compare_documents, format_value, read_document
-from esb.message.content_type import ContentType
 from esb.message.message import Headers, Message
-from esb.message.tree_rules import TreeRules
+from esb.message.trees.tree_rules import TreeRules
 from esb.plugin.option_types import Duration
 from esb.testing.config_tests.received_requests import request_of
 from esb.testing.config_tests.run_one import MessageOutcome

@@ -17,12 +17,12 @@ from esb.dry_run.explain import example_message
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, all_steps
 from esb.engine.routing.purpose import previewing
-from esb.engine.routing.route_reads import RouteReads
 from esb.engine.routing.step_runner import PlanListener
+from esb.engine.routing.watches.route_reads import RouteReads
 from esb.errors import ExpressionError, MessageError, counted
 from esb.message.message import Headers, Message
 from esb.message.shapes.walks import Keys
-from esb.message.tree_rules import TreeRules
+from esb.message.trees.tree_rules import TreeRules
 from esb.testing.config_tests.variants import JsonSample, XmlSample
 
 MAX_VARIED_BYTES: Final = 100_000

@@ -17,8 +17,8 @@ from esb.config.sections.option_values import leaves
 from esb.groups import group_by
 from esb.message.shapes.shape import Field, Shape
 from esb.message.shapes.walks import Keys
-from esb.message.xsd_content import local_name
-from esb.message.xsd_particles import Particle
+from esb.message.xml.xsd_content import local_name
+from esb.message.xml.xsd_particles import Particle
 from esb.plugin.codecs import Codec
 
 _NIL: Final = "{http://www.w3.org/2001/XMLSchema-instance}nil"

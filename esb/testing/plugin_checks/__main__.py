@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.errors import ConfigError, Problem, describe, failing_line
-from esb.expressions.suggestions import did_you_mean
+from esb.expressions.checks.suggestions import did_you_mean
 from esb.plugin.registry import Registry, load_file, load_plugins
 from esb.testing.plugin_checks.components import check_component, check_function
 from esb.testing.plugin_checks.findings import Alive, Event, Finished, Loaded, Refused, Report, Request

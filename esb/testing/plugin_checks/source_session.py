@@ -11,7 +11,7 @@ from typing import Any, Final, NoReturn
 
 from msgspec import Struct
 
-from esb.config.lint.given_fields import fields_of_source
+from esb.config.lint.fields.given_fields import fields_of_source
 from esb.config.model import Config
 from esb.engine.routing.component_services import BusServices, Health
 from esb.errors import Busy, EsbError, MessageError, describe

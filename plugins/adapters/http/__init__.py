@@ -14,7 +14,7 @@ from esb import Component, hook
 
 @hook
 def esb_sources() -> Iterable[Component[Any]]:
-    from esb_plugins.adapters.http.poll import POLL
+    from esb_plugins.adapters.http.polling.poll import POLL
     from esb_plugins.adapters.http.source import SOURCE
 
     return [SOURCE, POLL]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from esb_plugins.adapters.http.client import ClientSettings
-from esb_plugins.adapters.http.poll_options import HttpPoll
+from esb_plugins.adapters.http.polling.poll_options import HttpPoll
 from esb_plugins.adapters.http.target_options import HttpTarget
 
 from esb import Context

@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from functools import partial
 from typing import Any, Final, Protocol, runtime_checkable
 
-from esb_plugins.adapters.http.body import MAX_INLINE_BYTES
 from esb_plugins.adapters.http.body_secrets import EchoNotice, without_echo, write_secrets
 from esb_plugins.adapters.http.client import Client
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import media_type_of, parse_body
+from esb_plugins.adapters.http.serving.body import MAX_INLINE_BYTES
 from esb_plugins.steps.page_numbers import with_parameter
 from msgspec import Struct
 from msgspec.structs import replace

@@ -11,7 +11,7 @@ from urllib.parse import quote, urljoin
 from esb_plugins.adapters.http.address import split_url
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import format_of, media_type_of, parse_body
-from esb_plugins.adapters.http.poll_window import Window
+from esb_plugins.adapters.http.polling.poll_window import Window
 from msgspec import Struct
 
 from esb import Codec, MessageError, Rejected, element_text

@@ -10,7 +10,7 @@ from unicodedata import normalize
 from urllib.parse import quote, unquote
 
 from esb_plugins.adapters.http.options import FRAMING_HEADERS
-from esb_plugins.adapters.http.router import METHODS
+from esb_plugins.adapters.http.serving.router import METHODS
 
 from esb import Rejected
 

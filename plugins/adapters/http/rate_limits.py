@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from esb_plugins.adapters.http.connection import Response
-from esb_plugins.adapters.http.poll_window import time_of_header
+from esb_plugins.adapters.http.polling.poll_window import time_of_header
 
 MAX_RESET_S: Final = 86_400
 """A later end of a limit is ignored: APIs do not agree on the unit of that header."""

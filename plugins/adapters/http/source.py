@@ -7,10 +7,10 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, Final
 
-from esb_plugins.adapters.http.event_ids import has_event_id
 from esb_plugins.adapters.http.options import HttpSource
 from esb_plugins.adapters.http.peers import source_peer
-from esb_plugins.adapters.http.router import parse_pattern
+from esb_plugins.adapters.http.serving.event_ids import has_event_id
+from esb_plugins.adapters.http.serving.router import parse_pattern
 
 from esb import Component, Context, OptionError, Sample, Source, Trait
 
@@ -51,8 +51,8 @@ def exclusive_names(options: HttpSource) -> list[str]:
 
 @asynccontextmanager
 async def open_source(options: HttpSource, context: Context) -> AsyncIterator[Source]:
-    from esb_plugins.adapters.http.openapi_document import RouteDescription
-    from esb_plugins.adapters.http.route_handler import RouteHandler
+    from esb_plugins.adapters.http.serving.openapi_document import RouteDescription
+    from esb_plugins.adapters.http.serving.route_handler import RouteHandler
 
     check_options(options)
     pattern = parse_pattern(options.http)
@@ -72,7 +72,7 @@ async def shared_listener(name: str, context: Context) -> Any:
     configured."""
     settings = context.listener(name)
     # Imported only when a listener is opened, so that checking a configuration does not load the server.
-    from esb_plugins.adapters.http.listener import open_listener
+    from esb_plugins.adapters.http.serving.listener import open_listener
 
     opener = partial(open_listener, settings, context.folder, context.clock)
     return await context.shared(("http", name), opener)

@@ -9,7 +9,6 @@ from functools import partial
 from typing import Final
 
 from esb_plugins.adapters.broker_headers import add_bus_marks
-from esb_plugins.adapters.http.body import MAX_INLINE_BYTES, peek
 from esb_plugins.adapters.http.body_secrets import EchoNotice, read_secrets, without_echo, write_secrets
 from esb_plugins.adapters.http.call_url import (
     ROOT,
@@ -44,6 +43,7 @@ from esb_plugins.adapters.http.redirects import (
     with_redirects,
     without_repeat,
 )
+from esb_plugins.adapters.http.serving.body import MAX_INLINE_BYTES, peek
 from esb_plugins.adapters.http.session import NtlmAuth, Session, open_session
 from esb_plugins.adapters.http.target_options import (
     BODILESS,

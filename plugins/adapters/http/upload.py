@@ -8,7 +8,7 @@ import re
 from collections.abc import AsyncIterator
 from typing import Final
 
-from esb_plugins.adapters.http.body import MAX_INLINE_BYTES
+from esb_plugins.adapters.http.serving.body import MAX_INLINE_BYTES
 from esb_plugins.formats.form.writer import MULTIPART, FormField, around_last
 from msgspec import Struct
 

@@ -8,13 +8,13 @@ import math
 from collections.abc import Mapping, Sequence
 
 from aiohttp import web
-from esb_plugins.adapters.http.body import BodyLimits, read_whole_body
-from esb_plugins.adapters.http.listener import Listener
-from esb_plugins.adapters.http.login import credentials_of
 from esb_plugins.adapters.http.outcome import REPLY_HEADERS
-from esb_plugins.adapters.http.problems import RETRY_AFTER_S, TITLES, RequestRefused, build_response
-from esb_plugins.adapters.http.request import check_transfer_coding, idempotency_key, lowercase_headers
-from esb_plugins.adapters.http.route_handler import connection_of, send_continue, stored_headers
+from esb_plugins.adapters.http.serving.body import BodyLimits, read_whole_body
+from esb_plugins.adapters.http.serving.listener import Listener
+from esb_plugins.adapters.http.serving.login import credentials_of
+from esb_plugins.adapters.http.serving.problems import RETRY_AFTER_S, TITLES, RequestRefused, build_response
+from esb_plugins.adapters.http.serving.request import check_transfer_coding, idempotency_key, lowercase_headers
+from esb_plugins.adapters.http.serving.route_handler import connection_of, send_continue, stored_headers
 from esb_plugins.adapters.soap.documents import publish
 from esb_plugins.adapters.soap.envelope import (
     SOAP_1_1,

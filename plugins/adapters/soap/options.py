@@ -12,7 +12,7 @@ from esb_plugins.adapters.http.address import split_url
 from esb_plugins.adapters.http.body_secrets import check_fields
 from esb_plugins.adapters.http.call_url import check_secret_place, has_values
 from esb_plugins.adapters.http.outcome import OutcomeClass
-from esb_plugins.adapters.http.router import Pattern, parse_pattern
+from esb_plugins.adapters.http.serving.router import Pattern, parse_pattern
 from esb_plugins.adapters.http.target_options import HttpTarget
 from esb_plugins.adapters.http.target_options import check_options as check_http_options
 from esb_plugins.adapters.soap.envelope import local_name

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from esb_plugins.adapters.http.acknowledgement import OwnHeaders
-from esb_plugins.adapters.http.login import Login
+from esb_plugins.adapters.http.serving.acknowledgement import OwnHeaders
+from esb_plugins.adapters.http.serving.login import Login
 from esb_plugins.adapters.soap.attachments import with_attachments
 from esb_plugins.adapters.soap.blocks import (
     MAX_HEADER_BYTES,

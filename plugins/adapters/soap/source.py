@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
 
-from esb_plugins.adapters.http.listener import Listener
-from esb_plugins.adapters.http.route_handler import keep_listening, start_listener
+from esb_plugins.adapters.http.serving.listener import Listener
+from esb_plugins.adapters.http.serving.route_handler import keep_listening, start_listener
 from esb_plugins.adapters.http.source import shared_listener
 from esb_plugins.adapters.soap.endpoint import Endpoint
 from esb_plugins.adapters.soap.options import SoapSource

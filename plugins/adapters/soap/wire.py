@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar, cast
 
-from esb_plugins.adapters.http.body import MAX_INLINE_BYTES
+from esb_plugins.adapters.http.serving.body import MAX_INLINE_BYTES
 from esb_plugins.adapters.soap.envelope import (
     SOAP_1_1,
     Envelope,

@@ -34,7 +34,7 @@ from esb import Component, Context, Location, Reach, Remote, Sample, Script, Sou
 
 @asynccontextmanager
 async def open_source(options: SqlSource, context: Context) -> AsyncIterator[Source]:
-    from esb_plugins.adapters.sql.export import Export
+    from esb_plugins.adapters.sql.reading.export import Export
     from esb_plugins.adapters.sql.source import RowSource
 
     check_source(options)
@@ -59,19 +59,19 @@ async def open_target(options: SqlTarget, context: Context) -> AsyncIterator[Tar
 def check_export(options: SqlSource, context: Context) -> None:
     """The schedule and the options of CSV can be checked only with a context."""
     if options.export is not None:
-        from esb_plugins.adapters.sql.export import Export
+        from esb_plugins.adapters.sql.reading.export import Export
 
         Export(options, context)
 
 
 async def probe(options: SqlSource | SqlTarget, context: Context) -> str:
-    from esb_plugins.adapters.sql.connecting import probe_database
+    from esb_plugins.adapters.sql.drivers.connecting import probe_database
 
     return await probe_database(options, context)
 
 
 def position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) -> Mapping[str, str]:
-    from esb_plugins.adapters.sql.position import describe_position
+    from esb_plugins.adapters.sql.reading.position import describe_position
 
     return describe_position(options, checkpoint, reset)
 

@@ -10,10 +10,10 @@ from typing import Final
 from weakref import WeakKeyDictionary
 
 from esb_plugins.adapters.sql.address import parse_address
-from esb_plugins.adapters.sql.connecting import OdbcMode, connect, odbc_mode_of, statement_limit_s, warn_of_zone
 from esb_plugins.adapters.sql.database import ConnectionLost, Database, ServerDatabase
+from esb_plugins.adapters.sql.drivers.connecting import OdbcMode, connect, odbc_mode_of, statement_limit_s, warn_of_zone
 from esb_plugins.adapters.sql.options import DEFAULT_CONNECTIONS, SqlSource, SqlTarget
-from esb_plugins.adapters.sql.pages import QueryTimeout, in_time
+from esb_plugins.adapters.sql.reading.pages import QueryTimeout, in_time
 from esb_plugins.adapters.sql.row_writers import Writer
 from esb_plugins.adapters.sql.sharing import (
     Sharing,

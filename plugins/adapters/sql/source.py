@@ -9,12 +9,12 @@ from typing import Final, Protocol
 from uuid import uuid4
 
 from esb_plugins.adapters.sql.database import Database
-from esb_plugins.adapters.sql.growing_column import GrowingColumn
-from esb_plugins.adapters.sql.marked_rows import MarkedRows, hand_over
 from esb_plugins.adapters.sql.options import SqlSource
-from esb_plugins.adapters.sql.pages import QUERY_TIMEOUT_S, in_time
 from esb_plugins.adapters.sql.pooling import Connections
-from esb_plugins.adapters.sql.position import read_position
+from esb_plugins.adapters.sql.reading.growing_column import GrowingColumn
+from esb_plugins.adapters.sql.reading.marked_rows import MarkedRows, hand_over
+from esb_plugins.adapters.sql.reading.pages import QUERY_TIMEOUT_S, in_time
+from esb_plugins.adapters.sql.reading.position import read_position
 from msgspec.structs import replace
 
 from esb import (
@@ -146,7 +146,7 @@ class RowSource:
         if self._options.table is not None and self._options.growing is None:
             await in_time(database.columns(self._options.table))  # refuses a table without transactions
         if self._options.listen is not None:
-            from esb_plugins.adapters.sql.postgresql import Postgresql
+            from esb_plugins.adapters.sql.drivers.postgresql import Postgresql
 
             assert isinstance(database, Postgresql)
             if database.is_pooled:

@@ -306,7 +306,7 @@ async def test_bytes_are_shown_only_without_a_password(body: bytes, is_masked: b
 
 def test_an_export_without_the_right_names_that_right(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     withheld = {"id": "7", "original": {"text": NO_RIGHT, "masked": True, "withheld": True}}
-    monkeypatch.setattr("esb.cli.export_edit.read_dead_letters", lambda *given, **named: iter([withheld]))
+    monkeypatch.setattr("esb.cli.repair.export_edit.read_dead_letters", lambda *given, **named: iter([withheld]))
     refused = run_command(tmp_path, ["dead", "export", "--all", "-o", str(tmp_path / "out")])
     assert (refused.exit_code, list((tmp_path / "out").iterdir())) == (1, [])
     assert "payloads = true" in refused.output

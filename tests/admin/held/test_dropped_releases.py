@@ -12,7 +12,8 @@ from support.waiting import until
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held, waive_rule
-from esb.cli import esb, release
+from esb.cli import esb
+from esb.cli.repair import release
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow

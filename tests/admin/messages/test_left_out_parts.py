@@ -12,7 +12,7 @@ from support.mails import mail_with
 from support.page_bus import open_page_bus
 
 from esb.admin.messages.message_words import left_out_parts
-from esb.cli import messages
+from esb.cli.monitoring import messages
 from esb.redaction import HIDDEN
 
 CONFIG = """

@@ -7,7 +7,7 @@ import pytest
 
 from esb.admin.held.actions import ACTIONS
 from esb.admin.messages.next_steps import HeldFacts, held_next_step
-from esb.cli.dead_letters import held
+from esb.cli.repair.dead_letters import held
 
 VERBS = {"correct": ["edit"], "try-again": ["release", "replay"], "send-anyway": ["waive"], "discard": ["discard"]}
 

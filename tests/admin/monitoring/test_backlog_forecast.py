@@ -13,7 +13,7 @@ from esb.admin.api.merge_rules import merge_values
 from esb.admin.monitoring.backlog_forecast import Forecast, PaceJson, forecast_end, list_breaks
 from esb.admin.monitoring.backlog_trend import BacklogTrend
 from esb.admin.serializers import format_time
-from esb.cli.status import print_forecast
+from esb.cli.monitoring.status import print_forecast
 from esb.config.policies.opening_hours import parse_hours
 
 BERLIN = ZoneInfo("Europe/Berlin")

@@ -17,7 +17,7 @@ from support.users import SECTIONS, bearer, limited_user
 from support.waiting import until
 
 from esb.admin.monitoring.incidents import find_problems
-from esb.cli.status_problems import list_problems, next_command
+from esb.cli.monitoring.status_problems import list_problems, next_command
 from esb.errors import Rejected, Unavailable
 from esb.features.alerts.watcher import AlertWatcher, group_reader
 

@@ -21,8 +21,8 @@ from esb.admin.endpoints import find_endpoint
 from esb.admin.monitoring.health import read_readiness
 from esb.admin.monitoring.notice_entries import MAX_SHOWN_NOTICES
 from esb.admin.monitoring.status import read_status
-from esb.cli.check import check_config
-from esb.cli.status_problems import list_problems
+from esb.cli.authoring.check import check_config
+from esb.cli.monitoring.status_problems import list_problems
 from esb.config.loader import load
 from esb.dry_run.explain import example_message, explain
 from esb.dry_run.replan import Replanner

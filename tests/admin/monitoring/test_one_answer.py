@@ -16,7 +16,7 @@ from support.waiting import block_until
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.operation.pauses import pause
-from esb.cli.status_problems import list_other_problems, list_problems, needs_attention
+from esb.cli.monitoring.status_problems import list_other_problems, list_problems, needs_attention
 from esb.engine.ingress.stored_problems import StoredProblems
 from esb.errors import Rejected
 from esb.features.alerts.watcher import AlertWatcher, group_reader

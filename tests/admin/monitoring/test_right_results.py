@@ -14,7 +14,7 @@ from support.written_bodies import route_config
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.status import read_status
-from esb.cli.status_problems import list_problems
+from esb.cli.monitoring.status_problems import list_problems
 from esb.testing.harness import Harness, open_harness
 
 pytestmark = pytest.mark.slow

@@ -23,7 +23,7 @@ from esb.admin.monitoring import lag_meter as source_lag
 from esb.admin.monitoring.lag_meter import SourceLags
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
-from esb.cli.sources import describe_lag
+from esb.cli.monitoring.sources import describe_lag
 from esb.features.alerts.watcher import AlertWatcher, group_reader
 from esb.testing.harness import Harness, open_harness
 

@@ -18,7 +18,7 @@ from esb.admin.messages.waiting_reasons import Halt, halt_json
 from esb.admin.monitoring.incidents import list_incidents
 from esb.admin.monitoring.status import read_status
 from esb.cli import esb
-from esb.cli.status_problems import list_information, list_problems, needs_attention, next_command
+from esb.cli.monitoring.status_problems import list_information, list_problems, needs_attention, next_command
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow

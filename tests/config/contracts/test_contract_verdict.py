@@ -16,7 +16,7 @@ from esb.config.contracts.field_checker import FieldChecker
 from esb.config.contracts.field_list import RULE_VARIABLES
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.expressions import Environment
-from esb.expressions.text_functions import compile_pattern
+from esb.expressions.library.text_functions import compile_pattern
 
 TABLES = [
     """

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 from support.contract_messages import message
 from support.paths import SCHEMAS
 
-from esb.cli.contracts import contracts
+from esb.cli.authoring.contracts import contracts
 from esb.config.contracts.contract import CompiledSchemas, Contract
 from esb.config.contracts.folder import ContractFolder
 from esb.config.contracts.sensitive_fields import sensitive_fields

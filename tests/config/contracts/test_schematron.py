@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 from support.stylesheets import XSL, checked, config, outcome, sheet, write_files
 
-from esb.cli.contracts import contracts
+from esb.cli.authoring.contracts import contracts
 from esb.config.contracts.folder import ContractFolder
 from esb.errors import OptionError, Problem
 from esb.message.message import Headers, Message

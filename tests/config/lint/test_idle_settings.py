@@ -12,7 +12,7 @@ from support.dry_runs import run_command
 from support.small_configs import lint_messages, registry
 from support.step_trials import FILES, configuration
 
-from esb.config.lint.idle_braces import check_idle_braces
+from esb.config.lint.values.idle_braces import check_idle_braces
 from esb.config.model import ComponentSpec
 from esb.testing.harness import write_config
 

@@ -12,11 +12,11 @@ import pytest
 from esb.config.maps.mapping import CompiledMap, Field
 from esb.errors import ExpressionError
 from esb.expressions import Environment
-from esb.expressions.codegen import ExpressionCompiler
 from esb.expressions.error_mapping import ErrorMapper
+from esb.expressions.generation.codegen import ExpressionCompiler
 from esb.message.config_format import ConfigFormat
 from esb.message.guesses import Guess, noting_guesses
-from esb.message.item_scope import BodyScope
+from esb.message.trees.item_scope import BodyScope
 from esb.plugin.registry import load_plugins
 from tests.support.maps import compiled
 

@@ -20,8 +20,8 @@ from esb.config.tables.rule_finder import RuleFinder
 from esb.errors import MessageError
 from esb.expressions import Environment
 from esb.message.config_format import ConfigFormat
-from esb.message.typed_values import DeclaredText
-from esb.message.value_rules import key_of
+from esb.message.values.typed_values import DeclaredText
+from esb.message.values.value_rules import key_of
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_harness, write_config
 

@@ -17,7 +17,7 @@ from esb.config.tables.decision import NO_VALUE, Condition, Decision, Rule
 from esb.config.tables.rule_checks import find_unreachable
 from esb.config.tables.rule_finder import _by_readings
 from esb.errors import MessageError
-from esb.message.typed_values import DeclaredText
+from esb.message.values.typed_values import DeclaredText
 
 FORMS = ["", "", "{0}", "{0} | {1}", "! {0}", "{0}-{1}", "{0}..{1}", "> {0}", "<= {1}", ">= {0} < {1}", "> {0} <= {1}"]
 FORMS += ["{0}..{0} | {1}..{1}", "{0}..{1} | 35", "! {0}..{1}"]

@@ -9,7 +9,7 @@ import pytest
 from esb import MaybeSent, Rejected, Reply, Unavailable
 from esb.config.loader import load_with_problems
 from esb.engine.store.journeys import list_deliveries
-from esb.message.bulk_items import bulk_error, bulk_lines
+from esb.message.bodies.bulk_items import bulk_error, bulk_lines
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_harness, write_config
 

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from esb_plugins.adapters.sql.pages import in_time
+from esb_plugins.adapters.sql.reading.pages import in_time
 from esb_plugins.adapters.sql.source import GrowingColumn
 from msgspec import Struct
 from support.fast_loop import fast_loop, on_fast_loop

@@ -11,8 +11,8 @@ from support.written_bodies import route_config, written
 from esb import ElementOrder, EncodeError, MessageError
 from esb.config.contracts import xsd_checker
 from esb.message.time_limit import LIMIT, extra_time, suppress_bad_data
-from esb.message.xml_known_tags import KnownTags
-from esb.message.xml_pieces import split_document
+from esb.message.xml.xml_known_tags import KnownTags
+from esb.message.xml.xml_pieces import split_document
 from esb.plugin.watchdog import GuardedCall, StepStopped
 from esb.testing.harness import open_harness
 

@@ -19,8 +19,8 @@ from esb.errors import Conflict
 from esb.expressions import Environment
 from esb.expressions.key_template import KeyTemplate
 from esb.message.config_format import ConfigFormat
-from esb.message.item_scope import FileScope
-from esb.message.typed_values import with_decimal_mark
+from esb.message.trees.item_scope import FileScope
+from esb.message.values.typed_values import with_decimal_mark
 from esb.plugin.option_types import AS_KEY
 from esb.testing.harness import Harness, open_harness
 

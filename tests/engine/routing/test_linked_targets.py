@@ -12,7 +12,7 @@ from msgspec import Struct
 from esb import Component, hook
 from esb.config.ways import steps_of
 from esb.engine.routing.compiled_route import all_steps
-from esb.engine.routing.guess_settings import hash_settings
+from esb.engine.routing.guesses.guess_settings import hash_settings
 from esb.errors import Busy
 from esb.message.guesses import WORK, Work, call_with, note_guess
 from esb.testing.harness import open_harness

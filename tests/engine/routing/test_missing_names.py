@@ -13,7 +13,7 @@ import pytest
 from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.message_trace import explain_message
 from esb.admin.monitoring.notice_entries import list_notices
-from esb.engine.routing.gone_names import LONG_RUN, SEVERAL, NameRun
+from esb.engine.routing.watches.gone_names import LONG_RUN, SEVERAL, NameRun
 from esb.errors import Invalid
 from esb.testing.harness import Harness, open_harness
 

@@ -33,12 +33,12 @@ from esb.engine.routing.component_services import BusServices
 from esb.engine.store.records import NewBody
 from esb.errors import MessageError
 from esb.expressions import ExpressionProblems
-from esb.expressions.macros import LOOP_FORMS
+from esb.expressions.generation.value_codegen import COMPARISONS
+from esb.expressions.syntax.macros import LOOP_FORMS
 from esb.expressions.value_arithmetic import CEL_FUNCTIONS
-from esb.expressions.value_codegen import COMPARISONS
 from esb.expressions.values import Optional
 from esb.message.message import Headers, Message, MessageScope
-from esb.message.value_rules import key_of
+from esb.message.values.value_rules import key_of
 from esb.plugin.registry import load_plugins
 from esb.plugin.watchdog import Watchdog
 

@@ -18,7 +18,7 @@ from esb.admin.monitoring.notice_entries import notice_problems
 from esb.config.loader import load
 from esb.dry_run.explain import example_message
 from esb.dry_run.replan import Replanner
-from esb.engine.routing.doubts import Doubt
+from esb.engine.routing.guesses.doubts import Doubt
 from esb.engine.store.outbox.rows import unpack_values
 from esb.plugin.registry import load_plugins
 from esb.testing.config_tests import run_tests

@@ -13,7 +13,7 @@ from support.varied_documents import FILES, KINDS, Kind
 from support.ways import ALIKE_ROWS, PLAIN, WAYS, Way, taking, ways_of
 
 from esb import Incoming
-from esb.engine.routing.guess_places import MadeGuess, add_origin
+from esb.engine.routing.guesses.guess_places import MadeGuess, add_origin
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.part_reader import PartReader
 from esb.engine.staged.row_parts import join_rows

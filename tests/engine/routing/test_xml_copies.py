@@ -13,7 +13,7 @@ from support.written_bodies import route_config
 
 from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.store.journal_chain import OperatorAction
-from esb.message import xml_losses
+from esb.message.xml import xml_losses
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow

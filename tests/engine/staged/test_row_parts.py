@@ -22,8 +22,8 @@ from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.staged.staged_messages import StagedMessages
 from esb.errors import BodyDamaged, ConfigError, MaybeSent, StoreError, Unavailable
-from esb.message import flat_rows
-from esb.message.joined_rows import join_bodies
+from esb.message.csv import flat_rows
+from esb.message.csv.joined_rows import join_bodies
 from esb.message.message import Delivery
 from esb.testing.harness import open_harness
 

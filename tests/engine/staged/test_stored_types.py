@@ -14,7 +14,14 @@ from esb.engine.routing.stored_types import types_of, with_types
 from esb.engine.routing.stored_variables import decode_variables, encode_variables
 from esb.engine.staged import aggregation_state, carry, part_reader
 from esb.engine.store.journal_chain import OperatorAction
-from esb.message.typed_values import TimeText, declared_text, may_repeat, plain_tree, with_decimal_mark, with_repeat
+from esb.message.values.typed_values import (
+    TimeText,
+    declared_text,
+    may_repeat,
+    plain_tree,
+    with_decimal_mark,
+    with_repeat,
+)
 from esb.testing.harness import open_harness
 
 HEAD = """

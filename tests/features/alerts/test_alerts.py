@@ -24,7 +24,7 @@ from esb.admin.monitoring.incidents import list_incidents
 from esb.admin.monitoring.status import read_status
 from esb.admin.operation.pauses import pause, resume
 from esb.admin.store import disk_usage
-from esb.cli.status_problems import list_problems, needs_attention, next_command
+from esb.cli.monitoring.status_problems import list_problems, needs_attention, next_command
 from esb.clock import VirtualClock
 from esb.errors import Rejected, StoreError, Unavailable
 from esb.features.alerts.endpoints import list_alerts

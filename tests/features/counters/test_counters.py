@@ -19,8 +19,8 @@ from esb.admin.monitoring.status import read_status
 from esb.admin.operation.pauses import resume
 from esb.admin.request_parsing import BadRequest, NotFound
 from esb.admin.store.backup import back_up_open, restore
+from esb.cli.monitoring.status_problems import list_problems, needs_attention, next_command
 from esb.cli.offline_store import call_stores
-from esb.cli.status_problems import list_problems, needs_attention, next_command
 from esb.config.loader import load
 from esb.engine.store.sqlite import migrations
 from esb.features.alerts.watcher import AlertWatcher, group_reader

@@ -15,7 +15,7 @@ from support.plant import FILES, PLANT, SECRET, change_file, send_orders
 from support.users import USERS, bearer, user_section
 
 from esb.admin.store import message_queries
-from esb.config.sections.config_files import ConfigFiles
+from esb.config.sections.files.config_files import ConfigFiles
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.features.page.configuration import SECTIONS_OF_PAGE
 from esb.features.page.system import PAGE_ROWS, fold_repeats

@@ -9,7 +9,7 @@ from lxml import html
 from support.page_bus import PageBus, open_page_bus
 
 from esb.admin.monitoring.incidents import list_incidents
-from esb.cli.status_problems import list_problems
+from esb.cli.monitoring.status_problems import list_problems
 from esb.errors import Throttled
 
 pytestmark = pytest.mark.slow

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, get_args
 
 import pytest
-from esb_plugins.adapters.sql.position import Position
+from esb_plugins.adapters.sql.reading.position import Position
 from lxml import html
 from support.http_peer import answer, peer
 from support.page_bus import PageBus, open_page_bus

@@ -14,7 +14,7 @@ from support.waiting import until
 
 from esb.config.loader import load
 from esb.config.model import Config
-from esb.config.sections.table_uses import find_table_uses
+from esb.config.sections.tables.table_uses import find_table_uses
 from esb.config.tools.diff import compare_configs
 from esb.engine.bus import open_bus
 

@@ -11,7 +11,7 @@ from support.ports import free_port
 from support.servers.databases import PASSWORD, postgresql_server
 
 from esb.config.loader import load
-from esb.config.sections.lookups import read_queries
+from esb.config.sections.tables.lookups import read_queries
 from esb.features.sql_lookups.lookup_refresh import LookupUnavailable, fetch, read_rows
 from esb.message.guesses import Guess, noting_guesses
 from esb.plugin.registry import load_plugins

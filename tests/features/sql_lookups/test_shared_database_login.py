@@ -11,7 +11,7 @@ from support.waiting import until
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.status import read_status
-from esb.cli.status_problems import list_problems
+from esb.cli.monitoring.status_problems import list_problems
 
 pytestmark = pytest.mark.postgres
 

@@ -11,7 +11,7 @@ from esb.admin.control_bus import ControlBus, create_control_bus
 from esb.admin.monitoring.health import list_problems
 from esb.admin.store.config_history import requested_plan
 from esb.config import store_key
-from esb.config.sections.table_uses import TableUse
+from esb.config.sections.tables.table_uses import TableUse
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError
 from esb.features.tables import changes, history

@@ -8,7 +8,7 @@ import openpyxl
 import pytest
 import xlsxwriter
 
-from esb.config.sections.csv_file import FileForm
+from esb.config.sections.tables.csv_file import FileForm
 from esb.errors import DecodeError
 from esb.features.tables.files import read_table, rewrite_table
 from esb.features.tables.uploads import open_upload, rows_of_upload

@@ -242,7 +242,7 @@ async def test_without_tracing_no_context_is_made_or_handed_on():
 
 
 def test_the_commands_do_not_import_opentelemetry_or_rich():
-    code = "import sys, esb.cli.run, esb.cli.check; print({'opentelemetry', 'rich'} & set(sys.modules))"
+    code = "import sys, esb.cli.run, esb.cli.authoring.check; print({'opentelemetry', 'rich'} & set(sys.modules))"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stdout == "set()\n"
 
 

@@ -27,7 +27,7 @@ from esb.errors import Busy, Conflict
 from esb.features.workers.ownership import Ownership
 from esb.features.workers.supervisor import worker_config
 from esb.features.workers.worker_group import WorkerGroup
-from esb.message.value_rules import SharedKey
+from esb.message.values.value_rules import SharedKey
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Double, with_doubles, write_config
 

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from support.open_codecs import csv_codec, json_codec, opened, xml_codec
 
 from esb import EncodeError
-from esb.expressions.time_functions import read_duration, read_timestamp
+from esb.expressions.library.time_functions import read_duration, read_timestamp
 from esb.expressions.values import duration_from_ns, timestamp_from_ns
 
 pytestmark = pytest.mark.slow

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from support.open_codecs import csv_codec, json_codec, xml_codec
 
-from esb.cli.eval_convert import convert_document as convert
+from esb.cli.authoring.eval_convert import convert_document as convert
 from esb.errors import EncodeError
 
 XML = b"<Orders><Order><id>1</id><note>a</note></Order><Order><id>2</id><note/></Order></Orders>"

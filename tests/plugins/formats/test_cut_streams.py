@@ -16,7 +16,7 @@ from support.registry_schemas import write_files
 from support.small_configs import registry
 
 from esb import DecodeError, Part
-from esb.message.compression import Decompressor
+from esb.message.bodies.compression import Decompressor
 from esb.message.guesses import noting_guesses
 from esb.testing.plugin_checks.examples import Example
 

@@ -12,8 +12,8 @@ from support.workbooks import workbook, xlsx_codec
 
 from esb import BadPart, DecodeError
 from esb.admin.held.row_editing import find_bad_row
-from esb.config.sections.csv_file import CsvFile, FileForm
-from esb.message.column_names import UsedColumns
+from esb.config.sections.tables.csv_file import CsvFile, FileForm
+from esb.message.csv.column_names import UsedColumns
 from esb.message.guesses import WORK, Work, call_with, ignore_guess, noting_guesses
 from esb.testing.harness import open_harness
 

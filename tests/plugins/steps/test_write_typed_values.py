@@ -17,7 +17,7 @@ from support.small_configs import lint_messages
 from support.written_bodies import route_config, written
 
 from esb import ConfigFormat, DeclaredText, Headers, Message, MessageError, TimeText, tree_for, with_decimal_mark
-from esb.cli.eval_convert import convert_document
+from esb.cli.authoring.eval_convert import convert_document
 from esb.expressions.escaping import placeholder_text
 from esb.message.guesses import noting_guesses
 from esb.plugin.registry import load_plugins

@@ -44,7 +44,7 @@ def run_week(job: str, seed: int) -> list[Facts]:
         chdir(folder),
         patch.object(logging.getLogger(), "handlers", [logging.NullHandler()]),
         patch("esb.plugin.watchdog.Watchdog.watching", nullcontext),  # these two need real threads
-        patch("esb.message.xml_threads.prepare_lxml"),
+        patch("esb.message.xml.xml_threads.prepare_lxml"),
         closing(Machine()) as machine,
         closing(Site(machine, JOBS[week.job], week.format)) as site,
     ):

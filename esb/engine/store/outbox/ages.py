@@ -13,7 +13,7 @@ from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import row_of
-from esb.message.joined_rows import ORIGINALS_KEY
+from esb.message.csv.joined_rows import ORIGINALS_KEY
 
 _ORIGIN: Final = """SELECT m.parent, iif(m.made = 'call', NULL, m.part), a.age FROM message m
 LEFT JOIN inherited_age a ON a.uid = m.uid WHERE m.id = ?"""

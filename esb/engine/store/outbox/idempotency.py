@@ -46,7 +46,7 @@ from esb.errors import BodyDamaged, Busy, Conflict, OverLimit
 from esb.message.causes import Cause
 from esb.message.ids import derived_uid, uid_of_source_id
 from esb.message.source_names import receiving_source, source_name
-from esb.message.value_rules import SharedKey, with_keys
+from esb.message.values.value_rules import SharedKey, with_keys
 
 MAX_COMPARED_BYTES: Final = 1_000_000
 """Larger bodies count as different: they are compared within a transaction, for which all senders wait."""

@@ -6,7 +6,7 @@ from esb.engine.store.outbox.accounting import hour_of
 from esb.engine.store.outbox.rows import marking_damage, read_params
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery
-from esb.message.joined_rows import (
+from esb.message.csv.joined_rows import (
     JOINED_DELIVERIES,
     JOINED_ENTRY,
     JOINED_MESSAGES,

@@ -36,9 +36,9 @@ from esb.engine.store.outbox.value_index import NEWER, ValueIndex, Verdict
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.staged import inherited
+from esb.message.csv.joined_rows import ANY_KEY
 from esb.message.delivery_marks import UNATTENDED_KEY
 from esb.message.guesses import Guess, Listener, ignore_guess
-from esb.message.joined_rows import ANY_KEY
 
 HOME_CUT_OFF: Final = "its home has accepted other messages while it waited at the broker"
 UNCORRECTED: Final = "its caller was corrected later"

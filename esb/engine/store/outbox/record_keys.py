@@ -33,9 +33,9 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
 from esb.errors import EsbError
 from esb.expressions import Environment
+from esb.message.csv.joined_rows import ANY_KEY, DeliveryRows
 from esb.message.delivery_marks import DELETED_KEY, LISTED_KEY, placeholder_key, planned_values
-from esb.message.joined_rows import ANY_KEY, DeliveryRows
-from esb.message.value_rules import key_of
+from esb.message.values.value_rules import key_of
 from esb.plugin.component import ListKey, OverwrittenKey
 from esb.plugin.option_types import QUOTING, iter_templates
 from esb.plugin.registry import is_shipped_file

@@ -47,8 +47,8 @@ from esb.engine.store.staged.edited_bodies import add_edit, correct_message, del
 from esb.engine.store.staged.final_answers import Choice
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.errors import StoreError
+from esb.message.csv.joined_rows import has_joined_rows, with_rows
 from esb.message.delivery_marks import AGREED_KEY, INSISTED_KEY, RELEASED_KEY, UNEDITED_KEY, without_release
-from esb.message.joined_rows import has_joined_rows, with_rows
 
 IMMEDIATE_DELIVERIES = 500
 """Deliveries of one release or replay that are due at once; the others follow at DELIVERIES_PER_S."""

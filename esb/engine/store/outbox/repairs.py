@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.engine.store.outbox.accounting import AccountingEntries, hour_of
-from esb.message.joined_rows import PartRows
+from esb.message.csv.joined_rows import PartRows
 
 REPAIRS_BOOK = "repaired"
 _MARK = b": repaired: "

@@ -32,7 +32,7 @@ from esb.engine.store.outbox.record_keys import NO_KEY, WHOLE_LIST, RecordKeys, 
 from esb.engine.store.outbox.transaction import iter_deliveries, read_deliveries
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.selects import select_rows, select_value
-from esb.message.joined_rows import ANY_KEY
+from esb.message.csv.joined_rows import ANY_KEY
 
 LATE_ROWS: Final = 2000
 """Deliveries before the newest that are read again: numbers are given out before the commit, so a lower one may come

@@ -42,7 +42,7 @@ from esb.engine.store.retention import FINISHED_WITH_BODY
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.engine.store.sqlite.selects import select_rows, select_value
-from esb.message.joined_rows import ANY_KEY
+from esb.message.csv.joined_rows import ANY_KEY
 
 PAGE_ROWS: Final = 5000
 PAGE_BYTES: Final = 200_000

@@ -43,9 +43,9 @@ from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.engine.store.staged import awaited_parts, faulty_files, final_answers, inherited, part_keys, released_keys
 from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.errors import StoreError, counted
+from esb.message.csv.joined_rows import UNSTORED_KEY
 from esb.message.delivery_marks import RELEASED_KEY
 from esb.message.ids import derived_uid
-from esb.message.joined_rows import UNSTORED_KEY
 
 _PARENTS = f"""SELECT m.id, m.parts, m.stage, m.state, m.root, coalesce(m.edited, m.body), b.size, b.media,
 {body_table.content()}, m.trace FROM message m LEFT JOIN body b ON b.id = coalesce(m.edited, m.body)

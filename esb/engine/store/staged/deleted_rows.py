@@ -18,8 +18,8 @@ from esb.engine.store.records import NewBody, NewDelivery, StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged.open_messages import stored_messages
+from esb.message.csv.joined_rows import DeliveryRows, to_steps
 from esb.message.delivery_marks import DELETED_KEY, LISTED_KEY, UNDELETED_KEY
-from esb.message.joined_rows import DeliveryRows, to_steps
 
 _GROUP_BEGIN: Final = b'{"esb list":"group"'
 _LAST_NUMBER: Final = f"SELECT max(nr) FROM delivery WHERE message = ? AND target = ? AND {IS_TO_RECIPIENT}"

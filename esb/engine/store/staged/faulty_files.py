@@ -31,7 +31,7 @@ from esb.engine.store.staged.corrections import has_pruned_writes, has_written
 from esb.engine.store.staged.part_keys import change_held, supersede_refused
 from esb.engine.store.staged.stages import Progress, SplitFile
 from esb.message.causes import Cause
-from esb.message.joined_rows import DeliveryRows, name_part
+from esb.message.csv.joined_rows import DeliveryRows, name_part
 from esb.message.source_names import receiving_source
 
 log = logging.getLogger("esb.store")

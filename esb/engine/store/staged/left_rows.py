@@ -26,9 +26,9 @@ from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.errors import StoreError, describe
+from esb.message.csv.joined_rows import DeliveryRows, PartRows, with_rows
 from esb.message.delivery_marks import AMONG_GOOD_KEY
 from esb.message.ids import NumberedUids
-from esb.message.joined_rows import DeliveryRows, PartRows, with_rows
 
 _PART = Columns("m.parent, m.root, m.keys, m.route, m.accepted_at, d.seq, d.line, d.params")
 _READ_PART = f"SELECT {_PART} FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"

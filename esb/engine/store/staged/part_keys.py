@@ -38,7 +38,7 @@ from esb.engine.store.staged.final_answers import HAS_FAILED
 from esb.engine.store.staged.stages import Progress
 from esb.message.causes import Cause
 from esb.message.ids import derived_uid
-from esb.message.value_rules import SharedKey
+from esb.message.values.value_rules import SharedKey
 
 HELD_SCOPE = "held repeat"
 """The scope of the uids of messages that are held for their key. Their release is the decision to send them."""

@@ -32,9 +32,9 @@ from esb.engine.store.staged.failed_calls import supersede_failures
 from esb.engine.store.staged.open_messages import message_with_answers, open_messages, rejected_parts
 from esb.engine.store.staged.stages import OpenMessage, Progress, SplitFile
 from esb.engine.store.writer import Writer
+from esb.message.csv.joined_rows import ORIGINALS_KEY
 from esb.message.delivery_marks import RELEASED_KEY, ROWS_KEY, UNATTENDED_KEY, without_release
 from esb.message.guesses import note_guess
-from esb.message.joined_rows import ORIGINALS_KEY
 from esb.plugin.sources import RefusedRows
 
 GUARD_LIFETIME_S: Final = 60.0

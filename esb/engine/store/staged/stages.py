@@ -23,7 +23,7 @@ from esb.engine.store.records import (
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.message.causes import Cause
 from esb.message.delivery_marks import UNREADABLE_KEY, why_unreadable
-from esb.message.value_rules import SharedKey
+from esb.message.values.value_rules import SharedKey
 from esb.plugin.remote_steps import Answer
 
 

@@ -26,7 +26,7 @@ from esb.engine.store.records import NewMessage
 from esb.engine.store.sqlite import cursor_table
 from esb.errors import Problem
 from esb.features.cluster.inbox.frames import InboxFrame
-from esb.message.joined_rows import ANY_KEY
+from esb.message.csv.joined_rows import ANY_KEY
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.sources import Incoming
 

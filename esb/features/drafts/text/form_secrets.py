@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from esb.config.model import TemplateSpec
+from esb.config.sections.files.templates import fill_placeholders
 from esb.config.sections.option_values import leaves
-from esb.config.sections.templates import fill_placeholders
 from esb.config.toml.keys import CONNECTION
 from esb.errors import Problem
 from esb.expressions.secret_references import REFERENCE

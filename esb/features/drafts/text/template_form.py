@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from esb.config.model import Config, TemplateParameter, TemplateSpec
+from esb.config.sections.files.templates import format_template_route
 from esb.config.sections.option_values import leaves
-from esb.config.sections.templates import format_template_route
 from esb.config.toml.structs import NAME_PATTERN
 from esb.errors import ConfigError, Problem
 from esb.features.drafts.text.form_addresses import check_addresses

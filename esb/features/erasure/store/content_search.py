@@ -23,10 +23,10 @@ from urllib.parse import unquote_to_bytes
 import msgspec
 
 from esb.features.erasure.store.subject import Subject
-from esb.message.compression import Decompressor
+from esb.message.bodies.compression import Decompressor
 from esb.message.delivery_marks import VARIABLES_KEY
 from esb.message.masking.encodings import decode_escaped
-from esb.message.value_rules import is_number_key, key_of
+from esb.message.values.value_rules import is_number_key, key_of
 
 PIECE_BYTES: Final = 262_144
 OVERLAP_BYTES: Final = 16_384

@@ -28,8 +28,8 @@ from esb.errors import StoreError
 from esb.features.erasure.store.subject import Subject
 from esb.features.erasure.store.tokens import Tokens
 from esb.groups import group_by
-from esb.message.joined_rows import PartRows, read_part_rows
-from esb.message.value_rules import usual_spellings
+from esb.message.csv.joined_rows import PartRows, read_part_rows
+from esb.message.values.value_rules import usual_spellings
 
 MAX_SEARCHED_BYTES: Final = 64_000_000
 """A larger body without the key is not searched for the value."""

@@ -9,7 +9,7 @@ from esb.engine.staged.resume import read_body
 from esb.engine.store.outbox.rows import unpack_keys
 from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.staged.open_messages import stored_messages
-from esb.message.joined_rows import read_part_rows
+from esb.message.csv.joined_rows import read_part_rows
 
 _PART = "SELECT trace, keys FROM message WHERE id = ? AND body IS NOT NULL"
 

@@ -33,8 +33,8 @@ from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.errors import ConfigError
 from esb.groups import group_by
+from esb.message.bodies.diff import changed_values
 from esb.message.delivery_marks import planned_values
-from esb.message.diff import changed_values
 from esb.message.message import HOPS_HEADER
 from esb.redaction import one_line
 

@@ -39,7 +39,7 @@ from esb.features.replay.records import read_runs
 from esb.features.replay.requests import AgainPreviewRequest, ListingAgain, ProcessAgainRequest, ResendChanged
 from esb.features.replay.trials import count_unstored
 from esb.features.replay.unfinished import locate_key
-from esb.message.joined_rows import name_part
+from esb.message.csv.joined_rows import name_part
 
 REQUEST_S: Final = 5.0
 """A preview takes no further messages after this time."""

@@ -9,7 +9,7 @@ from typing import Annotated, Final, TypedDict
 from esb.admin.api.merge_rules import Cursors, Identity, Latest, OldestFirst, merge_values
 from esb.admin.api.name_fields import TargetName
 from esb.admin.repair.kinds import Kind
-from esb.message.csv_formulas import write_list
+from esb.message.csv.csv_formulas import write_list
 
 MAX_EXAMPLES: Final = 3
 """Findings that are named for each cause, and for each reason to leave them out."""

@@ -24,7 +24,7 @@ from esb.features.workbench.trial.run import try_work
 from esb.features.workbench.trial.sample_tests import make_tests, read_test_samples
 from esb.features.workbench.trial.suggesting import suggest_text
 from esb.features.workbench.trial.variants import vary_samples
-from esb.message.typed_values import plain_tree
+from esb.message.values.typed_values import plain_tree
 from esb.plugin.child_process import LENGTH_BYTES, frame
 from esb.plugin.registry import Registry, is_unchanged
 

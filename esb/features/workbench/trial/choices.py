@@ -13,19 +13,19 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.config.contracts.folder import ContractFolder
-from esb.config.lint.known_fields import path_keys
-from esb.config.lint.step_reads import StepReads
+from esb.config.lint.fields.known_fields import path_keys
+from esb.config.lint.fields.step_reads import StepReads
 from esb.config.map_fields import Computed
 from esb.config.model import Config
 from esb.config.ways import BY_STEPS, steps_of
 from esb.errors import ExpressionError
 from esb.expressions import Environment
 from esb.expressions.body_reads import Keys, Value, Variables
-from esb.expressions.syntax_tree import Index, Select
+from esb.expressions.syntax.syntax_tree import Index, Select
 from esb.features.new_map.expression import field_step
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape
-from esb.message.xsd_content import local_name
-from esb.message.xsd_particles import Particle
+from esb.message.xml.xsd_content import local_name
+from esb.message.xml.xsd_particles import Particle
 
 _LAST_STEP: Final = re.compile(r"(\.\w+|\[[^\[]*\])$")
 _Place = tuple[str | int, ...]

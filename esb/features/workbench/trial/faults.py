@@ -20,7 +20,7 @@ from esb.features.workbench.trial.remedies import RemedyFinder, settle_guess
 from esb.features.workbench.trial.sample_tree import shorten
 from esb.features.workbench.trial.services import FieldError
 from esb.groups import first_of_each, group_by
-from esb.message.element_text import TEXT_KEY
+from esb.message.xml.element_text import TEXT_KEY
 
 MAX_CASES: Final = 20
 """The items that are listed for one field."""

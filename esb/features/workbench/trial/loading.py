@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from esb.admin.request_parsing import BadRequest
 from esb.config.loader import load_with_problems
 from esb.config.model import Config
-from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 from esb.config.toml import syntax
 from esb.config.toml.structs import NAME_PATTERN
 from esb.config.toml.writer import format_value

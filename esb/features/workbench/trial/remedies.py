@@ -15,13 +15,13 @@ from esb.config.sections.option_values import leaves
 from esb.config.toml.positions import Positions
 from esb.config.toml.writer import format_expression
 from esb.errors import ExpressionError, MessageError
-from esb.expressions.parser import parse
 from esb.expressions.selectors import is_selection
-from esb.expressions.syntax_tree import Call, Index, ListLiteral, Macro, MapLiteral, Name, Select, children
+from esb.expressions.syntax.parser import parse
+from esb.expressions.syntax.syntax_tree import Call, Index, ListLiteral, Macro, MapLiteral, Name, Select, children
 from esb.features.new_map.expression import literal
 from esb.features.workbench.requests import Edit, Remedy
 from esb.features.workbench.trial.choices import Choices
-from esb.message.element_text import TEXT_KEY, is_attribute
+from esb.message.xml.element_text import TEXT_KEY, is_attribute
 
 _MARK_WITH_OFFER: Final = re.compile(r".*\n?(?:# if it is a code: .*\n?)?")
 _UP_TO_VALUE: Final = re.compile(r"""(?:\s*#.*\n)*(?:"[^"\n]*"|'[^'\n]*'|[^=\n#"'])+= *""")

@@ -13,8 +13,8 @@ from msgspec import UNSET
 from esb.features.workbench.requests import Mark, ResultRow
 from esb.features.workbench.trial.sample_tree import shorten
 from esb.groups import group_pairs
-from esb.message.comparison import Difference, DocumentFormat, Keys, format_value
-from esb.message.element_text import TEXT_KEY
+from esb.message.bodies.comparison import Difference, DocumentFormat, Keys, format_value
+from esb.message.xml.element_text import TEXT_KEY
 
 MAX_ROWS: Final = 3000
 MAX_TEXT_CHARS: Final = 100_000

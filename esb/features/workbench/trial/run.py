@@ -17,12 +17,12 @@ from esb.dry_run.explain import example_message, outcome_text
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.result_format import find_result_format
 from esb.engine.routing.compiled_route import CompiledStep
-from esb.engine.routing.guess_places import list_lines, locate_guess
+from esb.engine.routing.guesses.guess_places import list_lines, locate_guess
 from esb.engine.routing.plan_registry import compile_planners
 from esb.engine.routing.purpose import previewing
 from esb.engine.routing.route_compiler import RouteCompiler
-from esb.engine.routing.route_reads import RouteReads
 from esb.engine.routing.step_runner import PlanListener
+from esb.engine.routing.watches.route_reads import RouteReads
 from esb.engine.store.records import NewDelivery
 from esb.errors import ConfigError, Invalid, MessageError, Problem
 from esb.features.workbench.excerpt import choose_route
@@ -39,9 +39,9 @@ from esb.features.workbench.trial.suggesting import is_new, write_starter
 from esb.features.workbench.trial.target_tree import describe_target
 from esb.features.workbench.trial.xml_names import add_prefixes, find_prefixes
 from esb.groups import group_pairs
-from esb.message.comparison import Difference, DocumentFormat, compare_trees, read_document
+from esb.message.bodies.comparison import Difference, DocumentFormat, compare_trees, read_document
 from esb.message.message import Message
-from esb.message.tree_rules import TreeRules
+from esb.message.trees.tree_rules import TreeRules
 from esb.plugin.registry import Registry
 from esb.plugin.watchdog import Watchdog
 

@@ -14,9 +14,9 @@ from esb.expressions.absent_fields import BodyUse
 from esb.expressions.body_reads import Keys
 from esb.features.workbench.requests import FieldNode, InputTree
 from esb.groups import group_by, group_pairs
-from esb.message.comparison import format_value
-from esb.message.element_text import TEXT_KEY, element_text
-from esb.message.tree_rules import TreeRules
+from esb.message.bodies.comparison import format_value
+from esb.message.trees.tree_rules import TreeRules
+from esb.message.xml.element_text import TEXT_KEY, element_text
 
 MAX_NODES: Final = 2000
 MAX_VALUE_CHARS: Final = 80

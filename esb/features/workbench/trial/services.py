@@ -20,9 +20,9 @@ from esb.engine.routing.component_services import BusServices, ScopedMapping
 from esb.engine.routing.purpose import MissedRow
 from esb.engine.routing.row_use import noting_missed_rows
 from esb.errors import BudgetExceeded, MessageError, StepTimeout
-from esb.message.comparison import Keys
-from esb.message.item_scope import ONE_ITEM
+from esb.message.bodies.comparison import Keys
 from esb.message.message import Message
+from esb.message.trees.item_scope import ONE_ITEM
 from esb.plugin.registry import Registry
 from esb.redaction import PluginReference
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from esb.admin.request_parsing import BadRequest
 from esb.config.locations import read_format_and_zone
-from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 from esb.config.toml import syntax
 from esb.config.toml.positions import Positions
 from esb.config.toml.writer import format_value

@@ -19,10 +19,10 @@ from esb.features.workbench.trial.sample_tree import shorten
 from esb.features.workbench.trial.services import TrialServices
 from esb.features.workbench.trial.xml_names import find_prefixes
 from esb.groups import group_pairs
-from esb.message.comparison import format_value
-from esb.message.element_text import element_text
+from esb.message.bodies.comparison import format_value
 from esb.message.shapes.shape import Field, Shape
 from esb.message.shapes.walks import Keys
+from esb.message.xml.element_text import element_text
 
 MAX_MISSING: Final = 200
 MAX_CODES: Final = 300

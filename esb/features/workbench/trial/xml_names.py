@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from esb.config.model import Config
 from esb.config.ways import ways_of
-from esb.message.xml_content import OrderedFields
+from esb.message.xml.xml_content import OrderedFields
 
 _NAMESPACE_KEY: Final = "@xmlns"
 

@@ -12,7 +12,7 @@ from esb.engine.store.outbox.idempotency import MAX_COMPARED_BYTES, find_for_oth
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Acceptance, DuplicatePolicy, FirstElsewhere, NewBody, NewMessage
 from esb.engine.store.store import Store
-from esb.message.value_rules import SharedKey
+from esb.message.values.value_rules import SharedKey
 from esb.plugin.sources import Position
 
 

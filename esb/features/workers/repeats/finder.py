@@ -23,7 +23,7 @@ from esb.features.workers.repeats.by_key import KeyRequest, to_asked, with_compa
 from esb.features.workers.repeats.by_position import MovedPartitions
 from esb.features.workers.rpc import RETRY_AFTER_S
 from esb.features.workers.worker_group import WorkerGroup
-from esb.message.value_rules import SharedKey
+from esb.message.values.value_rules import SharedKey
 from esb.plugin.sources import PlanResult
 from esb.plugin.targets import Reply
 

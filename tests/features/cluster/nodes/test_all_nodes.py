@@ -114,7 +114,7 @@ def interfere(patch: pytest.MonkeyPatch, fault: Callable[[], None], *, before_dr
             faults.pop()()
         return call_api(config, method, path, fields, **options)
 
-    patch.setattr("esb.cli.all_nodes.call_api", call)
+    patch.setattr("esb.cli.changes.all_nodes.call_api", call)
 
 
 async def test_no_node_changes_unless_all_can_and_a_half_change_can_be_completed(

@@ -16,7 +16,7 @@ from support.file_bus import file_bus
 from support.paths import ROOT
 from support.waiting import until
 
-from esb.config.sections import csv_file
+from esb.config.sections.tables import csv_file
 
 DEPLOY = ROOT / "deploy"
 ROUTE = '[route.a]\nfrom = { file = "drop", settled = "20ms", every = "20ms" }\nto = ["out"]\n'

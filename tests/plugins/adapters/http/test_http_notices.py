@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from esb_plugins.adapters.http.poll_state import state_after_empty_page
+from esb_plugins.adapters.http.polling.poll_state import state_after_empty_page
 from support.held_items import found
 from support.http_peer import answer, peer
 from support.small_configs import registry

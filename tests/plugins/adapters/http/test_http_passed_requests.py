@@ -16,7 +16,7 @@ from uuid import uuid4
 import aiohttp
 import pytest
 from esb_plugins.adapters.http.passed_request import read_request
-from esb_plugins.adapters.http.router import METHODS, Router, parse_pattern
+from esb_plugins.adapters.http.serving.router import METHODS, Router, parse_pattern
 from support.bus_process import ESB, BusProcess
 from support.http_peer import Close, answer, ask, peer
 from support.ports import free_port

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from aiohttp import web
-from esb_plugins.adapters.http.poll_state import state_after
+from esb_plugins.adapters.http.polling.poll_state import state_after
 from support.command_bus import CommandBus
 from support.file_bus import file_bus
 from support.small_configs import errors

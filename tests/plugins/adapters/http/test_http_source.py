@@ -12,7 +12,7 @@ from typing import Any
 
 import aiohttp
 import pytest
-from esb_plugins.adapters.http import acknowledgement
+from esb_plugins.adapters.http.serving import acknowledgement
 from esb_plugins.adapters.http.source import SOURCE
 from support.plugin_context import FakeAccept, FakeServices, make_context, make_listener, options_of, running
 from support.waiting import hang, pace, until

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 from esb_plugins.adapters.http.rate_limits import retry_after
-from esb_plugins.adapters.http.request import is_writable
-from esb_plugins.adapters.http.router import Pattern, Router, parse_pattern
+from esb_plugins.adapters.http.serving.request import is_writable
+from esb_plugins.adapters.http.serving.router import Pattern, Router, parse_pattern
 from esb_plugins.adapters.http.target import TARGET
 from support.certificates import Authority
 from support.file_bus import file_bus

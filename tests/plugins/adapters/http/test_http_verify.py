@@ -12,8 +12,8 @@ from typing import Any
 import aiohttp
 import pytest
 from esb_plugins.adapters.http.options import Verify
-from esb_plugins.adapters.http.problems import RequestRefused
-from esb_plugins.adapters.http.request import verify_signature
+from esb_plugins.adapters.http.serving.problems import RequestRefused
+from esb_plugins.adapters.http.serving.request import verify_signature
 from esb_plugins.adapters.http.source import SOURCE
 from support.plugin_context import FakeAccept, FakeServices, make_context, make_listener, options_of, running
 from support.waiting import until

@@ -12,9 +12,9 @@ from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
 import pytest
-from esb_plugins.adapters.http import poll_doubts
 from esb_plugins.adapters.http.paging import DoubtedPoll, Doubts, Progress
-from esb_plugins.adapters.http.poll_window import Window, as_time
+from esb_plugins.adapters.http.polling import poll_doubts
+from esb_plugins.adapters.http.polling.poll_window import Window, as_time
 from support.http_peer import Peer, answer, peer
 from support.small_configs import registry
 from support.waiting import until

@@ -10,10 +10,10 @@ from urllib.parse import parse_qsl
 from xml.etree import ElementTree
 
 import pytest
-from esb_plugins.adapters.http.poll_options import HttpPoll
-from esb_plugins.adapters.http.poll_position import describe_position
-from esb_plugins.adapters.http.poll_state import state_after_empty_page
-from esb_plugins.adapters.http.poll_window import WindowOptions
+from esb_plugins.adapters.http.polling.poll_options import HttpPoll
+from esb_plugins.adapters.http.polling.poll_position import describe_position
+from esb_plugins.adapters.http.polling.poll_state import state_after_empty_page
+from esb_plugins.adapters.http.polling.poll_window import WindowOptions
 from support.list_apis import Response, serving
 from support.small_configs import errors
 from support.waiting import until

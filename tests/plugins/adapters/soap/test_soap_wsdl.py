@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support.soap_server import FILES
 
-from esb.cli.check import check_config
+from esb.cli.authoring.check import check_config
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 

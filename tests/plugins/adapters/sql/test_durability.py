@@ -3,7 +3,7 @@
 from contextlib import closing
 
 import pytest
-from esb_plugins.adapters.sql.sqlite import SqliteDriver
+from esb_plugins.adapters.sql.drivers.sqlite import SqliteDriver
 from msgspec.structs import replace
 from support.durable_targets import (
     assert_awaits_confirmation,

@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from esb_plugins.adapters.sql import export, target
+from esb_plugins.adapters.sql import target
+from esb_plugins.adapters.sql.reading import export
 from msgspec.structs import replace
 from support.bus_process import BusProcess
 from support.interchanges import control

@@ -4,7 +4,7 @@ from unittest import mock
 
 import pytest
 from esb_plugins.adapters.sql.address import parse_address
-from esb_plugins.adapters.sql.mariadb import connect_mariadb
+from esb_plugins.adapters.sql.drivers.mariadb import connect_mariadb
 from support.plugin_context import FakeServices, make_context
 
 from esb import Unavailable

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from esb_plugins.adapters.sql.options import SqlSource, SqlTarget, warnings_of
-from esb_plugins.adapters.sql.pages import Pages
+from esb_plugins.adapters.sql.reading.pages import Pages
 from msgspec.structs import replace
 from support.servers.databases import Server
 from support.sql_targets import delivery, opened, outcomes
@@ -18,7 +18,7 @@ from support.sql_targets import delivery, opened, outcomes
 from esb import DeliveryError
 
 pyodbc = pytest.importorskip("pyodbc", exc_type=ImportError)
-odbc = pytest.importorskip("esb_plugins.adapters.sql.odbc")
+odbc = pytest.importorskip("esb_plugins.adapters.sql.drivers.odbc")
 pytestmark = pytest.mark.odbc
 
 SQL_SERVER, ORACLE = "Microsoft SQL Server", "Oracle"

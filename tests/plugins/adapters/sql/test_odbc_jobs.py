@@ -9,9 +9,9 @@ from decimal import Decimal
 from uuid import uuid4
 
 import pytest
-from esb_plugins.adapters.sql.marked_rows import MarkedRows
 from esb_plugins.adapters.sql.options import SqlSource
-from esb_plugins.adapters.sql.pages import Pages
+from esb_plugins.adapters.sql.reading.marked_rows import MarkedRows
+from esb_plugins.adapters.sql.reading.pages import Pages
 from msgspec.structs import replace
 from support.plugin_context import FakeServices, make_context
 from support.servers.databases import PASSWORD, Server, by_odbc, mariadb_server, postgresql_server
@@ -22,7 +22,7 @@ from support.sql_targets import delivery, opened, outcomes
 from esb import Rejected, Unauthorized, Unavailable
 
 pytest.importorskip("pyodbc", exc_type=ImportError)
-odbc = pytest.importorskip("esb_plugins.adapters.sql.odbc")
+odbc = pytest.importorskip("esb_plugins.adapters.sql.drivers.odbc")
 pytestmark = pytest.mark.slow
 
 OWN_ADDRESS = os.environ.get("ESB_TEST_ODBC")

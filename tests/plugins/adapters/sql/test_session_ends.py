@@ -4,7 +4,8 @@ import asyncio
 from contextlib import ExitStack
 
 import pytest
-from esb_plugins.adapters.sql import SOURCE, pages
+from esb_plugins.adapters.sql import SOURCE
+from esb_plugins.adapters.sql.reading import pages
 from msgspec.structs import replace
 from support.fault_proxy import Proxy
 from support.plugin_context import FakeAccept, FakeServices

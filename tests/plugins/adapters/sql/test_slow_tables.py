@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 
 import asyncpg
 import pytest
-from esb_plugins.adapters.sql.connecting import connect as connect_database
-from esb_plugins.adapters.sql.sqlite import SqliteDriver
+from esb_plugins.adapters.sql.drivers.connecting import connect as connect_database
+from esb_plugins.adapters.sql.drivers.sqlite import SqliteDriver
 from esb_plugins.adapters.sql.transaction_size import TransactionSize
 from support.amqp_bus import running
 from support.servers.databases import PASSWORD, by_psqlodbc, mariadb_server, postgresql_server, sqlite_file

@@ -14,11 +14,12 @@ from typing import Any
 
 import asyncpg
 import pytest
-from esb_plugins.adapters.sql import SOURCE, known_rows, late_rows, pages
-from esb_plugins.adapters.sql.connecting import connected
+from esb_plugins.adapters.sql import SOURCE
 from esb_plugins.adapters.sql.database import Rows
-from esb_plugins.adapters.sql.late_rows import Pace
+from esb_plugins.adapters.sql.drivers.connecting import connected
 from esb_plugins.adapters.sql.options import SqlTarget
+from esb_plugins.adapters.sql.reading import known_rows, late_rows, pages
+from esb_plugins.adapters.sql.reading.late_rows import Pace
 from esb_plugins.adapters.sql.source import RowSource
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect
 from esb_plugins.adapters.sql.target import Responder

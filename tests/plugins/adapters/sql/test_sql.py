@@ -16,7 +16,7 @@ import asyncpg
 import pytest
 from click.testing import CliRunner
 from esb_plugins.adapters.sql import SOURCE, TARGET
-from esb_plugins.adapters.sql.sqlite import sqlite_columns
+from esb_plugins.adapters.sql.drivers.sqlite import sqlite_columns
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names
 from esb_plugins.formats.json import esb_codecs
 from msgspec.structs import replace

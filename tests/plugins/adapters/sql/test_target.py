@@ -18,8 +18,8 @@ from zoneinfo import ZoneInfo
 import asyncpg
 import pytest
 from esb_plugins.adapters.sql import SOURCE, TARGET, row_writers
-from esb_plugins.adapters.sql.postgresql import Postgresql
-from esb_plugins.adapters.sql.postgresql_types import COLUMNS, SIMPLE_TYPES
+from esb_plugins.adapters.sql.drivers.postgresql import Postgresql
+from esb_plugins.adapters.sql.drivers.postgresql_types import COLUMNS, SIMPLE_TYPES
 from esb_plugins.adapters.sql.statements import PARAMETER
 from msgspec.structs import replace
 from support.file_bus import file_bus
@@ -582,7 +582,7 @@ async def test_a_plain_query_needs_no_transaction_to_get_a_new_connection_or_be_
         await other.execute("BEGIN; LOCK t")
         asking = asyncio.ensure_future(response(target, {"id": 1}))
         await until(lambda: db.run(f"SELECT 1 {own} AND wait_event_type = 'Lock'"))
-        with patch("esb_plugins.adapters.sql.postgresql.CANCEL_TIMEOUT_S", 60):
+        with patch("esb_plugins.adapters.sql.drivers.postgresql.CANCEL_TIMEOUT_S", 60):
             asking.cancel()
             await asyncio.wait([asking])
         await until(lambda: not db.run(f"SELECT 1 {own}"))
@@ -644,7 +644,7 @@ async def test_notifications_pass_through_pgbouncer_in_session_mode(db: Server) 
 async def test_a_source_says_that_transaction_mode_passes_no_notification_on(
     db: Server, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("esb_plugins.adapters.sql.postgresql.ECHO_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("esb_plugins.adapters.sql.drivers.postgresql.ECHO_TIMEOUT_S", 0.05)
     db.run("CREATE TABLE t (id int); INSERT INTO t VALUES (1)")
     accept, services = FakeAccept(), FakeServices(secrets={"db": PASSWORD})
     async with opened(db, SOURCE, listen="news", services=services) as source, running(source, accept):

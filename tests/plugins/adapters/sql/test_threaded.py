@@ -4,7 +4,7 @@ import asyncio
 from threading import Event
 from unittest.mock import Mock
 
-from esb_plugins.adapters.sql.threaded import ThreadedDatabase
+from esb_plugins.adapters.sql.drivers.threaded import ThreadedDatabase
 from support.waiting import TIMEOUT_S, until
 
 

@@ -14,7 +14,7 @@ from esb_plugins.formats.csv.writer import WriteOptions, Writer
 from support.open_codecs import cut
 
 from esb import CsvDialect, CsvReader, DecodeError, EncodeError
-from esb.message import csv_reader
+from esb.message.csv import csv_reader
 
 ROWS = ["1,a,2", '2,"b,c",3', "3,Köln,4", "4,,5", '"5","""",6']
 ODD_LINES = [

@@ -12,7 +12,7 @@ from support.plugin_context import FakeServices, make_context, options_of
 
 from esb import DecodeError
 from esb.config.tables.csv_cells import Mark, cell_number
-from esb.expressions import cleansing
+from esb.expressions.library import cleansing
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.store.journal_chain import OperatorAction
 from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.operators import UnreadableValue
-from esb.message.item_scope import FileScope
+from esb.message.trees.item_scope import FileScope
 from esb.testing.harness import open_harness
 
 CONFIGURATION = """

@@ -9,7 +9,7 @@ from support.open_codecs import csv_codec
 from support.small_configs import HEAD, WHOLE, find_problems, registry, written
 
 from esb import DecodeError
-from esb.config.sections.csv_file import FileForm
+from esb.config.sections.tables.csv_file import FileForm
 from esb.features.tables.files import read_table
 
 ROWS = [{"no": "1", "status": "closed", "note": "a, b"}]

@@ -15,7 +15,7 @@ from esb_plugins.formats.json.writer import Writer
 from support.json_trees import draw_document, draw_tree
 
 from esb import DecodeError, EncodeError
-from esb.message.typed_values import declared_text
+from esb.message.values.typed_values import declared_text
 
 
 def outcome(call: Callable[[Any], Any], value: Any) -> object:

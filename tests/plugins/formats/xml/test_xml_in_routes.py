@@ -11,7 +11,7 @@ from support.open_codecs import json_codec
 from support.written_bodies import written
 
 from esb import ConfigFormat, EncodeError
-from esb.cli.eval_convert import convert_document
+from esb.cli.authoring.eval_convert import convert_document
 from esb.errors import ConfigError
 
 XS = 'xmlns:xs="http://www.w3.org/2001/XMLSchema"'

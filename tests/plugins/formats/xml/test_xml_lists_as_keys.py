@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from esb_plugins.adapters.http.poll_state import state_after
+from esb_plugins.adapters.http.polling.poll_state import state_after
 from support import held_items
 
 from esb.admin.store import message_queries

@@ -1,0 +1,1 @@
+"""The commands that write, check and try a configuration. Most need no running bus. Begin with `check.py`."""

@@ -1,0 +1,189 @@
+"""`esb plan`: shows what the configuration on disk would change."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import groupby
+from pathlib import Path
+from typing import TypedDict
+
+import click
+
+from esb.admin.changes.config_plan import (
+    DEFAULT_LAST,
+    BadMove,
+    PlanJson,
+    build_plan,
+    impact_json,
+    parse_moves,
+)
+from esb.admin.changes.impact_view import ImpactJson
+from esb.admin.changes.plan_basis import NothingToCompare
+from esb.admin.changes.upgrade_plan import compare_with_stored, find_last_hash, read_upgrade_notes
+from esb.admin.store.data_folder import check_bus_keys
+from esb.cli.authoring.check import check_config
+from esb.cli.changes.plan_output import print_changes
+from esb.cli.changes.running_config import open_running_config
+from esb.cli.client import record_view
+from esb.cli.config_files import load_config
+from esb.cli.message_names import print_impact
+from esb.cli.offline_store import read_other_nodes
+from esb.cli.options import config_option, nodes_options, table_options
+from esb.cli.output import (
+    CommandError,
+    print_next,
+    print_other_nodes,
+    print_response,
+    print_with_next,
+)
+from esb.cli.terminal import print_line, print_lines
+from esb.config.durable_write import LEAVES_NO_FILES
+from esb.engine.register.naming import bind_offline
+from esb.errors import ConfigError, StoreError
+from esb.manual.upgrade_notes import UpgradeNote
+
+
+class ShownPlan(PlanJson):
+    others: list[str]
+
+
+class UpgradePlan(TypedDict):
+    """`running` and `wanted` are the hashes of the configuration that ran last, and of the one on disk."""
+
+    running: str
+    wanted: str
+    warnings: list[str]
+    notices: list[str]
+    notes: list[UpgradeNote]
+    impact: ImpactJson
+    others: list[str]
+
+
+@click.command(epilog="Example: esb plan; esb plan --last 500 --json; esb plan --upgrade")
+@click.option(
+    "--last",
+    type=click.IntRange(0),
+    default=DEFAULT_LAST,
+    help="The number of newest messages to test the change with.",
+)
+@click.option(
+    "--move",
+    "moves",
+    multiple=True,
+    metavar="OLD=NEW",
+    help="Send deliveries that wait for the removed target OLD to NEW.",
+)
+@click.option(
+    "--upgrade",
+    is_flag=True,
+    help="Compare the results of this version of esb with what the previous version has sent.",
+)
+@nodes_options
+@config_option
+@table_options
+def plan(
+    last: int,
+    moves: tuple[str, ...],
+    upgrade: bool,
+    all_nodes: bool,
+    without: tuple[str, ...],
+    file: Path | None,
+    as_json: bool,
+) -> None:
+    """Show what your changed files would do, before you apply them. The plan lists each difference from the running
+    configuration, and the recent messages whose results would change. Nothing is stored or sent."""
+    if upgrade:
+        if moves or all_nodes:
+            option = "--move" if moves else "--all-nodes"
+            raise click.UsageError(f"{option} belongs to a change of the configuration; leave it out with --upgrade")
+        print_response(make_upgrade_plan(file, last), as_json, print_upgrade_plan)
+    elif all_nodes:
+        from esb.cli.changes.all_nodes import GroupChange
+
+        group = GroupChange("apply", file, without, as_json)
+        group.plan(moves, max(last, 1))
+        group.print_plans()
+        group.print_nodes()
+        print_next({"next": group.next_command})
+    else:
+        print_with_next(make_plan(file, moves, last), as_json, print_plan)
+
+
+def make_plan(file: Path | None, moves: tuple[str, ...], last: int = DEFAULT_LAST) -> ShownPlan:
+    """The plan of the configuration on disk."""
+    config, registry = load_config(file)
+    try:
+        with open_running_config(file, config, registry) as running, silence_logging():
+            response = build_plan(running, config, registry, last, parse_moves(moves, running.config, config))
+    except ConfigError as error:
+        raise CommandError(str(error), 2) from error
+    except (BadMove, StoreError) as error:
+        raise CommandError(f"{error.code} {error}", 2 if isinstance(error, BadMove) else 3) from error
+    if shown := [name for group in response["impact"]["groups"] if group["details"] for name in group["examples"]]:
+        record_view(config, "esb plan", shown)
+    return {**response, "others": read_other_nodes(config.data_folder)}
+
+
+def make_upgrade_plan(file: Path | None, last: int) -> UpgradePlan:
+    """The plan for a start of this version. It leaves the data folder as it is, so the journal does not record it."""
+    token = LEAVES_NO_FILES.set(True)
+    try:
+        config, registry = load_config(file)
+        check_bus_keys(config.data_folder, config.data_folder)
+        with silence_logging():
+            _, problems, _ = check_config(config.file, registry)
+            if errors := [problem for problem in problems if problem.severity == "error"]:
+                raise ConfigError(errors)
+            running = find_last_hash(config)
+            bound = bind_offline(config)
+            impact, notices = asyncio.run(compare_with_stored(bound, registry, running, last))
+        return {
+            "running": running,
+            "wanted": config.hash,
+            "warnings": [str(problem) for problem in problems],
+            "notices": notices,
+            "notes": read_upgrade_notes(config),
+            "impact": impact_json(impact, bound.names),
+            "others": read_other_nodes(config.data_folder),
+        }
+    except ConfigError as error:
+        raise CommandError(str(error), 2) from error
+    except (NothingToCompare, StoreError) as error:
+        raise CommandError(f"{error.code} {error}", 3 if isinstance(error, StoreError) else 1) from error
+    finally:
+        LEAVES_NO_FILES.reset(token)
+
+
+def print_upgrade_plan(response: UpgradePlan) -> None:
+    """Prints the upgrade notes, warnings and notices of this version, and its effect on messages."""
+    for section, notes in groupby(response["notes"], lambda note: note["section"]):
+        print_line(f"{section}, these notes may apply (esb docs upgrade):")
+        print_lines(f"  - {note['text']}" + (f" ({', '.join(note['keys'])})" if note["keys"] else "") for note in notes)
+    print_lines(f"{line} (warning)" for line in response["warnings"])
+    print_lines(response["notices"], prefix="! ")
+    if response["running"] != response["wanted"]:
+        print_line("! the configuration on disk is not the one that ran last: a difference may come from that change")
+    print_impact(response["impact"], with_names=False)
+    print_other_nodes(response["others"], "esb plan --upgrade")
+
+
+@contextmanager
+def silence_logging() -> Iterator[None]:
+    """Disables logging during the block. Errors of replayed messages are part of the response and were logged when the
+    messages arrived."""
+    before = logging.root.manager.disable
+    logging.disable(logging.CRITICAL)
+    try:
+        yield
+    finally:
+        logging.disable(before)
+
+
+def print_plan(response: ShownPlan) -> None:
+    """Prints the plan of this node, and names the nodes that it leaves out."""
+    print_changes(response)
+    if response["hash"] is not None:
+        print_other_nodes(response["others"], "esb plan")

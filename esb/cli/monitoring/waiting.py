@@ -1,0 +1,81 @@
+"""`esb waiting`: lists the backlog, makes it due now, or plans it again."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from esb.admin.messages.message_words import format_waiting
+from esb.cli.cli_part import add_verbs
+from esb.cli.client import call_api
+from esb.cli.message_names import print_with_names, typed_file
+from esb.cli.monitoring.status import print_forecast, print_open_groups
+from esb.cli.operate import print_due
+from esb.cli.options import config_option, json_option, table_options
+from esb.cli.output import CommandError, print_table, print_with_next
+from esb.cli.terminal import print_line
+
+if TYPE_CHECKING:
+    from esb.admin.messages.backlog import WaitingList
+    from esb.admin.operation.targets import Retried
+
+
+@click.group(invoke_without_command=True, epilog="Example: esb waiting --target erp")
+@config_option
+@table_options
+@click.option("--target", help="Only this target.")
+@click.option("--limit", type=int, default=50, help="List at most this many items.")
+@click.option("--fail-if-any", is_flag=True, help="Exit with 1 when anything waits.")
+@click.pass_context
+def waiting(
+    context: click.Context, file: Path | None, as_json: bool, target: str | None, limit: int, fail_if_any: bool
+) -> None:
+    """List the deliveries and messages that are waiting, with the reason and what you can do. To retry them at once,
+    type `esb waiting now TARGET`."""
+    if context.invoked_subcommand is None:
+        response: WaitingList = call_api(file, "GET", "/waiting", {"target": target, "limit": limit})
+        print_with_next(response, as_json, _print_waiting)
+        if fail_if_any and (response["groups"] or response["messages"]):
+            raise CommandError("there are waiting deliveries or messages", 1)
+
+
+def _print_waiting(response: WaitingList) -> None:
+    if not (response["groups"] or response["messages"] or response["deliveries"]):
+        print_line("nothing waits")
+        print_open_groups(response)
+        return
+    print_table(
+        [
+            [format_waiting(item), item["target"], item["next"], item.get("since"), item.get("why"), item.get("do")]
+            for item in response["groups"]
+        ],
+        ["waiting", "target", "next try", "since", "why", "what to do"],
+    )
+    for group in response["groups"]:
+        print_forecast(group["target"], group["waiting"], group.get("pace"))
+    print_line()
+    rows = [
+        [
+            item["id"],
+            item.get("attempts", 0),
+            *(item["waits"] and item["waits"][name] for name in ("until", "since", "why", "do")),
+        ]
+        for item in [*response["messages"], *response["deliveries"]]
+    ]
+    print_with_names(typed_file(), rows, ["id", "attempts", "next try", "since", "why", "what to do"], "id")
+    print_open_groups(response)
+
+
+add_verbs(waiting)
+
+
+@waiting.command("now", epilog="Example: esb waiting now erp")
+@click.argument("target")
+@config_option
+@json_option
+def waiting_now(target: str, file: Path | None, as_json: bool) -> None:
+    """Retry all waiting deliveries of a target now, for example when the target works again."""
+    response: Retried = call_api(file, "POST", "/now", {"target": target})
+    print_with_next(response, as_json, print_due)

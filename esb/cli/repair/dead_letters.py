@@ -1,0 +1,350 @@
+"""`held dead parked quarantine`: the same verbs for all items that need attention."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+from click.core import ParameterSource
+
+from esb.admin.messages.message_words import (
+    describe_failed_call,
+    describe_release,
+    format_failure,
+    next_list_command,
+    summarize_dropped,
+    with_place,
+)
+from esb.cli.cli_part import add_verbs
+from esb.cli.client import call_api
+from esb.cli.local_time import with_local_times
+from esb.cli.message_names import print_with_names, typed_file
+from esb.cli.monitoring.status_problems import STATE_OF_KIND, format_contacts, list_other_problems
+from esb.cli.options import config_option, json_option, table_options, unmask_option
+from esb.cli.output import CommandError, print_next, print_response, print_with_next
+from esb.cli.repair.export_edit import body_text, edit_command, export_command
+from esb.cli.repair.release import MAX_NAMED, check_setbacks, choice_options, overwrite_option, run_release, take_choice
+from esb.cli.repair.selection import (
+    _describe_none,
+    change_fields,
+    read_dead_letters,
+    require_selection,
+    run_discard,
+    selection_fields,
+    selection_options,
+)
+from esb.cli.terminal import print_line, print_lines, print_text
+from esb.message.refusal_words import has_words
+from esb.redaction import printable
+
+if TYPE_CHECKING:
+    from esb.admin.held.dead_letter_commands import HeldList, Waived
+    from esb.admin.held.dead_letter_details import HeldDetails
+    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.serializers import BodyJson, GroupJson, HeldItemJson
+
+_ACTIONS: Final = {
+    "edit": "Correct: replace the body with a corrected file.",
+    "release": "Try again, without a preview. After a change of the configuration, use replay --through now --diff.",
+    "waive": "Send anyway: pass one rule or doubt, with a reason.",
+    "discard": "Discard: do not send it, and record the reason.",
+}
+"""The subcommands for the four actions of the web page."""
+
+
+class _HeldGroup(click.Group):
+    """Its help begins with the four actions."""
+
+    def format_options(self, context: click.Context, formatter: click.HelpFormatter) -> None:
+        with formatter.section("Actions"):
+            formatter.write_dl(list(_ACTIONS.items()))
+        others = [name for name in self.commands if name not in _ACTIONS]
+        with formatter.section("More commands"):
+            formatter.write_dl([(name, self.commands[name].get_short_help_str(formatter.width)) for name in others])
+        click.Command.format_options(self, context, formatter)
+
+
+def dead_letter_group(kind: str, about: str) -> click.Group:
+    """The group of commands for one kind."""
+
+    @click.group(kind, help=about, epilog=f"Example: esb {kind} list")
+    @config_option
+    def group(file: Path | None) -> None:
+        pass
+
+    return _with_verbs(group, kind)
+
+
+def held_group() -> click.Group:
+    """`esb held`: the verbs for all kinds at once. Without a verb it lists."""
+    listed = list_command("held")
+    list_options: list[click.Parameter] = [item for item in listed.params if isinstance(item, click.Option)]
+
+    @click.group("held", cls=_HeldGroup, params=list_options, invoke_without_command=True, epilog="Example: esb held")
+    @click.pass_context
+    def group(context: click.Context, /, file: Path | None, **options: Any) -> None:
+        """List everything that waits for your decision, grouped by cause."""
+        if (verb := context.invoked_subcommand) is None:
+            context.invoke(listed, file=file, names=(), **options)
+        elif any(context.get_parameter_source(name) is ParameterSource.COMMANDLINE for name in options):
+            # If it were ignored, `esb held --route orders discard --all` would discard the items of every route.
+            raise click.UsageError(f"write the options after {verb}: esb held {verb} OPTIONS")
+
+    return _with_verbs(group, "held")
+
+
+def _with_verbs(group: click.Group, kind: str) -> click.Group:
+    builders = [list_command, show_command, release_command, discard_command, edit_command, export_command]
+    for command in [*builders, *([waive_command] if kind in ("held", "quarantine") else [])]:
+        group.add_command(command(kind))
+    add_verbs(group)
+    return group
+
+
+def list_command(kind: str) -> click.Command:
+    """`esb held list`."""
+
+    @click.command("list", epilog=f"Example: esb {kind} list --fail-if-any")
+    @selection_options
+    @config_option
+    @table_options
+    @click.option("--limit", type=int, default=50, help="List at most this many items.")
+    @click.option("--fail-if-any", is_flag=True, help="Exit with 1 when the list is not empty.")
+    def listed(file: Path | None, as_json: bool, limit: int, fail_if_any: bool, **selection: Any) -> None:
+        """Count the items by cause. To list each item with its ID, add --all or --group."""
+        request = {"kind": kind, "limit": limit, "answers": "1", **selection_fields(**selection)}
+        response: HeldList = call_api(file, "GET", "/held/{kind}", request)
+        found = [*response["deliveries"], *response["messages"]]
+        single = selection["names"] or selection["group"] or selection["everything"]
+        groups = sorted(response["groups"], key=lambda item: -item["count"])
+        total = sum(item["count"] for item in groups) or len(found)
+        response["groups"] = groups[:limit]
+        print_response(response, as_json, _print_rows if single and found else _print_groups)
+        if kind == "held" and not total and not as_json:
+            status: BusStatus = call_api(file, "GET", "/status")
+            print_lines(list_other_problems(with_local_times(status)), err=True)
+        if single and total > len(found):
+            print_line(f"{len(found)} of {total}: --limit {total} lists all", err=True)
+        elif len(groups) > limit:
+            print_line(f"{limit} of {len(groups)} groups: --limit {len(groups)} lists all", err=True)
+        for warning in () if as_json else [item["warning"] for item in found if "warning" in item][:MAX_NAMED]:
+            print_line(f"! {warning}")
+        _print_contacts([*groups[:limit], *found], err=True)
+        ids = [item["id"] for item in found]
+        print_next({"next": next_list_command({"ids": ids} if single else request, ids)})
+        if fail_if_any and found:
+            raise CommandError(f"{total} {'item is' if total == 1 else 'items are'} {STATE_OF_KIND[kind]}", 1)
+
+    return listed
+
+
+def show_command(kind: str) -> click.Command:
+    """`esb held show`."""
+
+    @click.command("show", epilog=f"Example: esb {kind} show ID; esb {kind} show --since 2025-03-01 --json")
+    @selection_options
+    @click.option("--limit", type=int, default=50, help="List at most this many items.")
+    @click.option("--body", is_flag=True, help="Show complete bodies, not only their first 4000 bytes.")
+    @unmask_option
+    @config_option
+    @json_option
+    def shown(file: Path | None, as_json: bool, limit: int, body: bool, unmask: str | None, **selection: Any) -> None:
+        """Show an item with its error and what to do next. The output includes the original body, the body at the
+        step that failed, and every attempt."""
+        require_selection(selection)
+        letters = read_dead_letters(file, kind, selection, whole=body, unmask=unmask)
+        found = [item for item, _ in zip(letters, range(limit), strict=False)]
+        if not found:
+            raise CommandError(_describe_none(kind, selection["names"]), 1)
+        response = {"letters": found, "next": found[0]["next"]}
+        print_with_next(response, as_json, lambda _: _print_dead_letters(with_local_times(found)))
+
+    return shown
+
+
+def release_command(kind: str) -> click.Command:
+    """`esb held release`."""
+
+    @click.command("release", epilog=f"Example: esb {kind} release ID")
+    @selection_options
+    @choice_options
+    @overwrite_option
+    @config_option
+    @json_option
+    def released(file: Path | None, as_json: bool, overwrite: bool, **selection: Any) -> None:
+        """Resubmit the items, after you have removed the cause.
+
+        Each delivery keeps its ID, so that the target can recognise a duplicate. A message continues at the step
+        that failed, so requests that have already changed another system are not repeated. The first 500 items are
+        sent at once, and the rest at 100 per second."""
+        choice = take_choice(selection)
+        run_release(file, as_json, {"kind": kind, **change_fields(**selection), "choice": choice}, overwrite)
+
+    return released
+
+
+def discard_command(kind: str) -> click.Command:
+    """`esb held discard`."""
+
+    @click.command("discard", epilog=f'Example: esb {kind} discard ID --reason "a test order"')
+    @selection_options
+    @click.option("--reason", "--why", "reason", required=True, help="The reason; it is stored permanently.")
+    @config_option
+    @json_option
+    def discarded(file: Path | None, as_json: bool, reason: str, **selection: Any) -> None:
+        """Discard the items, with a reason. They are not sent."""
+        run_discard(file, as_json, {"kind": kind, "reason": reason, **change_fields(**selection)})
+
+    return discarded
+
+
+def waive_command(kind: str) -> click.Command:
+    """`esb held waive`."""
+
+    @click.command("waive", epilog=f'Example: esb {kind} waive ID --rule body.total --why "agreed with the sender"')
+    @selection_options
+    @click.option("--rule", required=True, help="The rule or the field, as in esb held list.")
+    @click.option("--why", "--reason", "why", required=True, help="The reason; it is stored with your name.")
+    @overwrite_option
+    @config_option
+    @json_option
+    def waived(file: Path | None, as_json: bool, rule: str, why: str, overwrite: bool, **selection: Any) -> None:
+        """Let messages pass despite one rule of their contract. All other rules still apply."""
+        response: Waived = call_api(
+            file,
+            "POST",
+            "/waive",
+            {"rule": rule, "reason": why, "keep_newer": False if overwrite else None, **change_fields(**selection)},
+        )
+        print_response(
+            response,
+            as_json,
+            lambda result: print_line(f"{result['waived']} waived, {result['left']} did not break {rule}"),
+        )
+        for item in () if as_json else response.get("held_again", [])[:MAX_NAMED]:
+            print_line(f"! {item['id']} is held again: {item['reason']}")
+        if not as_json:
+            print_lines(summarize_dropped(response.get("dropped", ())), prefix="! ")
+            print_lines(response.get("warnings", ()), prefix="! ")
+        # A message that breaks a further rule waits for the next waiver, which a script may give.
+        failed = [item for item in response.get("held_again", ()) if item["kind"] != "quarantine"]
+        check_setbacks(kind, failed, response.get("outdated", []))
+        if not response["waived"]:
+            raise CommandError(f"no selected message is held because of {rule}: esb held show ID lists the rules", 1)
+        print_next(response)
+
+    return waived
+
+
+def _print_contacts(items: Sequence[GroupJson | HeldItemJson], *, err: bool = False) -> None:
+    print_lines(dict.fromkeys(format_contacts({**item, "name": item["route"]} for item in items)), err=err)
+
+
+def _with_answer(item: GroupJson | HeldItemJson) -> Mapping[str, object]:
+    """The item with its place in a split message and the response of the target as parts of its reason."""
+    is_missing = item.get("answer") and not has_words(item["reason"])
+    reason = f"{item['reason']}: {item['answer']}" if is_missing else item["reason"]
+    return {**item, "reason": _note_outdated(item) + with_place(reason, str(item.get("rows", "")))}
+
+
+def _note_outdated(item: GroupJson | HeldItemJson) -> str:
+    """The words before the reason of an outdated item, or of a group with some."""
+    count = item.get("outdated", 0)
+    return "" if not count else "(outdated) " if count == item.get("count", 1) else f"({count} outdated) "
+
+
+def _quote_group(item: Mapping[str, object]) -> str:
+    """The name of the item's group, quoted for a shell."""
+    return shlex.quote(str(item["group"]))
+
+
+def _print_groups(response: HeldList) -> None:
+    if not response["groups"]:
+        print_line("nothing", err=True)
+        return
+    groups = response["groups"]
+    rows = [
+        [*(item[name] for name in ("count", "route", "target", "reason", "first", "example")), _quote_group(item)]
+        for item in map(_with_answer, groups)
+    ]
+    heads = ["count", "route", "target", "reason", "since", "example", "group"]
+    if any(item["rule"] for item in groups):
+        rows = [[*row, item["rule"]] for row, item in zip(rows, groups, strict=True)]
+        heads.append("rule")
+    if "kind" in groups[0]:
+        rows = [[item["kind"], *row] for row, item in zip(rows, groups, strict=True)]
+        heads.insert(0, "kind")
+    print_with_names(typed_file(), rows, heads, "example")
+
+
+def _print_rows(response: HeldList) -> None:
+    """Prints one line for each item. Used when the selection is a group or ids, whose totals would add nothing."""
+    rows = [
+        [*(item[name] for name in ("id", "route", "state", "attempts", "accepted", "reason")), _quote_group(item)]
+        for item in map(_with_answer, [*response["deliveries"], *response["messages"]])
+    ]
+    print_with_names(typed_file(), rows, ["id", "route", "state", "attempts", "accepted", "reason", "group"], "id")
+
+
+def _print_dead_letters(letters: Sequence[HeldDetails]) -> None:
+    for number, item in enumerate(letters):
+        if number:
+            print_line()
+        _print_dead_letter(item)
+
+
+def _print_dead_letter(item: HeldDetails) -> None:
+    """All details of one item."""
+    reason = _note_outdated(item) + with_place(item["reason"], item.get("rows", ""))
+    print_line(f"{item['id']}  {item['route']}  {item['state']}  {reason}")
+    config_hash, group = item["table"][:12], printable(_quote_group(item))
+    print_line(f"accepted {item['accepted']}, {item['size']} bytes, configuration {config_hash}, group {group}")
+    place = f" at {item['place']}" if item["place"] else ""
+    code = f", {item['code']}" if item["code"] else ""
+    print_line(f"failed in step: {item['step'] or 'none'}, class: {item['class'] or 'none'}{code}{place}")
+    print_lines(f"failed call: {describe_failed_call(call)}" for call in item.get("failed_calls", ()))
+    _print_contacts([item])
+    print_lines(filter(None, [item.get("warning"), item.get("corrected")]), prefix="! ")
+    conflict = item.get("conflict")
+    if conflict:
+        first = f", first used by message {conflict['first']}" if conflict["first"] else ""
+        print_line(f"once key: {printable(conflict['key']) or 'no longer known'}{first}")
+        print_lines(map(printable, conflict["differences"]), prefix="  ")
+    if item["note"]:
+        print_line(f"note: {item['note']}")
+    for error in item["errors"]:
+        rule = f" (rule {printable(str(error['rule']))})" if error["rule"] not in ("", error.get("place")) else ""
+        print_line(f"  {error.get('place', '')} {error['code']} {error['message']}{rule}".rstrip())
+    if preview := item.get("release"):
+        print_lines(describe_release(preview))
+    print_line(f"attempts: {max(item['attempts'], len(item['history']))}")
+    for attempt in item["history"]:
+        result = printable(" ".join(str(value) for value in attempt["said"].values()))
+        print_line(
+            f"  {attempt['n']}. {attempt['at']} {format_failure(attempt, item['target'])} {attempt['ms']} ms {result}"
+        )
+    for title, body in (
+        ("original", item["original"]),
+        ("at the failing step", item["failing"]),
+        ("edited", item["edited"]),
+    ):
+        if title != "edited" or body is not None:
+            print_line(f"{title}{_describe_body(body)}:")
+            print_text(body_text(body))
+
+
+def _describe_body(body: BodyJson | None) -> str:
+    if body is None:
+        return ""
+    kind = f", {body['media']}" if body.get("media") else ""
+    hint = "; --body shows all" if body.get("cut") else ""
+    return f" ({body['size']} bytes{kind}{hint})"
+
+
+held = held_group()
+dead = dead_letter_group("dead", "Dead letters: deliveries that failed permanently.")
+parked = dead_letter_group("parked", "Parked deliveries and messages: they wait for a decision.")
+quarantine = dead_letter_group("quarantine", "Messages with invalid data.")

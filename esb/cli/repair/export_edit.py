@@ -1,0 +1,178 @@
+"""`export` and `edit`: writes the bodies of dead letters to files, and replaces them."""
+
+from __future__ import annotations
+
+import base64
+import os
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Literal, get_args
+
+import click
+import msgspec
+
+from esb.admin.held.body_editing import readable_text, release_body
+from esb.admin.plain_values import body_bytes
+from esb.cli.client import call_api
+from esb.cli.monitoring.status_problems import STATE_OF_KIND
+from esb.cli.options import config_option, json_option, unmask_option
+from esb.cli.output import CommandError, print_with_next
+from esb.cli.repair.selection import is_single_id, read_dead_letters, require_selection, selection_options
+from esb.cli.terminal import escape_document, print_line, print_text
+from esb.redaction import printable
+
+if TYPE_CHECKING:
+    from esb.admin.held.dead_letter_commands import Edited
+    from esb.admin.held.dead_letter_details import HeldDetails
+    from esb.admin.serializers import BodyJson
+
+
+_NEEDS_PAYLOADS = "this needs the right to see payloads: payloads = true in [user.NAME]"
+Form = Literal["original", "failing", "release"]
+
+
+def export_command(kind: str) -> click.Command:
+    """`esb held export`."""
+
+    @click.command("export", epilog=f"Example: esb {kind} export ID > order.xml; esb {kind} export --all -o {kind}")
+    @selection_options
+    @click.option(
+        "-o", "--output", default="-", help="The output file. For several items: a folder, with one file per ID."
+    )
+    @click.option(
+        "--as",
+        "form",
+        type=click.Choice(get_args(Form)),
+        default="original",
+        help="The bytes as received, at the failing step, or as a release sends them (for editing).",
+    )
+    @unmask_option
+    @config_option
+    @click.option(
+        "--json",
+        "as_json",
+        is_flag=True,
+        help="Print one line of JSON for each item, with all details and the complete body.",
+    )
+    def exported(
+        file: Path | None, as_json: bool, output: str, form: Form, unmask: str | None, **selection: Any
+    ) -> None:
+        """Export the bodies of items. One body goes to standard output or a file, and several go into a folder. If a
+        body has hidden values, add --unmask."""
+        require_selection(selection)
+        if output == "-" and not (as_json or is_single_id(selection)):
+            raise click.UsageError("several items need a folder (-o FOLDER), or --json for one line each")
+        found = read_dead_letters(file, kind, selection, whole=True, unmask=unmask)
+        count, gone = (
+            _write_lines(found, output)
+            if as_json
+            else _write_files(found, output, form, folder=not is_single_id(selection))
+        )
+        if not count + gone:
+            raise CommandError(f"no selected item is {STATE_OF_KIND[kind]}", 1)
+        if gone:
+            raise CommandError(
+                f"{gone} of {count + gone} items have no {form} bytes: they are pruned, or the bus must "
+                "run to read them",
+                1,
+            )
+        if output != "-":
+            print_line(f"{count} exported to {output}", err=True)
+
+    return exported
+
+
+def _write_lines(found: Iterator[HeldDetails], output: str) -> tuple[int, int]:
+    count = 0
+    with click.open_file(output, "wb") as stream:
+        for item in found:
+            stream.write(escape_document(msgspec.json.encode(item, enc_hook=str).decode()).encode() + b"\n")
+            count += 1
+    return count, 0
+
+
+def _write_files(found: Iterator[HeldDetails], output: str, form: Form, *, folder: bool) -> tuple[int, int]:
+    """Returns how many files were written, and how many items have no such body."""
+    count = missing = 0
+    path = Path(output)
+    if folder:
+        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for item in found:
+        body = release_body(item) if form == "release" else item[form]
+        if body is None:
+            missing += 1
+            continue
+        if body.get("withheld"):
+            raise CommandError(f"C403 {item['id']} is not exported: {_NEEDS_PAYLOADS}", 1)
+        if body.get("masked"):
+            raise CommandError(f'{item["id"]} has hidden values; to export them too: --unmask --why "..."', 1)
+        count += 1
+        if output == "-" and os.isatty(1):
+            print_text(body_text(body))
+        else:
+            with click.open_file(str(path / item["id"]) if folder or path.is_dir() else output, "wb") as stream:
+                stream.write(body_bytes(body))
+    return count, missing
+
+
+def body_text(body: BodyJson | None) -> str:
+    """A body in a response as text for a terminal, with control characters escaped."""
+    if body is None:
+        return "(not available: it is pruned, or the bus must run to read it)"
+    text = readable_text(body)
+    return "\n".join(printable(line) for line in text.removesuffix("\n").split("\n"))
+
+
+def edit_command(kind: str) -> click.Command:
+    """`esb held edit`."""
+
+    @click.command("edit", epilog=f"Example: esb {kind} edit ID mended.xml")
+    @selection_options
+    @click.argument("body", type=click.Path(exists=True, allow_dash=True))
+    @click.option("--reason", "--why", "reason", help="The reason; it is stored with your name.")
+    @config_option
+    @json_option
+    def edited(body: str, reason: str | None, file: Path | None, as_json: bool, **selection: Any) -> None:
+        """Replace the body of an item with a corrected file. esb keeps the original. To correct several items, pass
+        the folder that `export --as release -o FOLDER` has written."""
+        require_selection(selection)
+        if Path(body).is_dir():
+            response = _edit_all(file, kind, selection, Path(body), reason)
+        elif is_single_id(selection):
+            with click.open_file(body, "rb") as stream:
+                response = _edit_one(file, kind, selection["names"][0], stream.read(), reason)
+        else:
+            raise click.UsageError("several items need a folder with one file per ID")
+        print_with_next(response, as_json, _print_edited)
+
+    return edited
+
+
+def _edit_one(
+    file: Path | None, kind: str, name: str, data: bytes, reason: str | None, *, other: bool = False
+) -> Edited:
+    """Replaces the body of one item. With `other` an item that already has this body is left alone."""
+    request = {"kind": kind, "id": name, "body": base64.b64encode(data).decode(), "reason": reason, "other": other}
+    response: Edited = call_api(file, "POST", "/held/{kind}/edit", request)
+    return response
+
+
+def _edit_all(
+    file: Path | None, kind: str, selection: Mapping[str, Any], folder: Path, reason: str | None
+) -> Mapping[str, object]:
+    """Replaces the bodies that differ from their files in the folder."""
+    counts = {"edited": 0, "unchanged": 0, "absent": 0}
+    for item in read_dead_letters(file, kind, selection, whole=False):
+        path = folder / item["id"]
+        if path.is_file():
+            edited = _edit_one(file, kind, item["id"], path.read_bytes(), reason, other=True)["edited"]
+            counts["edited" if edited else "unchanged"] += 1
+        else:
+            counts["absent"] += 1
+    return {**counts, "next": "esb held list"}
+
+
+def _print_edited(response: Mapping[str, object]) -> None:
+    print_line(f"{response['edited']} edited")
+    if "unchanged" in response:
+        print_line(f"{response['unchanged']} not changed, {response['absent']} without a file", err=True)

@@ -1,0 +1,155 @@
+"""The release of held items, with the choice for writes that have gone out already."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from esb.admin.messages.message_words import CHOICE_EFFECTS, describe_changed_writes, describe_dropped, describe_write
+from esb.cli.client import call_api
+from esb.cli.monitoring.status_problems import STATE_OF_KIND
+from esb.cli.options import combine_options
+from esb.cli.output import CommandError, print_next, print_response
+from esb.cli.repair.selection import _describe_none, read_dead_letters
+from esb.cli.terminal import print_line, print_lines
+
+if TYPE_CHECKING:
+    from esb.admin.held.dead_letter_commands import Released
+    from esb.admin.held.release_preview import ReleasePreview
+    from esb.admin.held.running_release import HeldAgain
+
+CHOICES: Final = {
+    "keep-answers": (
+        "If a request that has already changed another system would now be different, reuse its response "
+        "and send nothing."
+    ),
+    "send-changed": (
+        "If a request that has already changed another system would now be different, send the new "
+        "request. The old request is not undone."
+    ),
+    "from-start": (
+        "Send all requests of the route again, including the successful ones. In a terminal, esb asks first."
+    ),
+}
+MAX_NAMED: Final = 20
+IDS_AT_ONCE: Final = 200
+
+overwrite_option = click.option("--overwrite", is_flag=True, help="Send an item even if it overwrites a newer value.")
+
+
+choice_options = combine_options(
+    *(click.option(f"--{name}", is_flag=True, help=about) for name, about in CHOICES.items())
+)
+
+
+def take_choice(options: dict[str, Any]) -> str | None:
+    """Removes the flags of CHOICES from the options, and returns the one that is set."""
+    chosen = [name for name in CHOICES if options.pop(name.replace("-", "_"))]
+    if len(chosen) > 1:
+        raise click.UsageError(f"--{chosen[0]} and --{chosen[1]} exclude each other")
+    return chosen[0] if chosen else None
+
+
+def run_release(file: Path | None, as_json: bool, request: Mapping[str, Any], overwrite: bool = False) -> None:
+    """Releases the items. Asks at a terminal for those that need a choice; ends with 1 when they stay held."""
+    can_ask = os.isatty(0) and not as_json
+    # The field is sent only where it differs from the default: an older node in the cluster does not know it.
+    needs_field = overwrite or (can_ask and request["kind"] in ("dead", "parked"))
+    careful: dict[str, Any] = {"keep_newer": not overwrite} if needs_field else {}
+    if can_ask and request.get("choice") == "from-start":
+        careful["writes"] = []  # none is named yet
+    response: Released = call_api(file, "POST", "/held/{kind}/release", {**careful, **request})
+    print_response(response, as_json, _print_released)
+    outdated, responses = response.get("outdated", []), [response]
+    if outdated and not can_ask:
+        check_setbacks(request["kind"], response.get("held_again", []), outdated)
+    if outdated:
+        responses += _release_outdated(file, {**careful, **request}, outdated)
+    undecided = [item["id"] for one in responses for item in one.get("undecided", ())]
+    if not undecided:
+        check_setbacks(request["kind"], [item for one in responses for item in one.get("held_again", ())], [])
+        has_found = response["released"] or outdated or response.get("dropped")
+        if not has_found and (request.get("ids") or request.get("group")):
+            raise CommandError(_describe_none(request["kind"], request.get("ids")), 1)
+        print_next(response)
+        return
+    if not can_ask or request.get("choice") not in (None, "from-start"):
+        flags = "choose --keep-answers or --send-changed, each for every write that differs"
+        raise CommandError(f"{len(undecided)} not released: {flags} (esb docs M356)", 1)
+    previews = _read_previews(file, request["kind"], undecided)
+    chosen = _ask_from_start(previews) if request.get("choice") else _ask_changed(previews)
+    if not chosen:
+        raise CommandError(f"{len(undecided)} not released", 1)
+    run_release(
+        file, as_json, {"kind": request["kind"], "ids": undecided, "reason": request.get("reason"), **chosen}, overwrite
+    )
+
+
+def _read_previews(file: Path | None, kind: str, ids: Sequence[str]) -> dict[str, ReleasePreview]:
+    which = {"names": ids, "everything": False, **dict.fromkeys(("group", "since", "until", "route", "target"))}
+    items = read_dead_letters(file, kind, which, whole=False)
+    return {item["id"]: preview for item in items if (preview := item["release"])}
+
+
+def _ask_from_start(previews: Mapping[str, ReleasePreview]) -> dict[str, Any]:
+    """Names the writes and asks. Returns the fields of the next request; none for a no."""
+    writes = [item for preview in previews.values() for item in preview["writes"]]
+    print_lines(f"would repeat the write to {describe_write(item)}" for item in writes)
+    is_wanted = click.confirm("Send these writes again? The old ones are not undone.", err=True)
+    return {"choice": "from-start", "writes": [item["id"] for item in writes]} if is_wanted else {}
+
+
+def _ask_changed(previews: Mapping[str, ReleasePreview]) -> dict[str, Any]:
+    """Shows the changed writes and asks. Returns the fields of the next request; none for "leave"."""
+    for preview in previews.values():
+        print_lines(describe_changed_writes(preview))
+    choices = {name.partition("-")[0]: name for name in CHOICE_EFFECTS}
+    print_lines(f"{word}: {CHOICE_EFFECTS[name]}" for word, name in choices.items())
+    print_line("The answer covers only these writes. If another one differs later, its message is held again.")
+    answer = click.prompt("Your choice", type=click.Choice([*choices, "leave"]), default="leave", err=True)
+    writes = [item["id"] for preview in previews.values() for item in preview["changed"]]
+    return {"choice": choices[answer], "writes": writes} if answer in choices else {}
+
+
+def _release_outdated(file: Path | None, request: Mapping[str, Any], ids: Sequence[str]) -> Iterator[Released]:
+    """Asks whether newer values are overwritten, and releases these items with the choice of the request."""
+    if not click.confirm(f"{len(ids)} not released. Send them, and overwrite the newer values?", err=True):
+        raise CommandError(f"{len(ids)} not released: check the target before esb held discard ID --why REASON", 1)
+    same = {name: request.get(name) for name in ("kind", "reason", "choice", "writes")}
+    for start in range(0, len(ids), IDS_AT_ONCE):
+        again = {**same, "ids": ids[start : start + IDS_AT_ONCE], "keep_newer": False}
+        response: Released = call_api(file, "POST", "/held/{kind}/release", again)
+        _print_released({**response, "warnings": []})
+        yield response
+
+
+def check_setbacks(kind: str, again: Sequence[HeldAgain], outdated: Sequence[str]) -> None:
+    """Ends with 1 if items were left alone because of a newer value. Items that are held again end only `esb held`
+    with 1: scripts rely on the 0 of the commands for one kind."""
+    states = ["held"] if kind == "held" else sorted({STATE_OF_KIND[item.get("kind", kind)] for item in again})
+    texts = [f"{len(again)} {' or '.join(states)} again"] if again else []
+    if outdated:
+        advice = "check the target, then discard them or insist with --overwrite"
+        texts.append(f"{len(outdated)} left alone because of a newer value: {advice}")
+    if outdated or (again and kind == "held"):
+        raise CommandError("; ".join(texts), 1)
+    if again:
+        print_line(texts[0], err=True)
+
+
+def _print_released(response: Released) -> None:
+    if response["released"] or not (response.get("held_again") or response.get("outdated")):
+        print_line(f"{response['released']} released")
+    lines = [f"! {warning}" for warning in response.get("warnings", ())]
+    lines += [f"! {item['id']}: {item['reason']}" for item in response.get("held_again", ())]
+    lines += [f"! {describe_dropped(item)}" for item in response.get("dropped", ())]
+    lines += [f"repeats the write to {item['target']}: {item['id']}" for item in response.get("repeated", ())]
+    lines += [f"keeps the old answer of {item['target']}: {item['id']}" for item in response.get("kept", ())]
+    lines += [f"! {item['id']}: {item['reason']}" for item in response.get("undecided", ())]
+    print_lines(lines[:MAX_NAMED])
+    if len(lines) > MAX_NAMED:
+        print_line(f"and {len(lines) - MAX_NAMED} more: --json lists all")

@@ -1,0 +1,114 @@
+"""Options that select dead letters: by id, group, time or target, or all of them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from esb.cli.client import call_api
+from esb.cli.monitoring.status_problems import STATE_OF_KIND
+from esb.cli.options import combine_options
+from esb.cli.output import CommandError, print_next, print_response
+from esb.cli.terminal import print_line
+from esb.groups import batched
+
+if TYPE_CHECKING:
+    from esb.admin.held.dead_letter_commands import Discarded, HeldPage
+    from esb.admin.held.dead_letter_details import HeldDetails
+
+
+selection_options = combine_options(
+    click.argument("names", metavar="[ID]...", nargs=-1),
+    click.option("--group", help="All items of one group; the list shows the names of the groups."),
+    click.option("--all", "everything", is_flag=True, help="All items."),
+    click.option("--since", help="Only messages accepted from this time on, such as 3d."),
+    click.option("--until", help="Only messages accepted up to this time."),
+    click.option("--route", help="Only messages of this route."),
+    click.option("--target", help="Only deliveries to this target."),
+)
+_WHOLE_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_IDS_PER_REQUEST = 50
+"""Ids in one request; more would make the URL too long."""
+_PAGE_SIZE, _PAGE_SIZE_WITH_BODIES = 100, 5
+"""Items in one response; fewer when each has its whole body."""
+
+
+def selection_fields(
+    names: Sequence[str],
+    group: str | None,
+    everything: bool,
+    since: str | None,
+    until: str | None,
+    route: str | None,
+    target: str | None,
+) -> dict[str, Any]:
+    """The selection as fields of a request. The name of a group may be given in the place of an id."""
+    ids = list(names)
+    if len(ids) == 1 and "/" in ids[0] and not group:
+        group = ids.pop()
+    return {"ids": ids or None, "group": group, "since": since, "until": until, "route": route, "target": target}
+
+
+def change_fields(**which: Any) -> dict[str, Any]:
+    """The selection for a command that changes something: a route or a target alone selects all its items."""
+    request = selection_fields(**which)
+    is_narrow = request["ids"] or request["group"] or request["since"] or request["until"]
+    alone = not is_narrow and bool(request["route"] or request["target"])
+    return {**request, "all": True if which["everything"] or alone else None}
+
+
+def require_selection(which: Mapping[str, Any]) -> None:
+    """Raises UsageError when nothing is selected."""
+    if not any(which.values()):
+        raise click.UsageError("select items: an ID, --group, --since, --until, --route, --target or --all")
+
+
+def is_single_id(which: Mapping[str, Any]) -> bool:
+    """Whether the selection is one id and nothing else."""
+    return len(which["names"]) == 1 and sum(bool(value) for value in which.values()) == 1
+
+
+def read_dead_letters(
+    file: Path | None, kind: str, which: Mapping[str, Any], *, whole: bool, unmask: str | None = None
+) -> Iterator[HeldDetails]:
+    """Every selected item with all its details, read page by page. `whole` includes the whole bodies; `unmask`, which
+    is a reason, shows hidden values."""
+    request = {"kind": kind, "body": "1" if whole else None, "unmask": unmask, **selection_fields(**which)}
+    ids = request.pop("ids")
+    for some_ids in batched(ids, _IDS_PER_REQUEST) if ids else [None]:
+        after: str | None = None
+        while True:
+            page = {
+                **request,
+                "ids": some_ids,
+                "limit": _PAGE_SIZE_WITH_BODIES if whole else _PAGE_SIZE,
+                "after": after,
+            }
+            response: HeldPage = call_api(file, "GET", "/held/{kind}/show", page)
+            yield from response["letters"]
+            after = response["after"]
+            if after is None:
+                break
+
+
+def run_discard(file: Path | None, as_json: bool, request: dict[str, Any]) -> None:
+    """Discards the selected items and prints their number. Ends with 1 when the named ones are not there."""
+    response: Discarded = call_api(file, "POST", "/held/{kind}/discard", request)
+    print_response(response, as_json, lambda result: print_line(f"{result['discarded']} discarded"))
+    if not response["discarded"] and (request.get("ids") or request.get("group")):
+        raise CommandError(_describe_none(request["kind"], request.get("ids")), 1)
+    print_next(response)
+
+
+def _describe_none(kind: str, names: Sequence[str] | None) -> str:
+    """The message for an empty selection; for a single id with the command that shows its outcome."""
+    result = f"no selected item is {STATE_OF_KIND[kind]}"
+    if not names or len(names) > 1:
+        return result
+    if not _WHOLE_ID.match(names[0]):
+        result = f"no item with the ID {names[0]} is {STATE_OF_KIND[kind]}; to get the whole ID for a key"
+    return f"{result}: esb messages show {names[0]}"

@@ -1,0 +1,63 @@
+"""Follows the body into the targets that get copies or requests from a step. Each finding is a warning."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from msgspec.structs import replace
+
+from esb.config.lint.fields.body_state import BodyFlow, BodyState
+from esb.config.lint.fields.written_fields import Output
+from esb.config.model import Config, Place, RecipientSpec, StepSpec
+from esb.config.sections.option_values import leaves
+from esb.config.toml.diagnostics import Diagnostics
+from esb.config.ways import links_of_step
+from esb.plugin.option_types import RequestTemplate
+
+
+class BodiesAside:
+    """Checks the copies and requests of one route. Targets that are `incomplete` have an error already."""
+
+    def __init__(
+        self, config: Config, diagnostics: Diagnostics, new_flow: Callable[[], BodyFlow], incomplete: Collection[Place]
+    ) -> None:
+        self._config = config
+        self._diagnostics = diagnostics
+        self._new_flow = new_flow
+        self._incomplete = incomplete
+
+    def check(self, flow: BodyFlow, passed: tuple[str, ...] = ()) -> None:
+        """Follows each copy and request that the flow has met. A copy ends at a target that it has `passed`."""
+        for step, body in flow.sending_steps:
+            for link, name in links_of_step(step):
+                if name in passed or name not in self._config.targets or ("target", name) in self._incomplete:
+                    continue
+                to = RecipientSpec(place=step.place, target=name)
+                sent = _body_of_copy(step, body) if link == "copy" else _body_of_request(step, body)
+                onward = self._new_flow()  # the bodies that the route's own flow has seen can lead to errors
+                with self._diagnostics.behind_step(name):
+                    if link == "copy" and sent.kind == "mapped":  # it is written before the steps of its target
+                        onward.check_output(to, sent)
+                    else:
+                        onward.check_recipient(to, sent)
+                self.check(onward, (*passed, name))
+
+
+def _body_of_copy(step: StepSpec, body: BodyState) -> BodyState:
+    """The body of a step's copies. A step of another author may send anything."""
+    return replace(body, header_once=False) if step.component.trusted else BodyState("unknown")
+
+
+def _body_of_request(step: StepSpec, body: BodyState) -> BodyState:
+    """The body of a step's requests, as far as it is certain."""
+    contents = {value for _, value in leaves(step.options) if isinstance(value, RequestTemplate)}
+    if not step.component.trusted or contents - {"{body}"}:
+        return BodyState("unknown")
+    if contents and body.kind in ("tree", "mapped"):
+        body = BodyState("tree", "json", fields=body.fields)
+    elif contents and body.kind != "bytes":
+        return BodyState("unknown")
+    has_own_fields = bool(step.effect.sets) and not step.effect.responses  # a later request has the earlier responses
+    if has_own_fields or getattr(step.options, "page", None):  # the request for a page has its number or cursor
+        body = replace(body, fields=None, text_format="", output=Output())
+    return replace(body, header_once=False)

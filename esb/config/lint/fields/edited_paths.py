@@ -1,0 +1,103 @@
+"""Warns of paths of `set` and `remove` that can reach nothing, and of texts that a format would not take apart."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from esb.config.contracts.known_fields import KnownFields
+from esb.config.lint.fields.fields_read import fields_read
+from esb.config.toml.diagnostics import closest_name
+from esb.expressions.syntax.syntax_tree import Call, Constant, ListLiteral, Macro, MapLiteral, Select, Ternary, children
+from esb.message.trees.tree_path import TreePath
+from esb.message.trees.tree_rules import TreeRules
+
+Keys = tuple[str, ...]
+
+
+class Advice(NamedTuple):
+    """A warning or an error without its place."""
+
+    code: str
+    message: str
+    hint: str
+    offset: int | None = None
+
+
+def body_path(text: str) -> TreePath | None:
+    """The path into the body; None for any other text."""
+    with suppress(ValueError):
+        return TreePath.parse(text, ("body",), choices=True)
+    return None
+
+
+def unreachable(path: TreePath, rules: TreeRules, body: KnownFields | None) -> Iterator[Advice]:
+    """Warns of a name that the format does not know, or that the body does not have."""
+    path, fault = rules.resolved(path)
+    if fault:
+        message, _, hint = fault.partition("; ")
+        yield Advice("W750", f"{path.text} reaches nothing: {message}", hint)
+    for depth, key in enumerate(() if fault else path.keys):
+        if body is None or not body.has_names(shape := body.shape.at(path.keys[:depth]), key):
+            return
+        near = None if shape.field(key) or rules.numbered else closest_name(key, shape.fields())
+        if near or (shape.lacks(key) and key.isalnum()):
+            hint = f'did you mean "{near}"?' if near else "correct the path, or leave it out"
+            yield Advice("W750", f'{path.text} reaches nothing: {body.origin} has no field "{key}" here', hint)
+
+
+def named_fields(tree: Any, rules: TreeRules) -> Iterator[Advice]:
+    """Warns of a numbered field that an expression reads by its name. The tree has only the number."""
+    for field in fields_read(tree):
+        path = TreePath(".".join(("body", *field.keys)), "body", field.keys)
+        if (keys := rules.resolved(path)[0].keys) != field.keys:
+            hint = f"write the numbers, as in {'.'.join(('body', *keys))}"
+            yield Advice("W750", f"{path.text} is always missing: an expression reads fields by number", hint)
+
+
+def joined_texts(tree: Any, keys: Keys, rules: TreeRules) -> Iterator[Advice]:
+    """Warns of the texts with separators that an expression gives to the field at `keys`."""
+    if rules.joined_text is None:
+        return
+    for node, place in _results(tree, keys):
+        function = node.name if isinstance(node, Call) else ""
+        text = getattr(node.arguments[-1] if function and node.arguments else node, "value", None)
+        if type(text) is str and (hint := rules.joined_text(place, function, text)):
+            message = (
+                f"{'.'.join(place)} gets one string, whose separators are written as escapes, and not its components"
+            )
+            yield Advice("W751", message, hint, node.start)
+
+
+def _results(node: Any, keys: Keys) -> Iterator[tuple[Any, Keys]]:
+    """The parts of an expression that become its value or a piece of it, each with the keys of its field."""
+    match node:
+        case Ternary(yes=yes, no=no):
+            parts = [(yes, keys), (no, keys)]
+        case Call(name="+") | ListLiteral() | Macro(name="default" | "optional"):
+            parts = [(part, keys) for part in children(node)]
+        case Macro(name="map" | "transformList" | "bind", arguments=(*_, result)):
+            parts = [(result, keys)]
+        case MapLiteral(entries=entries):
+            parts = [(value, (*keys, str(key.value))) for key, value in entries if isinstance(key, Constant)]
+        case _:
+            yield node, keys
+            return
+    for part, place in parts:
+        yield from _results(part, place)
+
+
+def compared_texts(tree: Any, rules: TreeRules) -> Iterator[Advice]:
+    """Warns of a field that is compared with a text with separators."""
+    for part in children(tree):
+        yield from compared_texts(part, rules)
+    if rules.joined_text is None or not (isinstance(tree, Call) and tree.name in ("==", "!=", "in")):
+        return
+    for field, other in (tree.arguments, tree.arguments[::-1]):
+        if isinstance(field, Select) and isinstance(field.operand, Select):
+            for node, keys in _results(other, (field.operand.field, field.field)):
+                text = node.value if isinstance(node, Constant) else None
+                if type(text) is str and (hint := rules.joined_text(keys, "==", text)):
+                    message = f"{'.'.join(keys)} has its parts by number, and is never equal to this string"
+                    yield Advice("W751", message, hint, node.start)

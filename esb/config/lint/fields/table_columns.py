@@ -1,0 +1,85 @@
+"""Finds the fields in expressions that a lookup or a decision table does not have as a column."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.lint.fields.edited_paths import Advice
+from esb.config.lint.fields.fields_read import fields_read
+from esb.config.model import Config, StepSpec
+from esb.config.toml.diagnostics import suggest_name
+from esb.expressions.syntax.syntax_tree import Call, Constant, Select, walk
+from esb.message.trees.tree_path import TreePath
+
+Keys = tuple[str, ...]
+
+
+class AddedRow(Struct, frozen=True):
+    """The row of `table` that a step has put at a path. The path begins with its root, such as `body`."""
+
+    path: Keys
+    table: str
+    columns: Keys
+
+
+def rows_after(step: StepSpec, rows: Sequence[AddedRow], config: Config) -> tuple[AddedRow, ...]:
+    """The rows of tables that a message has after a step."""
+    effect = step.effect
+    if effect.body not in ("same", "written"):
+        rows = [row for row in rows if row.path[0] != "body" and effect.body in ("mapped", "read")]
+    for path in map(_keys_of, effect.sets):
+        rows = [_with_field(row, path) for row in rows if row.path[: len(path)] != path]
+    table, columns = table_of(step, config)
+    if columns and len(effect.sets) == 1 and (path := _keys_of(effect.sets[0])):
+        miss = getattr(step.options, "default", None) or step.option("miss")
+        rows = [*rows, AddedRow(path, table, (*columns, *(miss if isinstance(miss, Mapping) else ())))]
+    return tuple(rows)
+
+
+def table_of(step: StepSpec, config: Config) -> tuple[str, Keys]:
+    """The name and the columns of the table that a step reads."""
+    if (lookup := config.lookups.get(step.effect.lookup or "")) is not None:
+        return f"lookup {lookup.name}", lookup.columns
+    if (decision := config.decisions.get(step.effect.decision or "")) is not None and decision.rules:
+        return f"decision table {decision.name}", tuple(decision.rules[0].gives)
+    return "", ()
+
+
+def _keys_of(path: str) -> Keys:
+    """The root and the names of a path; none for a path that chooses items, which may then set any field."""
+    root = path.partition(".")[0].partition("[")[0]
+    try:
+        return root, *TreePath.parse(path, (root,)).keys
+    except ValueError:
+        return ()
+
+
+def _with_field(row: AddedRow, path: Keys) -> AddedRow:
+    return replace(row, columns=(*row.columns, path[len(row.path)])) if path[: len(row.path)] == row.path else row
+
+
+def missing_in_rows(tree: Any, rows: Sequence[AddedRow]) -> Iterator[Advice]:
+    """The fields that an expression reads of these rows, and that their tables lack."""
+    for row in rows:
+        above = row.path[1:]
+        for field in fields_read(tree, row.path[0]):
+            if field.keys[: len(above)] == above and len(field.keys) > len(above):
+                yield from _check(field.keys[len(above)], row.table, row.columns, field.offsets[len(above)])
+
+
+def missing_in_calls(tree: Any, config: Config) -> Iterator[Advice]:
+    """The fields of `lookup("NAME", key).field` that the lookup lacks."""
+    for node in walk(tree):
+        match node:
+            case Select(operand=Call(name="lookup", arguments=(Constant(value=str(name)), *_)) as call):
+                if (lookup := config.lookups.get(name)) is not None and lookup.columns:
+                    yield from _check(node.field, f"lookup {name}", lookup.columns, call.end + 1)
+
+
+def _check(field: str, table: str, columns: Keys, offset: int) -> Iterator[Advice]:
+    if field not in columns:
+        yield Advice("W893", f'{table} has no column "{field}"', suggest_name(field, columns), offset)

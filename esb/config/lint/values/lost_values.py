@@ -1,0 +1,74 @@
+"""Warns of expressions that lose a value silently: a remainder, or a field that another one hides."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from esb.config.lint.values.constants import is_calculated_code
+from esb.errors import ExpressionError
+from esb.expressions import Finding, Program
+from esb.expressions.checks.operator_types import is_cel_arithmetic, source_text
+from esb.expressions.selectors import has_fields_of_one_list, items_above
+from esb.expressions.syntax.syntax_tree import Call, Constant, Index, Macro, Name, Select, children, is_new
+from esb.expressions.value_arithmetic import CEL_FUNCTIONS
+
+_ROUNDINGS: Final = ("int", "uint", "floor")
+_OF_NUMBERS: Final = frozenset((*CEL_FUNCTIONS, *_ROUNDINGS, "-_", "decimal", "double", "string", "round", "roundEven"))
+
+
+def lost_values(program: Program) -> list[Finding]:
+    """The warnings for an expression. One such as `12/31/2026` is no calculation, and has a finding of its own."""
+    is_worth_a_walk = any(sign in program.text for sign in ("/", "default", "[*]"))
+    return list(_findings(program, program.tree)) if is_worth_a_walk and not is_calculated_code(program) else []
+
+
+def _findings(program: Program, node: Any, *, is_rounded: bool = False) -> Iterator[Finding]:
+    """`is_rounded`: the call around the part asks for a whole number."""
+    match node:
+        case Call(name="/", type="int" | "uint", arguments=(left, right)) if not is_rounded:
+            if _drops_remainder(program, node):
+                divisor = ("({})" if isinstance(right, Call) else "{}").format(source_text(right, program.text))
+                exact = f"decimal({source_text(left, program.text)}) / {divisor}"
+                message = f"{source_text(node, program.text)} drops the remainder"
+                hint = f"write {exact}, or floor({exact}) for an integer"
+                yield Finding(node.start, node.end - node.start, "W441", message, hint, "warning")
+        case Macro(name="default", operand=Call() as calculation):
+            if len(fields := list(dict.fromkeys(_operand_fields(calculation, program.text)))) > 1:
+                message = f"default() replaces the whole result when one of {', '.join(fields)} has no value"
+                hint = f"put it around one field, as in default({fields[-1]}, ...), or test with has()"
+                yield Finding(node.start, node.end - node.start, "W442", message, hint, "warning")
+        case Call(name="zip") if has_fields_of_one_list(node):
+            yield _shifted_items(program, node.arguments[-1])
+        case Index(operand=Call(name="dyn", arguments=(path,)), index=index):
+            if items_above(path) is not None and not isinstance(index, Constant):
+                yield _shifted_items(program, path)
+    for part in children(node):
+        yield from _findings(program, part, is_rounded=isinstance(node, Call) and node.name in _ROUNDINGS)
+
+
+def _drops_remainder(program: Program, node: Call) -> bool:
+    """Whether a division of literals has a remainder, or one of `int(x)` divides otherwise than that of fields."""
+    if node.rules is not None:
+        return is_new(node) and is_cel_arithmetic(node)
+    with suppress(ExpressionError):
+        return bool(Program(program.text, replace(node, name="%"), program.functions, 10_000).evaluate({}))
+    return False
+
+
+def _operand_fields(node: Any, text: str) -> Iterator[str]:
+    """The fields of a calculation that can lack a value."""
+    if isinstance(node, Call) and node.name in _OF_NUMBERS:
+        for argument in node.arguments:
+            yield from _operand_fields(argument, text)
+    elif isinstance(node, (Select, Index, Name)) and node.type == "dyn" and node.rules is not None:
+        yield from () if (field := source_text(node, text)).startswith("var.") else (field,)
+
+
+def _shifted_items(program: Program, path: Any) -> Finding:
+    message = f"{source_text(path, program.text)} leaves out the items that lack the field, so the next ones move up"
+    hint = f"read the fields in one loop: {source_text(items_above(path), program.text)}.map(x, [x.a, x.b])"
+    return Finding(path.start, path.end - path.start, "W442", message, hint, "warning")

@@ -1,0 +1,279 @@
+"""`cases = { table = "partners.csv", on = 'header["x-partner"]' }`: one case for each row of a CSV file.
+
+With `when` in place of `on`, the rows have the conditions of a decision table."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from difflib import SequenceMatcher
+from pathlib import Path
+from typing import Any, Final, Literal, NamedTuple
+
+from esb.config.model import Place
+from esb.config.sections.parse_context import ParseContext
+from esb.config.sections.tables.csv_file import (
+    CsvFile,
+    FileForm,
+    read_csv_file,
+    warn_about_cells,
+    warn_about_equal_keys,
+)
+from esb.config.sections.tables.decisions import DecisionOptions, build_decision, read_rules
+from esb.config.sections.tables.lookups import check_columns
+from esb.config.sections.targets import read_recipients
+from esb.config.tables.csv_cells import CellType, Mark
+from esb.config.tables.decision import Decision, Rule
+from esb.config.toml import structs as values
+from esb.config.toml.diagnostics import TomlFile, message_prefix, suggest_name
+from esb.message.csv.csv_reader import CsvRecord
+from esb.plugin.option_types import Expression
+from esb.plugin.steps import OUTCOME_WORDS
+
+CASE_COLUMNS: Final = ("name", "to", "map", "drop", "note")
+"""The columns that the file may have beside its conditions. Any other column has remarks."""
+COLUMNS: Final = ("key", *CASE_COLUMNS)
+"""The columns of a table with `on`; `key` is mandatory."""
+_CASE_KEYS: Final = ("target", "targets", "when", "if", "do", "otherwise", *OUTCOME_WORDS)
+_NEAR_RATIO: Final = 0.75
+NAME_SEPARATOR: Final = re.compile(r"[\s,]+")
+
+
+class CaseFileOptions(FileForm, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """The value of `cases`. `on` is compared with the column `key`. In its place, `when` names columns with conditions;
+    it has `types` and `decimal` as in a decision table. `otherwise` is the last case, for messages that match no row.
+    `allow` has the recipients that the column `to` may name; without it, all."""
+
+    table: str
+    on: Expression | None = None
+    when: Mapping[str, Expression] = {}
+    types: Mapping[str, CellType] = {}
+    decimal: Mark = ""
+    otherwise: str | Mapping[str, Any] | None = None
+    allow: tuple[str, ...] | None = None
+    editors: tuple[str, ...] = ()
+    approvers: tuple[str, ...] = ()
+
+
+class CellPositions:
+    """Positions of the cases in their CSV file: `(4, "to")` is a cell of the fifth row. It replaces the positions of
+    a TOML file."""
+
+    def __init__(self, file: CsvFile) -> None:
+        self._file = file
+
+    def __contains__(self, path: Place) -> bool:
+        return True
+
+    def has_header(self, path: Place) -> bool:
+        """A CSV file has no TOML headers."""
+        return False
+
+    def position(self, path: Place, *, key: bool = False) -> tuple[int, int]:
+        column = "key" if path[1:2] in ((), ("when",)) else {"do": "map"}.get(str(path[1]), str(path[1]))
+        return self._file.position_of(self._file.rows[int(path[0])], self._file.column_index(column) or 0)
+
+    def position_in_text(self, path: Place, offset: int) -> tuple[int, int]:
+        """The position of the cell; offsets within a cell are ignored."""
+        return self.position(path)
+
+
+class CaseFileSource(TomlFile):
+    """The CSV file as the origin of cases, so that problems show its name and line."""
+
+    def __init__(self, file: str, folder: Path, cells: CsvFile) -> None:
+        super().__init__(file, folder, "")
+        self.positions = CellPositions(cells)  # type: ignore[assignment]  # replaces the positions of a TOML file
+
+
+class CaseFile(NamedTuple):
+    """The cases as if they were written in the route, and the conditions of a table with `when`."""
+
+    cases: list[Mapping[str, Any]]
+    decision: Decision | None = None
+
+
+def find_compared(cases: Mapping[str, Any]) -> Mapping[Place, str]:
+    """The expressions in the raw options of a routing table, by their place in them."""
+    when = cases.get("when")
+    columns = when.items() if isinstance(when, Mapping) else ()
+    compared: dict[Place, str] = {("when", column): str(text) for column, text in columns}
+    if "on" in cases:
+        compared["on",] = str(cases["on"])
+    return compared
+
+
+def read_case_file(
+    context: ParseContext, value: Mapping[str, Any], place: Place, match: Literal["first", "all"]
+) -> CaseFile:
+    """Reads a routing table. Problems are reported at their cell."""
+    options = values.convert(value, CaseFileOptions, place, context.diagnostics)
+    if options is None or not _check_options(context, options, place):
+        return CaseFile([])
+    for within, text in find_compared(value).items():
+        context.add_expression(text, (*place, *within))
+    file = read_csv_file(
+        context.base_folder,
+        options.table,
+        options,
+        (*place, "table"),
+        context.diagnostics,
+        mark=options.decimal,
+        wanted=[*options.when, *CASE_COLUMNS] if options.when else COLUMNS,
+    )
+    if file is None or file.has_errors() or not _has_case_columns(context, file, options, place):
+        return CaseFile([])
+    warn_about_cells(file, ())
+    if options.on is None:
+        result, decision = _read_rule_rows(file, options, str(place[1]), match)
+    else:
+        result, decision = _read_key_rows(file, options.on)
+    source = CaseFileSource(str(context.base_folder / file.name), context.base_folder, file)
+    for index in range(len(result)):
+        context.diagnostics.source_map.add((*place, index), source, (index,))
+    if options.allow is not None:
+        _check_allowed(context, options.allow, result, place)
+    if options.otherwise is not None:
+        ends = options.otherwise
+        if isinstance(ends, str):
+            ends = {ends: f"no row of {file.name} matches"}
+        context.diagnostics.source_map.add(
+            (*place, len(result)), *context.diagnostics.source_map.require_location((*place, "otherwise"))
+        )
+        result.append({"name": "otherwise", "otherwise": True, **ends})
+    return CaseFile(result, decision)
+
+
+def _check_options(context: ParseContext, options: CaseFileOptions, place: Place) -> bool:
+    """Whether the options fit together. Reports those that do not."""
+    if (options.on is None) != bool(options.when):
+        hint = "write on = 'body.partner' for a column key, or when = { country = 'body.country' } for conditions"
+        context.report_invalid(place, "a routing table needs either on or when", hint)
+    elif not options.when and (options.types or options.decimal):
+        key = "types" if options.types else "decimal"
+        context.report_invalid((*place, key), f"{key} is only for a table with when", "leave it out")
+    elif taken := [column for column in options.when if column.casefold() in CASE_COLUMNS]:
+        message = f'{message_prefix(place)}the column "{taken[0]}" of a routing table cannot have conditions'
+        context.diagnostics.add((*place, "when", taken[0]), "E353", message, "give that column another name", key=True)
+    elif others := [column for column in options.types if column not in options.when]:
+        message = f'{message_prefix(place)}when has no column "{others[0]}"'
+        hint = suggest_name(others[0], options.when)
+        context.diagnostics.add((*place, "types", others[0]), "E353", message, hint, key=True)
+    else:
+        return True
+    return False
+
+
+def _read_key_rows(file: CsvFile, on: str) -> CaseFile:
+    keys = [(row, row.cells[file.columns.index("key")].strip()) for row in file.rows]
+    warn_about_equal_keys(file, "key", keys, "with esb = 2 a message matches both rows")
+    return CaseFile([_build_case(file, row, key, f"({on}) == {_quote_cel(key)}") for row, key in keys])
+
+
+def _read_rule_rows(file: CsvFile, options: CaseFileOptions, route: str, match: Literal["first", "all"]) -> CaseFile:
+    as_decision = DecisionOptions(csv=options.table, when=options.when, match=match, types=options.types)
+    rules = read_rules(file, as_decision, results=())
+    if file.has_errors():
+        return CaseFile([])
+    _warn_about_unused_conditions(file, options)
+    columns = [file.columns.index(column) for column in options.when]
+    seen = Counter(["otherwise"])
+    cases = []
+    for row, rule in zip(file.rows, rules, strict=True):
+        cells = [row.cells[column].strip() for column in columns]
+        name = name_conditions(cells)
+        seen[name] += 1
+        if seen[name] > 1:
+            name = f"{name} ({seen[name]})"
+        cases.append(_build_case(file, row, name, _describe_rule(rule, options.when.values(), cells)))
+    return CaseFile(cases, build_decision(route, file, rules, as_decision))
+
+
+def _warn_about_unused_conditions(file: CsvFile, options: CaseFileOptions) -> None:
+    for index, column in enumerate(file.columns):
+        if column in options.when or column in CASE_COLUMNS:
+            continue
+        row = next((row for row in file.rows if row.cells[index].lstrip().startswith(("<", ">"))), None)
+        if row is not None:
+            message = f"{column}: {row.cells[index].strip()} has no effect, because when does not name this column"
+            file.report_fault(row, index, "W351", message, "add the column to when", severity="warning")
+
+
+def name_conditions(cells: Iterable[str]) -> str:
+    """The name of a row that has none, such as `DE, *, > 30`. Unlike its number, it stays when rows are moved."""
+    return ", ".join([cell.strip() or "*" for cell in cells])
+
+
+def _describe_rule(rule: Rule, compared: Iterable[str], cells: Sequence[str]) -> str:
+    columns = zip(compared, cells, rule.conditions, strict=True)
+    return ", ".join([f"{text}: {cell}" for text, cell, test in columns if not test.is_empty]) or "any values"
+
+
+def _check_allowed(
+    context: ParseContext, allowed: Sequence[str], cases: Sequence[Mapping[str, Any]], place: Place
+) -> None:
+    """Reports the names in `allow` that do not exist, and the rows that name another recipient."""
+    read_recipients(context, list(allowed), (*place, "allow"))
+    for index, case in enumerate(cases):
+        for name in case.get("to", ()):
+            if name not in allowed:
+                message = f'{message_prefix(place)}its table may not choose "{name}"'
+                context.diagnostics.add((*place, index, "to"), "E630", message, describe_allowed(allowed))
+
+
+def describe_allowed(allowed: Sequence[str]) -> str:
+    return f"the route allows only {', '.join(allowed)}" if allowed else "the route allows only rows that drop"
+
+
+def _has_case_columns(context: ParseContext, file: CsvFile, options: CaseFileOptions, place: Place) -> bool:
+    """Whether the file has the compared columns, and no other that seems meant for a case. Reports a wrong one."""
+    if not check_columns(file, {(*place, "when", column): column for column in options.when}, context.diagnostics):
+        return False
+    known = (*options.when, *CASE_COLUMNS) if options.when else COLUMNS
+    for column in file.columns:
+        if column not in known and (hint := file.delimiter_hint or _advise_column(column, known)):
+            message = f'{message_prefix(place)}{file.name} has an unknown column "{column}"'
+            context.diagnostics.add((*place, "table"), "E353", message, hint)
+            return False
+    if options.when or "key" in file.columns:
+        return True
+    message = f'{message_prefix(place)}{file.name} has no column "key"'
+    context.diagnostics.add((*place, "table"), "E353", message, "the value of on is compared with this column")
+    return False
+
+
+def _advise_column(column: str, known: Sequence[str]) -> str:
+    """The hint for an unknown column that would be ignored against its meaning; "" for a column of remarks."""
+    if column.casefold() == "key" and "key" not in known:
+        return "name it in when. If it has remarks, give it another name"
+    if near := next((name for name in COLUMNS if name in known and _is_near(column.casefold(), name)), None):
+        return f'did you mean "{near}"? If it has remarks, give it another name'
+    return f"a row cannot have this key; choose one of {', '.join(known)}" if column.casefold() in _CASE_KEYS else ""
+
+
+def _is_near(column: str, name: str) -> bool:
+    """Whether a column is a name with a typing mistake, or a longer form of it: `mpa`, `to 2`, `map_name`."""
+    if re.match(rf"{name}(?:[\W\d_]|ping|ped)", column) or sorted(column) == sorted(name):
+        return True
+    has_one_wrong_letter = len(column) == len(name) > 2 and sum(map(str.__ne__, column, name)) == 1
+    return has_one_wrong_letter or SequenceMatcher(None, column, name).ratio() >= _NEAR_RATIO
+
+
+def _build_case(file: CsvFile, row: CsvRecord, name: str, when: str) -> Mapping[str, Any]:
+    cells = {
+        column: cell.strip()
+        for column, cell in zip(file.columns, row.cells, strict=True)
+        if column in CASE_COLUMNS and cell.strip()
+    }
+    case: dict[str, Any] = {"name": name, "when": when, **cells}
+    if "to" in cells:
+        case["to"] = [name for name in NAME_SEPARATOR.split(cells["to"]) if name]
+    if "map" in cells:
+        case["do"] = [{"map": case.pop("map")}]
+    return case
+
+
+def _quote_cel(text: str) -> str:
+    """The text as a CEL string literal."""
+    return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'

@@ -1,0 +1,411 @@
+"""CSV files and workbooks that shape the configuration (`lookups/plants.csv`), read into records that know their line.
+
+`esb.message.csv.csv_reader` reads the records, as for messages. This module reports problems at their cell,
+and warns of
+the traces that a spreadsheet or its user leaves in a table of the configuration.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_right
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from decimal import Decimal
+from operator import attrgetter
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.config.tables.csv_cells import CellType, Mark, cell_number, cell_value
+from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.errors import DecodeError, OptionError, Problem
+from esb.message.bodies.encoding import as_declared, refuse_other_format
+from esb.message.bodies.encoding_advice import advise_encoding
+from esb.message.csv.column_names import spell_columns
+from esb.message.csv.csv_reader import CsvDialect, CsvReader, CsvRecord
+from esb.message.csv.header_rule import HeaderRule
+from esb.message.csv.known_header import KnownHeader
+from esb.message.values.scalar_format import spell_number
+from esb.message.values.typed_values import DEFAULT_POINT, ComposedText, declared_text, with_decimal_mark
+from esb.message.values.value_rules import key_of
+from esb.plugin.extras import install_hint
+from esb.plugin.on_demand import table_extra, table_reader
+from esb.plugin.option_types import Encoding
+
+_THREE_PLACES: Final = re.compile(r"\s*[+-]?[1-9][0-9]{0,2}([.,])[0-9]{3}-?\s*").fullmatch
+_SCIENTIFIC: Final = re.compile(r"\s*-?\d([.,]\d+)?E\+\d{2,3}\s*")
+_ERROR: Final = re.compile(r"\s*#(N/A|NV|DIV/0!|REF!|BEZUG!|VALUE!|WERT!|NUM!|ZAHL!|NULL!|NAME\?|#{3,})\s*")
+
+LOOKUPS_FOLDER: Final = "lookups"
+"""The folder of such files, beside the main file. They are part of the configuration's hash, and are saved with it."""
+MAX_LINES: Final = 2_000_000
+MAX_BYTES: Final = 200_000_000
+"""The limits of one file: all its rows are kept in memory."""
+MAX_REPORTED_FAULTS: Final = 10
+"""Problems reported for one file. Others show up once these are corrected."""
+_DELIMITERS: Final = (";", "\t", "|", ",")
+"""Delimiters that are suggested, in this order. The comma is the last one, because names can contain it."""
+
+
+_HEADER_BYTES: Final = 65_536
+_CHUNK_BYTES: Final = 1_000_000
+
+
+def warn_about_cells(file: CsvFile, results: Collection[str], *, is_only_result: bool = False) -> None:
+    """Warns of a table without rows, of shortened numbers and errors, and of empty cells in the columns `results`.
+    Unless such a column is the only result, it may be empty in most rows, as a column of notes is."""
+    if not file.rows:
+        hint = "add its rows; was another sheet saved, or a filtered one?"
+        file.report_fault(CsvRecord([], "", 1), 0, "W890", "the table has only its header", hint, severity="warning")
+    suspects = [row for row in file.rows if "E+" in row.text or "#" in row.text]
+    for index, name in enumerate(file.columns):
+        if rows := [row for row in suspects if _SCIENTIFIC.fullmatch(row.cells[index])]:
+            message = f"{name}: {rows[0].cells[index].strip()} is a long number that a spreadsheet has shortened"
+            hint = "format the column as text, and enter its digits again"
+            file.report_fault(rows[0], index, "W891", message + _more(rows), hint, severity="warning")
+        if rows := [row for row in suspects if _ERROR.fullmatch(row.cells[index])]:
+            message = f"{name}: {rows[0].cells[index].strip()} is the error of a spreadsheet{_more(rows)}"
+            file.report_fault(rows[0], index, "W891", message, "correct the cell", severity="warning")
+        rows = [row for row in file.rows if not row.cells[index].strip()] if name in results else []
+        if rows and (is_only_result or 2 * len(rows) <= len(file.rows)):
+            hint = "enter its value, or an empty one is sent"
+            file.report_fault(rows[0], index, "W892", f"{name} is empty{_more(rows)}", hint, severity="warning")
+
+
+def warn_about_thousands(file: CsvFile, columns: Iterable[str]) -> None:
+    """Warns of a cell such as 1.075 in these columns without a type, where its mark can be that of thousands."""
+    unclear = {",": ".", "?": ".,"}
+    for name in columns:
+        index = file.columns.index(name)
+        found = ((row, _THREE_PLACES(row.cells[index])) for row in file.rows)
+        if rows := [row for row, cell in found if cell and cell[1] in unclear.get(file.mark_of_cell(cell[0]), "")]:
+            message = (
+                f"{name}: {rows[0].cells[index].strip()} can have thousands or a fraction, or be a code{_more(rows)}"
+            )
+            mark = "" if file.decimal_mark else ", and decimal for the mark of this file"
+            hint = f'write types = {{ {name} = "decimal" }}{mark}; or the type "text" for a code'
+            file.report_fault(rows[0], index, "W444", message, hint, severity="warning")
+
+
+def _more(rows: Collection[CsvRecord]) -> str:
+    return f" (here and in {len(rows) - 1} more)" if len(rows) > 1 else ""
+
+
+def warn_about_equal_keys(file: CsvFile, column: str, cells: Iterable[tuple[CsvRecord, str]], effect: str) -> None:
+    """Warns of texts in a column that differ, and are one key: `1.1` and `1.10`."""
+    first: dict[str, tuple[CsvRecord, str]] = {}
+    for row, text in cells:
+        above, other = first.setdefault(key_of(text, file.mark_of_keys), (row, text))
+        if other != text and row is not above:
+            message = f'{column}: "{text}" is the same number as "{other}" in row {file.number_of(above)}; {effect}'
+            hint = "write both alike, or compare string(...) if they are codes"
+            file.report_fault(row, file.columns.index(column), "W460", message, hint, severity="warning")
+
+
+class FileForm(Struct, frozen=True, kw_only=True):
+    """The options that say how the file of a table was saved. Without `delimiter` the header shows it. `sheet` and
+    `range` are for a workbook."""
+
+    delimiter: str | None = None
+    encoding: Encoding | None = None
+    sheet: str = ""
+    range: str = ""
+
+
+class CsvFile:
+    """The columns and rows of one file. Reports problems at their cell. Raises DecodeError when the file cannot be
+    decoded. `wanted` are the columns that its section names: they show the header, and are found in any letter
+    case. `data` is read in place of the file. Reading stops after `max_rows`.
+
+    Ignored, because spreadsheets write them: a first line `sep=;`, rows of delimiters only, and columns at the end
+    without a name and a value. Also a header that is repeated, because files were put together."""
+
+    def __init__(
+        self,
+        path: Path,
+        form: FileForm,
+        diagnostics: Diagnostics,
+        mark: Mark = "",
+        wanted: Collection[str] = (),
+        *,
+        data: bytes | None = None,
+        max_rows: int | None = None,
+    ) -> None:
+        self.name = f"{LOOKUPS_FOLDER}/{path.name}"
+        self.columns: tuple[str, ...] = ()
+        self.rows: list[CsvRecord] = []
+        self._header_width = 0
+        self._widths: dict[int, CsvRecord] = {}  # the first row with each number of cells
+        self._fault_count = 0
+        self._error_count = 0
+        self._path = path
+        self._diagnostics = diagnostics
+        self.delimiter = form.delimiter or ","
+        self.decimal_mark = mark
+        self.is_workbook = False
+        self._numbers: set[str] = set()
+        self._max_rows = max_rows
+        if data is None and path.stat().st_size <= MAX_BYTES:
+            data = path.read_bytes()
+        self.data, self.form = data or b"", form
+        if data is None or (max_rows is None and data.count(b"\n") > MAX_LINES):
+            message = f"the file has more than {MAX_LINES:,} lines or {MAX_BYTES // 1_000_000} MB"
+            self.report_fault(CsvRecord([], "", 1), 0, "E351", message, "ask a target for such data, with enrich")
+        elif (read := table_reader(path.suffix)) is not None and data.startswith(b"PK"):
+            self._read_workbook(read(data, form.sheet, form.range, MAX_BYTES, max_rows, wanted))
+        else:
+            refuse_other_format(data)
+            if form.sheet or form.range:
+                raise OptionError("sheet", "sheet and range are only for a workbook", "leave them out")
+            data = _to_utf8(data, form.encoding)
+            start = data[:_HEADER_BYTES].decode(errors="replace")
+            found = HeaderRule(wanted).find_in_text(start, form.delimiter, by_width=True)
+            self.delimiter = found.delimiter
+            self._read(data, found.title_lines)
+        self.columns = tuple(spell_columns(self.columns, wanted))
+
+    @property
+    def mark_of_keys(self) -> str:
+        """The decimal mark for `key_of`. It is unclear in a file that declares none and may have a decimal comma."""
+        return self.decimal_mark or ("" if self.delimiter == "," or self.is_workbook else "?")
+
+    @property
+    def _dialect(self) -> CsvDialect:
+        return CsvDialect(self.delimiter, skip_spaces=True)
+
+    def _read_workbook(self, lines: Iterable[tuple[int, list[Any]]]) -> None:
+        """Reads cells as the texts that a CSV file would have."""
+        self.is_workbook = True
+        self.delimiter = ";"  # nothing shows the country of a workbook, so the text 1.234 is unclear
+        for line, values in lines:
+            cells = list(map(self._spell_cell, values))
+            if self.columns:
+                self.rows.append(CsvRecord(cells, ";".join(cells), line))
+            elif cells:
+                self.columns = tuple(cells)
+            else:
+                self._warn_about_title(line)
+
+    def _spell_cell(self, value: Any) -> str:
+        if value is None or isinstance(value, str):
+            return str(value or "")
+        if isinstance(value, bool):
+            return "true" if value else "false"
+        text = spell_number(value).replace(".", self.decimal_mark or ".")
+        self._numbers.add(text)
+        return text
+
+    def is_number_cell(self, text: str) -> bool:
+        """Whether a workbook has this text as a number."""
+        return text in self._numbers
+
+    def _mark_of(self, text: str) -> Mark:
+        """The decimal mark of a cell. A number in a workbook never has an unclear one."""
+        return self.decimal_mark or ("." if text in self._numbers else "")
+
+    def mark_of_cell(self, text: str) -> str:
+        """The decimal mark that the text of a cell carries."""
+        return self._mark_of(text) or (DEFAULT_POINT if self.delimiter == "," else "?")
+
+    def _read(self, data: bytes, title_lines: int) -> None:
+        """Reads the header, and every row that is as long as the header."""
+        # Everything is decoded before the first problem is reported: wrong bytes make all others meaningless.
+        text = b"".join(as_declared([data], "utf-8"))
+        chunks = (text[at : at + _CHUNK_BYTES] for at in range(0, len(text), _CHUNK_BYTES))
+        for record in CsvReader(chunks, self._dialect) if self._max_rows else list(CsvReader([text], self._dialect)):
+            if len(self.rows) == self._max_rows or (self._max_rows and self._error_count):
+                break
+            if record.fault:
+                hint = 'write "" for a " inside a cell'
+                self.report_fault(record, 0, "E351", f"invalid CSV: {record.fault}", hint)
+                break
+            if record.is_blank(self.delimiter) or self._is_separator_line(record):
+                continue
+            if record.line <= title_lines:
+                self._warn_about_title(record.line)
+            elif not self.columns:
+                self._read_header(record)
+                if not all(self.columns):  # a title: each row would be reported too
+                    break
+            elif not self.delimiter_hint:
+                self._add_row(record)
+        if not self.columns:
+            start = CsvRecord([], "", 1)
+            self.report_fault(start, 0, "E351", "the file is empty", "the first line must have the column names")
+        self._refuse_second_header()
+        self._warn_about_late_quotes()
+        are_long = max(self._widths, default=0) > self._header_width
+        are_all_split = are_long and all(row.may_have_split_number() for row in self.rows)
+        if (len(self._widths) > 1 or are_all_split) and not self._max_rows:  # a warning would refuse an upload
+            hint = f'put quotes around a cell that contains "{self.delimiter}", or remove the empty cells at the end'
+            message = "the row is longer than others or the header, so its cells may be shifted"
+            self.report_fault(self._widths[max(self._widths)], 0, "W955", message, hint, severity="warning")
+
+    def _refuse_second_header(self) -> None:
+        header = KnownHeader(self.columns)
+        if not header.has_header_among([row.cells for row in self.rows], "".join([row.text for row in self.rows])):
+            return
+        for row in self.rows:
+            if header.is_reordered_in(row.cells):
+                hint = "give it and the rows below it the order of the first header"
+                self.report_fault(row, 0, "E351", "this is a second header, with the columns in other places", hint)
+
+    def _warn_about_title(self, line: int) -> None:
+        if not self._max_rows:  # a warning would refuse an upload
+            message = "the line is passed over as a title"
+            hint = "remove it, or move it below the header if it is a row"
+            self.report_fault(CsvRecord([], "", line), 0, "W955", message, hint, severity="warning")
+
+    def _warn_about_late_quotes(self) -> None:
+        find = self._dialect.find_late_quote
+        if rows := [row for row in self.rows if '"' in row.text and find(row.text) is not None]:
+            message = f"the quotes are a part of the value, because white space stands before them{_more(rows)}"
+            hint = "remove the tab or the no-break space"
+            self.report_fault(rows[0], find(rows[0].text) or 0, "W955", message, hint, severity="warning")
+
+    @property
+    def delimiter_hint(self) -> str:
+        """A hint when the file seems to have another delimiter than the declared one, else ""."""
+        header = self.columns[0] if len(self.columns) == 1 else ""
+        mark = next((mark for mark in _DELIMITERS if mark in header), "").replace("\t", "\\t")
+        return f'its cells are separated by "{mark}": write delimiter = "{mark}"' if mark else ""
+
+    def _is_separator_line(self, record: CsvRecord) -> bool:
+        return record.line == 1 and record.is_separator_line(self.delimiter)
+
+    def _read_header(self, record: CsvRecord) -> None:
+        self._header_width = len(record.cells)
+        width = max(record.named_width(), 2)  # one name and empty cells are a title: column 2 is reported
+        self.columns = tuple([cell.strip() for cell in record.cells[:width]])
+        for index, name in enumerate(self.columns):
+            if not name or name in self.columns[:index]:
+                message = f'two columns are named "{name}"' if name else "a column has no name"
+                hint = "the first line must have a different name for each column; remove a title above it"
+                self.report_fault(record, index, "E351", message, hint)
+
+    def _add_row(self, record: CsvRecord) -> None:
+        cells, width, given = record.cells, len(self.columns), len(record.cells)
+        if not "".join(cells[width:]).strip():
+            del cells[width:]
+        if tuple([cell.strip() for cell in cells]) == self.columns:
+            return
+        if len(cells) == width:
+            self.rows.append(record)
+            self._widths.setdefault(max(given, self._header_width), record)
+            return
+        message = f"the row has {len(cells)} cells, but the file has {len(self.columns)} columns"
+        hint = f'put quotes around a cell that contains "{self.delimiter}"'
+        hint = "the first line must have the column names; remove a title above it" if len(self.columns) == 1 else hint
+        self.report_fault(record, min(len(cells), width) - 1, "E351", message, hint)
+
+    def report_fault(
+        self, row: CsvRecord, index: int, code: str, message: str, hint: str = "", *, severity: str = "error"
+    ) -> None:
+        """Reports a problem of one cell at its place in the file."""
+        self._fault_count += 1
+        self._error_count += severity == "error"
+        if self._fault_count <= MAX_REPORTED_FAULTS:
+            line, column = self.position_of(row, index)
+            place = f"{self.name}:{line}"
+            problem = Problem(code, message, hint, str(self._path), line, column, place, severity=severity)
+            self._diagnostics.problems.append(problem)
+
+    def number_of(self, row: CsvRecord) -> int:
+        """The number of a row as the web UI shows it: from 1, without the header and blank lines."""
+        return bisect_right(self.rows, row.line, key=attrgetter("line"))
+
+    def position_of(self, row: CsvRecord, index: int) -> tuple[int, int]:
+        """The line and the column of a cell, both from 1."""
+        return (row.line, index + 1) if self.is_workbook else row.position_of(index, self._dialect)
+
+    def has_errors(self) -> bool:
+        """Whether an error was found in the file so far."""
+        return self._error_count > 0
+
+    def column_index(self, name: str) -> int | None:
+        """The index of a column; None when the file does not have it."""
+        return self.columns.index(name) if name in self.columns else None
+
+    def convert_row(self, row: CsvRecord, types: Mapping[str, CellType], without: Sequence[str] = ()) -> dict[str, Any]:
+        """The row as a mapping from column to value. Reports cells that do not have the type of their column."""
+        result: dict[str, Any] = {}
+        for index, name in enumerate(self.columns):
+            kind, text = types.get(name, "text"), row.cells[index]
+            if name not in without:
+                try:
+                    value = cell_value(text, kind, self._mark_of(text), self.delimiter)
+                    value = with_decimal_mark(value, self.mark_of_cell(text))
+                    if types.get(name) == "text" and "." in text:  # writers would take it for a number
+                        value = ComposedText(value) if type(value) is str else declared_text(value)
+                    result[name] = value
+                except ValueError as error:
+                    self.report_fault(row, index, "E351", f"{name}: {error}")
+        return result
+
+    def parse_number(self, text: str) -> Decimal | None:
+        """Parses a number with the decimal mark of this file."""
+        return cell_number(text, self._mark_of(text), self.delimiter)
+
+
+def _to_utf8(data: bytes, encoding: str | None) -> bytes:
+    """The text of a file as UTF-8. A byte order mark counts more than the option: the next user may save otherwise."""
+    encoding = HeaderRule.find_encoding(data) or encoding
+    if encoding not in (None, "utf-8"):
+        try:
+            data = b"".join(as_declared([data], str(encoding))).decode(str(encoding)).encode()
+        except UnicodeError as error:
+            raise DecodeError(f"the file is not {encoding}: {error}", code="M213") from None
+    if b"\0" in data:  # UTF-16, some of which would decode as UTF-8
+        raise DecodeError("a NUL character", code="M213", line=data.count(b"\n", 0, data.index(b"\0")) + 1)
+    return data
+
+
+def read_csv_file(
+    folder: Path,
+    name: str,
+    form: FileForm,
+    place: tuple[str | int, ...],
+    diagnostics: Diagnostics,
+    *,
+    mark: Mark = "",
+    wanted: Collection[str] = (),
+) -> CsvFile | None:
+    """Reads the file of this name. None when it cannot be read, which is reported at the place that names it."""
+    if form.delimiter is not None and (len(form.delimiter) != 1 or form.delimiter in '"\r\n'):
+        message = f'{message_prefix(place[:-1])}"delimiter" is one character'
+        diagnostics.add((*place[:-1], "delimiter"), "E112", message, 'write delimiter = ";"')
+        return None
+    path = folder / LOOKUPS_FOLDER / name
+    stored = diagnostics.source_map.stored_tables.get(f"{LOOKUPS_FOLDER}/{name}")
+    if Path(name).name != name or (stored is None and not path.is_file()):
+        there = [file.name for file in sorted((folder / LOOKUPS_FOLDER).glob("*")) if file.is_file()]
+        inside = name.removeprefix("./").removeprefix(f"{LOOKUPS_FOLDER}/")
+        if inside in there:
+            hint = f'write only its name: "{inside}"'
+        else:
+            hint = f"mv {name} {LOOKUPS_FOLDER}/" if (folder / name).is_file() else suggest_name(name, there)
+        diagnostics.add(
+            place, "E350", f'file not found: "{name}" in the folder {LOOKUPS_FOLDER} beside the configuration', hint
+        )
+        return None
+    try:
+        return CsvFile(path, form, diagnostics, mark, wanted, data=stored)
+    except DecodeError as error:
+        message, hint = f"{LOOKUPS_FOLDER}/{name}: {error}", ""
+        if error.code == "M213" and form.encoding is None and error.line is not None:
+            message = f"{LOOKUPS_FOLDER}/{name} is not UTF-8 in line {error.line}"
+            data = path.read_bytes()
+            advice = "remove its NUL characters" if b"\0" in data else advise_encoding(data)
+            if 4 * data.count(0) > len(data):
+                advice = f'write encoding = "utf-16-{"le" if data[0] else "be"}"'
+            hint = f'save it as "CSV UTF-8", or {advice}'
+        diagnostics.add(place, "E350", message, hint)
+    except OptionError as error:
+        diagnostics.add(place, "E350", f"{LOOKUPS_FOLDER}/{name}: {error.problems[0].message}", error.problems[0].hint)
+    except ImportError as error:
+        message = f"{LOOKUPS_FOLDER}/{name} cannot be read without the package {error.name}"
+        diagnostics.add(place, "E350", message, install_hint(table_extra(path.suffix)))
+    except OSError as error:
+        diagnostics.add(place, "E350", f"{LOOKUPS_FOLDER}/{name} cannot be read: {error.strerror}")
+    return None

@@ -1,0 +1,155 @@
+"""`[decision.NAME]`: a decision table from a CSV file whose rows are rules."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache
+from pathlib import Path
+from typing import Any, Final, Literal
+
+from esb.config.model import Place
+from esb.config.sections.tables.csv_file import (
+    CsvFile,
+    FileForm,
+    read_csv_file,
+    warn_about_cells,
+    warn_about_equal_keys,
+    warn_about_thousands,
+)
+from esb.config.sections.tables.lookups import check_columns
+from esb.config.tables.condition_parser import parse_condition
+from esb.config.tables.csv_cells import CellType, Mark
+from esb.config.tables.decision import Condition, Decision, Rule
+from esb.config.tables.rule_checks import find_gaps, find_listed_ranges, find_unreachable
+from esb.config.toml import structs as values
+from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.message.csv.csv_reader import CsvRecord
+from esb.plugin.option_types import Expression
+
+MAX_COMPARED_ROWS: Final = 20_000
+"""Rows are compared with each other up to this number. In longer files only the cells are checked."""
+MAX_ROWS_WITH_GAPS: Final = 500
+"""A longer table is not searched for gaps."""
+
+
+class DecisionOptions(FileForm, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`when` names the columns that hold conditions, each with the expression that is compared. All other columns
+    are the result."""
+
+    csv: str
+    when: Mapping[str, Expression]
+    match: Literal["first", "all"] = "first"
+    types: Mapping[str, CellType] = {}
+    decimal: Mark = ""
+    editors: tuple[str, ...] = ()
+    approvers: tuple[str, ...] = ()
+
+
+def read_decision(folder: Path, name: str, value: Mapping[str, Any], diagnostics: Diagnostics) -> Decision | None:
+    """Reads the rules in the order of the file. None when something is wrong, which is reported."""
+    place: Place = ("decision", name)
+    values.check_name(name, place, diagnostics)
+    options = values.convert(value, DecisionOptions, place, diagnostics)
+    if options is None:
+        return None
+    file = read_csv_file(
+        folder,
+        options.csv,
+        options,
+        (*place, "csv"),
+        diagnostics,
+        mark=options.decimal,
+        wanted=[*options.when, *options.types],
+    )
+    if file is None or file.has_errors() or not _check_columns(file, options, place, diagnostics):
+        return None
+    results = [column for column in file.columns if column not in options.when]
+    rules = read_rules(file, options, results)
+    if file.has_errors():
+        return None
+    warn_about_cells(file, results, is_only_result=len(results) == 1)
+    warn_about_thousands(file, [name for name in results if name not in options.types])
+    return build_decision(name, file, rules, options)
+
+
+def read_rules(file: CsvFile, options: DecisionOptions, results: Sequence[str]) -> list[Rule]:
+    """One rule for each row, which gives the columns `results`. Wrong cells are reported."""
+    others = [column for column in file.columns if column not in results]
+
+    @cache  # most cells of a long table are repeated
+    def parse(cell: str) -> Condition:
+        return parse_condition(cell, file.parse_number)
+
+    return [_build_rule(file, row, options, others, parse) for row in file.rows]
+
+
+def build_decision(name: str, file: CsvFile, rules: Sequence[Rule], options: DecisionOptions) -> Decision:
+    """The table of valid rules. Warns of rows that do not fit together."""
+    texts = frozenset(column for column, kind in options.types.items() if kind == "text")
+    for at, (column, compared) in enumerate(options.when.items()):
+        if column in texts or compared.startswith("string("):
+            continue
+        tests = zip(file.rows, (rule.conditions[at] for rule in rules), strict=True)
+        listed = [(row, test.values) for row, test in tests if not test.is_range]
+        cells = [(row, name) for row, names in listed for name in sorted(item for item in names if type(item) is str)]
+        warn_about_equal_keys(file, column, cells, "the spelling of a message chooses between them")
+    if len(rules) <= MAX_COMPARED_ROWS:
+        _warn_about_gaps(file, rules, options)
+    return Decision(name, options.when, options.match, tuple(rules), texts)
+
+
+def _check_columns(file: CsvFile, options: DecisionOptions, place: Place, diagnostics: Diagnostics) -> bool:
+    """Whether the file has the columns that are named, and at least one other column for the result."""
+    wanted = {(*place, key, column): column for key in ("when", "types") for column in getattr(options, key)}
+    if not check_columns(file, wanted, diagnostics):
+        return False
+    if set(file.columns) > set(options.when) and options.when:
+        return True
+    message = f"{message_prefix(place)}when names {'every column' if options.when else 'no column'} of {file.name}"
+    diagnostics.add((*place, "when"), "E353", message, "some columns must be conditions, and the others are the result")
+    return False
+
+
+def _build_rule(
+    file: CsvFile,
+    row: CsvRecord,
+    options: DecisionOptions,
+    without: Sequence[str],
+    parse: Callable[[str], Condition],
+) -> Rule:
+    tests: list[Condition] = []
+    for column in options.when:
+        index = file.columns.index(column)
+        try:
+            tests.append(parse(row.cells[index]))
+        except ValueError as error:
+            file.report_fault(row, index, "E354", f"{column}: {error}")
+    values_given = file.convert_row(row, options.types, without)
+    return Rule(tuple(tests), values_given, row.line, (options.delimiter or ",").join(row.cells), file.number_of(row))
+
+
+def describe_unreachable(winner: int) -> str:
+    return f"this row never matches: row {winner} matches the same messages first"
+
+
+def _warn_about_gaps(file: CsvFile, rules: Sequence[Rule], options: DecisionOptions) -> None:
+    """Warns of rows that no message reaches, and of values between two rows that no row covers."""
+    rows = {row.line: row for row in file.rows}
+    if options.match == "first":
+        for rule, above in find_unreachable(rules):
+            message = describe_unreachable(above.number)
+            hint = "move the more specific row up, or remove it"
+            file.report_fault(rows[rule.line], 0, "W350", message, hint, severity="warning")
+    for rule, column, text in find_listed_ranges(rules):
+        name = list(options.when)[column]
+        message = f"{name}: in a list or behind !, {text} is one value and not a range"
+        hint = "for a range, write .. instead of the dash"
+        file.report_fault(rows[rule.line], file.columns.index(name), "W351", message, hint, severity="warning")
+    if len(rules) > MAX_ROWS_WITH_GAPS:
+        return
+    text_columns = [at for at, name in enumerate(options.when) if options.types.get(name) == "text"]
+    for rule, column, gap in find_gaps(rules, text_columns):
+        name = list(options.when)[column]
+        index = file.columns.index(name)
+        hint = "extend a range, or add a last row for all other values"
+        file.report_fault(rows[rule.line], index, "W351", f"no row covers {name} {gap}", hint, severity="warning")

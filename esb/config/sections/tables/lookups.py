@@ -1,0 +1,271 @@
+"""`[lookup.NAME]`: rows from a CSV file or a database, found by their key."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import parse_qsl, unquote, urlsplit
+from zoneinfo import available_timezones
+
+import msgspec
+from msgspec import Struct
+
+from esb.config.model import Config, Place
+from esb.config.sections.access.logins import check_reference
+from esb.config.sections.files.config_files import QUERY_RESULT_SUFFIX
+from esb.config.sections.tables.csv_file import (
+    LOOKUPS_FOLDER,
+    CsvFile,
+    FileForm,
+    read_csv_file,
+    warn_about_cells,
+    warn_about_thousands,
+)
+from esb.config.tables.csv_cells import CellType, Mark
+from esb.config.tables.lookup import Key, Lookup, index_spellings, lookup_function
+from esb.config.toml import structs as values
+from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, message_prefix, suggest_name
+from esb.errors import DecodeError
+from esb.message.config_format import ConfigFormat
+from esb.message.csv.csv_reader import CsvRecord
+from esb.network.tls import Tls
+from esb.plugin.option_types import Duration, Secret, decode_option
+from esb.plugin.registry import Registry
+from esb.plugin.remote import Remote
+
+SQLITE_PREFIX: Final = "sqlite:"
+POSTGRES_PREFIXES: Final = ("postgresql://", "postgres://")
+_URL_WITH_PASSWORD: Final = re.compile(r"\w+://[^/@:]*:[^/@]+@")
+"""A URL that contains a password."""
+_QUERY_FORM: Final = FileForm(delimiter=",")
+
+
+class LookupOptions(FileForm, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`key` names the column or columns by which a row is found; `value` a column that is returned instead of the
+    whole row. The rows come from the file `csv`, or from the query `sql` to the database at `url`, which is repeated
+    `every` so often."""
+
+    csv: str = ""
+    sql: str = ""
+    url: str = ""
+    password: Secret | None = None
+    tls: Tls | None = None
+    every: Duration | None = None
+    time_zone: str | None = None
+    key: str | tuple[str, ...]
+    value: str = ""
+    types: Mapping[str, CellType] = {}
+    decimal: Mark = ""
+    editors: tuple[str, ...] = ()
+    approvers: tuple[str, ...] = ()
+
+    @property
+    def key_columns(self) -> tuple[str, ...]:
+        return (self.key,) if isinstance(self.key, str) else self.key
+
+    @property
+    def named_columns(self) -> tuple[str, ...]:
+        return (*self.key_columns, *self.types, *([self.value] if self.value else ()))
+
+
+class LookupQuery(Struct, frozen=True):
+    """A lookup whose rows come from a database."""
+
+    name: str
+    options: LookupOptions
+    bus_zone: str = "UTC"
+    environment: str = ""
+
+    @property
+    def url(self) -> str:
+        """The address, with one spelling for the path of a file."""
+        url = self.options.url
+        return f"{SQLITE_PREFIX}{Path(url.removeprefix(SQLITE_PREFIX))}" if url.startswith(SQLITE_PREFIX) else url
+
+    @property
+    def database_id(self) -> str:
+        """A secret is not read while loading, and may name another database in each environment."""
+        scope = self.environment if self.url.startswith("secret:") else ""
+        return hashlib.sha256(f"{self.url}\0{scope}".encode()).hexdigest()[:12]
+
+    def origin_file(self, folder: Path) -> Path:
+        """The file with the id of the database that owns NAME.sql.csv. With this suffix it is copied and hashed like
+        the rows."""
+        return folder / LOOKUPS_FOLDER / f"{self.name}.origin{QUERY_RESULT_SUFFIX}"
+
+    def result_file(self, folder: Path) -> Path:
+        """The file with the rows of the last query to this database. The first database has NAME.sql.csv, as has any
+        while the origin of that file is unknown."""
+        origin = self.origin_file(folder)
+        is_taken = origin.is_file() and origin.read_bytes().strip() != self.database_id.encode()
+        stem = f"{self.name}.{self.database_id}" if is_taken else self.name
+        return origin.with_name(stem + QUERY_RESULT_SUFFIX)
+
+
+def postgres_servers(url: str) -> list[Remote]:
+    """The servers that the driver may try for a URL, without local sockets. One that is not certain has no host. Raises
+    ValueError."""
+    parts = urlsplit(url)
+    query = dict(parse_qsl(parts.query))
+    named = parts.netloc.split("@", 1)[-1]
+    port = (not named and query.get("port")) or os.environ.get("PGPORT") or "5432"
+    hosts = [unquote(host) for host in (named or query.get("host", "")).split(",")]
+    addresses = [host if re.search(r":\d+$", host) else f"{host}:{port}" for host in hosts if not host.startswith("/")]
+    return [Remote.of_url(f"postgres://{address}", "url") for address in addresses]
+
+
+def read_queries(raw_values: Mapping[str, Any], environment: str = "") -> list[LookupQuery]:
+    """The lookups of a valid configuration whose rows come from a database."""
+    lookups, zone = raw_values.get("lookup", {}), raw_values.get("bus", {}).get("time_zone", "UTC")
+    return [
+        LookupQuery(name, msgspec.convert(value, LookupOptions, dec_hook=decode_option), zone, environment)
+        for name, value in lookups.items()
+        if "sql" in value
+    ]
+
+
+def read_lookup(
+    folder: Path, name: str, value: Mapping[str, Any], diagnostics: Diagnostics, environment: str
+) -> Lookup | None:
+    """Reads the rows by their keys. None when something is wrong, which is reported."""
+    place: Place = ("lookup", name)
+    values.check_name(name, place, diagnostics)
+    options = values.convert(value, LookupOptions, place, diagnostics)
+    if options is None or place in diagnostics.unresolved or not _check_source(options, place, diagnostics):
+        return None
+    if options.sql:
+        return _load_query_result(folder, LookupQuery(name, options, environment=environment), diagnostics)
+    keys = options.key_columns
+    file = read_csv_file(
+        folder, options.csv, options, (*place, "csv"), diagnostics, mark=options.decimal, wanted=options.named_columns
+    )
+    if file is None or (lookup := _build_lookup(file, name, options, diagnostics)) is None:
+        return None
+    results = [options.value] if options.value else [column for column in file.columns if column not in keys]
+    warn_about_cells(file, results, is_only_result=len(results) == 1)
+    warn_about_thousands(file, [name for name in results if name not in options.types])
+    return lookup
+
+
+def _load_query_result(folder: Path, query: LookupQuery, diagnostics: Diagnostics) -> Lookup | None:
+    """Reads the rows of the last query. Rows that do not fit belong to an older query, so they are no error of the
+    configuration: the lookup is unavailable until it is read again."""
+    file = query.result_file(folder)
+    reason = f"lookup {query.name} has not been read from its database yet"
+    if file.is_file():
+        wrong = first_fault(file, query)
+        if not wrong:
+            rows = CsvFile(file, _QUERY_FORM, diagnostics, wanted=query.options.named_columns)
+            return _build_lookup(rows, query.name, query.options, diagnostics)
+        reason = f"lookup {query.name} must be read again: {wrong}"
+    hint = f"run esb lookups {query.name}; a running bus does it by itself"
+    diagnostics.add_unavailable(("lookup", query.name, "sql"), "E690", reason, hint, reason)
+    return None
+
+
+def _build_lookup(file: CsvFile, name: str, options: LookupOptions, diagnostics: Diagnostics) -> Lookup | None:
+    place: Place = ("lookup", name)
+    if file.has_errors():
+        return None
+    key = options.key_columns
+    wanted: dict[Place, str] = {(*place, "types", column): column for column in options.types}
+    wanted |= {(*place, "key", *((index,) if key is options.key else ())): name for index, name in enumerate(key)}
+    wanted |= {(*place, "value"): options.value} if options.value else {}
+    if not check_columns(file, wanted, diagnostics):
+        return None
+    rows = _index_rows(file, key, options)
+    if file.has_errors():
+        return None
+    columns, spellings = () if options.value else file.columns, index_spellings(rows, file.mark_of_keys)
+    texts = frozenset(column for column, kind in options.types.items() if kind == "text")
+    return Lookup(
+        name, key, rows, columns, spellings=spellings, has_empty_key=not all(map(all, rows)), text_columns=texts
+    )
+
+
+def _check_source(options: LookupOptions, place: Place, diagnostics: Diagnostics) -> bool:
+    """Whether the options say clearly where the rows come from. Reports any error."""
+    message, hint = "", 'write csv = "FILE", or sql = "SELECT ..." with its url'
+    if bool(options.csv) == bool(options.sql):
+        message = "a lookup needs either csv or sql"
+    elif options.sql and not options.url.startswith((SQLITE_PREFIX, *POSTGRES_PREFIXES, "secret:")):
+        message, hint = (
+            "sql needs the url of its database",
+            'write url = "sqlite:FILE" or "postgresql://USER@HOST/NAME"',
+        )
+    elif options.sql and (options.delimiter not in (None, ",") or options.decimal):
+        message, hint = "delimiter and decimal are only for CSV files", "leave it out"
+    elif options.sql and (options.encoding or options.sheet or options.range):
+        message, hint = "encoding, sheet and range are only for files", "leave them out"
+    elif options.csv and (options.url or options.password or options.every or options.time_zone):
+        message, hint = "url, password, every and time_zone need sql", "leave them out"
+    elif options.tls and (options.csv or options.url.startswith(SQLITE_PREFIX)):
+        message, hint = "tls is for PostgreSQL", "leave it out"
+    elif (tls := options.tls) and (tls.server_name or tls.client_ca or bool(tls.cert) != bool(tls.key)):
+        message, hint = "tls takes ca, and cert with key", "write both or neither, and no server_name or client_ca"
+    elif options.time_zone is not None and options.time_zone not in available_timezones():
+        message, hint = f'no time zone "{options.time_zone}"', 'write a name such as "Europe/Berlin"'
+    elif _URL_WITH_PASSWORD.match(options.url):
+        diagnostics.add(
+            (*place, "url"), "E172", "the configuration contains a secret", 'write password = "secret:NAME"'
+        )
+        return False
+    if message:
+        diagnostics.add(place, "E691", f"{message_prefix(place)}{message}", hint, key=True)
+    return not message
+
+
+def check_lookup_secrets(given: Mapping[str, Any], secrets: Mapping[str, str], diagnostics: Diagnostics) -> None:
+    """Reports references of lookups to secrets that are not declared."""
+    for name, value in given.items():
+        for key in ("url", "password") if isinstance(value, Mapping) else ():
+            if str(value.get(key, "")).startswith("secret:"):
+                check_reference(value[key], secrets, ("lookup", name, key), diagnostics)
+
+
+def first_fault(file: Path, query: LookupQuery) -> str:
+    """The first problem of rows that were just read from a database; "" when the lookup can use them."""
+    diagnostics = Diagnostics(SourceMap())
+    diagnostics.source_map.main = TomlFile(str(file), file.parent, "")
+    diagnostics.source_map.add(("lookup",), diagnostics.source_map.main)
+    try:
+        csv_file = CsvFile(file, _QUERY_FORM, diagnostics, wanted=query.options.named_columns)
+    except DecodeError as error:
+        return str(error)
+    _build_lookup(csv_file, query.name, query.options, diagnostics)
+    return next((problem.message for problem in diagnostics.problems), "")
+
+
+def _index_rows(file: CsvFile, key: tuple[str, ...], options: LookupOptions) -> dict[Key, Any]:
+    """The rows by their key. Two rows with the same key are an error, since it is unknown which one is meant."""
+    at = [file.columns.index(column) for column in key]
+    first: dict[Key, CsvRecord] = {}
+    rows: dict[Key, Any] = {}
+    for row in file.rows:
+        found = tuple([row.cells[index].strip() for index in at])
+        if found in first:
+            message = f'the key "{", ".join(found)}" is already in row {file.number_of(first[found])}'
+            file.report_fault(row, at[0], "E352", message, "keep one of the two rows")
+        first.setdefault(found, row)
+        whole = file.convert_row(row, options.types)
+        rows[found] = whole.get(options.value) if options.value else whole
+    return rows
+
+
+def check_columns(file: CsvFile, wanted: Mapping[Place, str], diagnostics: Diagnostics) -> bool:
+    """Whether the file has the columns that these places name. Reports the missing ones."""
+    missing = {place: column for place, column in wanted.items() if column not in file.columns}
+    for place, column in missing.items():
+        message = f'{message_prefix(place)}{file.name} has no column "{column}"'
+        diagnostics.add(place, "E353", message, file.delimiter_hint or suggest_name(column, file.columns))
+    return not missing
+
+
+def expression_functions(config: Config, registry: Registry) -> dict[str, Callable[..., Any]]:
+    """The functions that expressions of this configuration may call beside the standard ones."""
+    lookups = {name: lookup.with_format(ConfigFormat(config.format)) for name, lookup in config.lookups.items()}
+    return {**registry.bound_functions(), "lookup": lookup_function(lookups)}

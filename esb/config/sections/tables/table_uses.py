@@ -1,0 +1,93 @@
+"""The places at which a configuration names a table, and the check of their `editors` and `approvers`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import product
+from typing import Any, Literal
+
+from msgspec import Struct
+
+from esb.config.model import Config, Place
+from esb.config.sections.access.users import check_listed_names, is_person
+from esb.config.sections.option_values import leaves
+from esb.config.sections.tables.holidays import FUNCTION, is_named
+from esb.config.sections.tables.lookups import read_queries
+from esb.config.toml.diagnostics import Diagnostics, suggest_name
+
+TableKind = Literal["routing", "decision", "lookup", "holidays"]
+
+
+class TableUse(Struct, frozen=True):
+    """One place that names a table. `file` is "" for cases that are written in their route."""
+
+    kind: TableKind
+    file: str
+    place: Place
+    options: Mapping[str, Any] = {}
+
+    @property
+    def name(self) -> str:
+        return self.file or f"route.{self.place[1]}"
+
+
+def find_table_uses(config: Config) -> Iterator[TableUse]:
+    """Every use of a table in a valid configuration."""
+    values = config.raw_values
+    for name, route in values.get("route", {}).items():
+        cases, sources = route.get("cases"), route.get("from", [])
+        if isinstance(cases, Mapping):
+            yield TableUse("routing", cases["table"], ("route", name, "cases"), cases)
+        elif cases:
+            yield TableUse("routing", "", ("route", name, "cases"))
+        for source in sources if isinstance(sources, list) else [sources]:
+            yield from _holidays(source, ("route", name, "from"))
+    for name, options in values.get("decision", {}).items():
+        yield TableUse("decision", options["csv"], ("decision", name), options)
+    folder = config.snapshot_folder or config.folder
+    results = {query.name: query.result_file(folder).name for query in read_queries(values, config.environment)}
+    for name, options in values.get("lookup", {}).items():
+        yield TableUse("lookup", options.get("csv") or results[name], ("lookup", name), options)
+    for section in ("target", "alert"):
+        for name, options in values.get(section, {}).items():
+            yield from _holidays(options, (section, name))
+    yield from _workdays(config)
+
+
+def _workdays(config: Config) -> Iterator[TableUse]:
+    """The files that `addWorkdays` names in the expressions of the configuration."""
+    for place, text in leaves(config.raw_values) if config.holiday_files else ():
+        if isinstance(text, str) and FUNCTION in text and place[0] != "test":
+            yield from (TableUse("holidays", file, place) for file in config.holiday_files if is_named(file, text))
+
+
+def _holidays(section: Mapping[str, Any], place: Place) -> Iterator[TableUse]:
+    if "window" in section and (named := section.get("except")):
+        options = named if isinstance(named, Mapping) else {"table": named}
+        yield TableUse("holidays", options["table"], (*place, "except"), options)
+
+
+def _list_names(config: Config, uses: Sequence[TableUse]) -> Iterator[tuple[Place, str]]:
+    """Each name in the `editors` and `approvers` of tables and forms."""
+    sections = [(use.place, use.options) for use in uses]
+    sections += [(("template", name), config.raw_values["template"][name]) for name in config.templates]
+    for (place, options), key in product(sections, ("editors", "approvers")):
+        yield from (((*place, key, index), name) for index, name in enumerate(options.get(key, ())))
+
+
+def check_table_rights(config: Config, diagnostics: Diagnostics) -> None:
+    """Reports editors and approvers who are no users, or who could never change their table."""
+    uses = [] if diagnostics.errors else list(find_table_uses(config))
+    check_listed_names(config, _list_names(config, uses), diagnostics)
+    approved = {use.name for use in uses if use.options.get("approvers")}
+    for use in uses:
+        for key in ("editors", "approvers"):
+            for index, name in enumerate(use.options.get(key, ())):
+                if not is_person(name, config.raw_values):
+                    hint = suggest_name(name, config.users) if config.users else f"add [user.{name}]"
+                    diagnostics.add((*use.place, key, index), "E940", f'{key}: there is no user "{name}"', hint)
+            if use.options.get(key) and use.options.get("sql"):
+                diagnostics.add((*use.place, key), "E940", "rows from a database cannot be edited", f"leave {key} out")
+        if config.bus.approve and use.options.get("editors") and use.name not in approved:
+            message = "with [bus] approve, a table with editors needs approvers"
+            diagnostics.add((*use.place, "editors"), "E940", message, 'write approvers = ["NAME"]')

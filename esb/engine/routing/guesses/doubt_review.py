@@ -1,0 +1,178 @@
+"""Decides what the doubts of a planned message come to: a hold, a problem, or only information."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, Final, TypeVar
+
+from msgspec.structs import replace
+
+from esb.config.ways import BY_STEPS
+from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, all_steps
+from esb.engine.routing.guesses.doubts import Doubt, DoubtWarnings
+from esb.engine.routing.plan_record import Unplanned
+from esb.engine.routing.purpose import PURPOSE, planning_with, previewing
+from esb.engine.routing.step_runner import PlanEnded
+from esb.engine.store.outbox.rows import HELD_STATES
+from esb.engine.store.records import NewMessage
+from esb.errors import MessageError
+from esb.message.guesses import WORK, Work, call_with, is_noting_guesses
+from esb.message.message import Message
+
+T = TypeVar("T")
+_WITH_CELLS: Final = frozenset(("delimited", "null cells"))
+
+
+class DoubtReview:
+    """Reviews the plans of one route that have doubts."""
+
+    def __init__(self, route: CompiledRoute, warnings: DoubtWarnings) -> None:
+        self._route = route
+        self.warnings = warnings
+
+    def review(self, pending: Unplanned, record: NewMessage, plan_again: Callable[[], NewMessage]) -> PlanEnded | None:
+        """Returns the end that replaces this plan; None if the plan stays. Reports the doubts that hold nothing."""
+        decisions = pending.context.decisions
+        if any(map(self._is_foot, decisions.doubts)):
+            return PlanEnded("dropped", "this line is the foot of its table")
+        if PURPOSE.get().tried_doubt is not None or (record.state in HELD_STATES and not list(_list_sent(record))):
+            return None
+        row_doubts = [
+            doubt for doubt in decisions.doubts if doubt.rows is not None and self.is_open(doubt, pending.message)
+        ]
+        if record.stage and self._sends_nothing_at(pending.stop):
+            row_doubts = []  # they are reviewed behind that step
+        elif record.stage and self._defers_to_group(pending.stop):
+            row_doubts = [doubt for doubt in row_doubts if not doubt.is_of_part]
+        harmful = [doubt for doubt in row_doubts if self._reaches_target(doubt, record, plan_again)]
+        uid = (
+            (record.parent or record.uid) if self._route.list_targets else record.uid
+        )  # a list has no message for each row
+        for doubt in row_doubts:
+            if doubt not in harmful or not self._route.spec.strict or is_noting_guesses():
+                self.report(doubt, uid, is_harmless=doubt not in harmful)
+        return self._find_hold([*harmful, *_without_rows(decisions.doubts)], pending.message)
+
+    def require_none(self, doubts: Iterable[Doubt], message: Message) -> None:
+        """Raises PlanEnded if a staged step has guessed for this message."""
+        ending = self._find_hold(_without_rows(doubts), message)
+        if ending is not None:
+            raise ending
+
+    def is_open(self, doubt: Doubt, message: Message) -> bool:
+        """Whether a doubt is neither waived, nor cured since its file was read."""
+        cure = doubt.rows.cure if doubt.rows is not None and doubt.is_of_part else None
+        if cure is not None and cure in self._read_options().items():
+            return False
+        return self.warnings.find(doubt, message.route, message.accepted_at, message.source) is not None
+
+    def report(self, doubt: Doubt, uid: str, *, is_harmless: bool = False) -> None:
+        """Makes the notice of a doubt."""
+        work = Work(self._route.report_guess, place=doubt.within, route=self._route.spec.name, uid=uid)
+        call_with(WORK, work, work.report, replace(doubt.to_guess(), is_information=is_harmless))
+
+    def report_refused(self, pending: Unplanned) -> None:
+        """Makes the notices of a message that its sender has got back, so that nothing can be held."""
+        for doubt in pending.context.decisions.doubts:
+            self.report(doubt, pending.message.uid, is_harmless=doubt.rows is not None)
+
+    def list_deferred(self, doubts: Iterable[Doubt], message: Message) -> list[Doubt]:
+        """The doubts that a row brings to its group."""
+        return [doubt for doubt in doubts if doubt.is_of_part and self.is_open(doubt, message)]
+
+    def review_group(self, doubt: Doubt, record: NewMessage, plan_without: Callable[[], NewMessage] | None) -> None:
+        """Reports the doubt about some rows of a gathered message. Without other rows there is no `plan_without`."""
+        sent = list(_list_sent(record))
+        other = None if plan_without is None else call_with_rows(doubt, plan_without, times=0)
+        is_unused = not sent or (other is not None and list(_list_sent(other)) == sent)
+        self.report(doubt, record.uid, is_harmless=is_unused and record.state not in HELD_STATES)
+
+    def _defers_to_group(self, stop: int | None) -> bool:
+        """Whether the doubts of a row are reviewed with the group that this step puts it in.
+
+        With `strict` a row is held before its group, which would have to be held as a whole."""
+        return self._route.steps[stop or 0].kind == "fold" and not self._route.spec.strict
+
+    def _find_hold(self, doubts: Iterable[Doubt], message: Message) -> PlanEnded | None:
+        """The hold that `strict` gives a message with these doubts; None if it may go on."""
+        error = self.warnings.find_error(doubts, message) if self._route.spec.strict else None
+        return None if error is None else PlanEnded("quarantined", str(error), error.errors)
+
+    def _read_options(self) -> Mapping[str, Any]:
+        """The codec options of the last read before the split."""
+        reads = [step for step in self._route.steps[: self._route.split_index] if step.kind == "read"]
+        return reads[-1].spec.options.codec_options if reads else {}
+
+    def _is_foot(self, doubt: Doubt) -> bool:
+        """Whether the read would now leave out the row that this part was made of."""
+        if doubt.rows is None or not doubt.is_of_part:
+            return False
+        return bool(0 < doubt.rows.foot <= self._read_options().get("foot", 0))
+
+    def _sends_nothing_at(self, stop: int | None) -> bool:
+        """Whether a staged step only splits or looks something up."""
+        step = self._route.steps[stop or 0]
+        only_reads = step.kind == "remote" and not any(to.may_change for to in step.request_targets.values())
+        return only_reads or stop == self._route.split_index
+
+    def _reaches_target(self, doubt: Doubt, record: NewMessage, plan_again: Callable[[], NewMessage]) -> bool:
+        """Whether the doubtful rows change what a target gets.
+
+        The rows of a whole table reach a target if it would get something else without them. A route that fails without
+        them, and ignores a second one, uses them as totals."""
+        sent = list(_list_sent(record))
+        if doubt.is_of_part or record.stage or not sent:
+            return bool(sent)
+        if self._is_copy(doubt):
+            return False
+        if not any(step.kind == "read" and step.place == doubt.within for step in self._list_steps()):
+            return True
+        other = call_with_rows(doubt, plan_again, times=0)
+        is_needed = other is None or other.state in HELD_STATES
+        if is_needed and doubt.rows is not None and not doubt.rows.is_misread:
+            other = call_with_rows(doubt, plan_again, times=2)
+        return other is None or list(_list_sent(other)) != sent
+
+    def _list_steps(self) -> Iterator[CompiledStep]:
+        """The steps that shape the result of `_list_sent`, which has neither copies nor requests."""
+        return all_steps(self._route, without=BY_STEPS)
+
+    def _is_copy(self, doubt: Doubt) -> bool:
+        """Whether a table stays a table, in which a line that is no record keeps its position."""
+        if doubt.rows is None or doubt.rows.is_misread:
+            return False
+        steps = (step for step in self._list_steps() if step.effect.body != "same")
+        return all(
+            step.effect.body in ("read", "written") and _WITH_CELLS.intersection(step.codec_traits) for step in steps
+        )
+
+
+def call_with_rows(doubt: Doubt, plan: Callable[[], T], *, times: int) -> T | None:
+    """Calls `plan` as a preview in which the read gives the doubtful rows so many times. None if it fails then."""
+    try:
+        with (
+            previewing(),
+            planning_with(tried_doubt=doubt, row_times=times, logs_faults=False, missed_rows=None, passed_steps=None),
+        ):
+            return plan()
+    except (PlanEnded, MessageError):
+        return None
+
+
+def _without_rows(doubts: Iterable[Doubt]) -> list[Doubt]:
+    return [doubt for doubt in doubts if doubt.rows is None]
+
+
+def _list_sent(record: NewMessage) -> Iterator[object]:
+    """Everything that leaves the bus by this plan, or may do so later. Copies of a tap do not count."""
+    for delivery in record.deliveries:
+        yield delivery.target, delivery.values, (delivery.body or record.body).data
+    if record.answer is not None:
+        yield record.answer.body
+    if record.stage or record.made == "event":
+        yield record.body.data
+    for child in record.made_messages:
+        if child.state in HELD_STATES:
+            yield child.body.data
+        elif child.made != "tap":
+            yield from _list_sent(child)

@@ -1,0 +1,130 @@
+"""Doubts: the guesses whose result is probably wrong. With `strict` they hold a message, unless they are waived."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime, tzinfo
+from functools import cached_property
+from shlex import quote
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.contracts.waivers import rule_name, waivers_of
+from esb.config.model import Config, Place
+from esb.config.sections.waivers import is_waived
+from esb.engine.routing.guesses.guess_places import Lines, MadeGuess, add_origin, format_line, list_lines, locate_guess
+from esb.errors import MessageError, Problem
+from esb.message.config_format import MAX_NOTES
+from esb.message.guesses import Guess, GuessedRows
+from esb.message.message import Message
+
+
+class Doubt(Struct, frozen=True, omit_defaults=True):
+    """A guess as a message carries it through planning. `Guess` and `MadeGuess` explain its texts."""
+
+    meaning: str
+    remedy: str
+    place: str
+    text: str
+    within: Place
+    rows: GuessedRows | None = None
+    """The rows that it is about. It then counts only if they reach a target."""
+    is_of_part: bool = False
+    """Whether the message is such a row. It then keeps the doubt, since its file is not read again."""
+
+    @classmethod
+    def of(cls, guess: Guess) -> Doubt:
+        """Makes the doubt of a guess, with plain strings for the store. Call it while the guess is made."""
+        with_origin = add_origin(guess)
+        return cls(
+            meaning=str(guess.meaning),
+            remedy=str(with_origin.guess.remedy),
+            place=str(with_origin.guess.place),
+            text=str(with_origin.text),
+            within=with_origin.within,
+            rows=guess.rows,
+        )
+
+    def to_guess(self) -> Guess:
+        return Guess(self.meaning, self.remedy, self.place, True)
+
+    def with_numbers(self, numbers: Sequence[int]) -> Doubt:
+        """The same doubt about other rows."""
+        assert self.rows is not None
+        return replace(self, rows=replace(self.rows, numbers=numbers))
+
+    def repeat_rows(self, message: Message, times: int) -> Message:
+        """The result of the read if it had each of these rows so many times. Raises an error if it is no table."""
+        assert self.rows is not None
+        rows = message.body["rows"]
+        numbers = set(self.rows.numbers or [len(rows)])
+        repeated: list[Any] = []
+        for number, row in enumerate(rows, 1):
+            count = times if number in numbers else 1
+            repeated += [row] * count
+        return message.with_body({**message.body, "rows": repeated})
+
+
+def add_doubt(doubts: tuple[Doubt, ...], new: Doubt) -> tuple[Doubt, ...]:
+    """Returns the doubts with a new one, unless they have it already.
+
+    Equal doubts about rows become one, since each costs a plan of the whole table. Its list of numbers is extended, not
+    copied."""
+    if new.rows is None or not new.rows.numbers:
+        return doubts if new in doubts else (*doubts, new)
+    for known in doubts:
+        numbers = known.rows and known.rows.numbers
+        if isinstance(numbers, list) and known.with_numbers(new.rows.numbers) == new:
+            numbers.extend(new.rows.numbers)
+            return doubts
+    return (*doubts, new.with_numbers(list(new.rows.numbers)))
+
+
+class DoubtWarnings:
+    """Finds the warnings for the doubts under one configuration."""
+
+    def __init__(self, config: Config, zone: tzinfo) -> None:
+        self._zone = zone
+        self.config = config
+        self._located: dict[MadeGuess, Sequence[Problem]] = {}
+
+    @cached_property
+    def _lines(self) -> Lines:
+        return list_lines(self.config)
+
+    def find(self, doubt: Doubt, route: str, at: float, source: Mapping[str, Any] = {}) -> Problem | None:
+        """Finds the warning for a doubt, with its line.
+
+        Returns None if a `[[waive]]` covers the doubt at this time, or an operator has waived it in this `source`."""
+        guess = MadeGuess(guess=doubt.to_guess(), text=doubt.text, within=doubt.within, route=route, uid="")
+        problems = self._located.get(guess) or locate_guess(guess, self.config, self._lines).problems
+        if len(self._located) < MAX_NOTES:
+            self._located[guess] = problems
+        day = datetime.fromtimestamp(at, self._zone).date()
+        warning = next((problem for problem in problems if not is_waived(problem, self.config, day)), None)
+        if warning is None or any(waiver.rule == _rule_of(warning) for waiver in waivers_of(source)):
+            return None
+        return warning
+
+    def find_error(self, doubts: Iterable[Doubt], message: Message) -> MessageError | None:
+        """The error that holds a message with these doubts; None if all are waived."""
+        candidates = (self.find(doubt, message.route, message.accepted_at, message.source) for doubt in doubts)
+        warnings = list(dict.fromkeys(filter(None, candidates)))
+        if not warnings:
+            return None
+        first = warnings[0]
+        insist = f"esb held waive ID --rule {quote(_rule_of(first))} --why REASON"
+        errors = [Problem(warning.code, warning.message, warning.hint, place=warning.place) for warning in warnings]
+        reason = f"{self.describe(first)}. Then release it, or insist with {insist}"
+        return MessageError(reason, code=first.code, errors=errors)
+
+    def describe(self, warning: Problem) -> str:
+        """The reason of a hold: the guess, its line and its cure."""
+        line = format_line(self.config, warning)
+        return f"held by strict: {line}{warning.code} {warning.message}; {warning.hint}"
+
+
+def _rule_of(warning: Problem) -> str:
+    return rule_name(warning.message, warning.place)

@@ -1,0 +1,150 @@
+"""Finds the line of the configuration at which a guess was made, for explanations and for notices."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.file_paths import relative_name
+from esb.config.model import Config, Place
+from esb.config.sections.option_values import leaves
+from esb.config.sections.waivers import FORMAT_WARNING, GUESS_WARNING
+from esb.config.tools.affected_routes import places_of_route
+from esb.errors import Problem
+from esb.expressions.running_part import running_part
+from esb.expressions.syntax.syntax_tree import Call, Index, Name, Select
+from esb.message.config_format import MAX_NOTES, describe_difference
+from esb.message.guesses import WORK, Guess
+from esb.message.masking import Mask
+from esb.redaction import one_line
+
+MAX_PLACE_CHARS: Final = 120
+_SECTIONS_WITHOUT_RULES: Final = ("test", "probe", "waive")
+
+Lines = Sequence[tuple[Place, str]]
+
+
+class MadeGuess(Struct, frozen=True):
+    """A guess with the work that made it. `route` and `uid` are "" where they are not known."""
+
+    guess: Guess
+    text: str
+    """The whole expression that the place of the guess is a part of, or that place."""
+    within: Place
+    """The step, target or source, with the stored name."""
+    route: str
+    uid: str
+
+    @property
+    def target(self) -> str:
+        """The target that made the guess, itself or by one of its steps; else ""."""
+        return str(self.within[1]) if self.within[:1] == ("target",) else ""
+
+    @property
+    def key(self) -> tuple[object, ...]:
+        """The identity of the guess, which is equal when it repeats in its expression or step."""
+        guess = self.guess
+        if guess.difference:
+            return guess.difference, self.text
+        return guess.lacks or guess.meaning, self.text, self.within, guess.is_information
+
+
+class GuessLines(Struct, frozen=True):
+    """The `lines` of a guess, each as its section and its text, and a warning for each."""
+
+    lines: frozenset[tuple[Place, str]]
+    problems: Sequence[Problem]
+
+
+def add_origin(guess: Guess) -> MadeGuess:
+    """Adds the running expression and the running work. Call it while the guess is made."""
+    work = WORK.get()
+    text = guess.place
+    fields = []
+    node = None if text else running_part()
+    if node is not None:
+        text = node.rules.text
+        fields = [text[side.start : side.end] for side in _fields_of(node)]
+        guess = replace(guess, place=text[node.start : node.end])
+    elif "://" in text:  # the path of a URL can be a secret
+        guess = replace(guess, place=" ".join(re.findall(r"\{[^{}]*\}", text)) or text)
+    if "FIELD" in guess.remedy:
+        first, *others = fields or ["x"]
+        also = f", and the same for {', '.join(others)}" if others else ""
+        guess = replace(guess, remedy=guess.remedy.replace("FIELD", first) + also)
+    return MadeGuess(guess, text=text, within=work.place, route=work.route, uid=work.uid or work.find_uid())
+
+
+def _fields_of(node: Any) -> list[Any]:
+    """The operands of an operator that are fields. Of `in` only the left one counts."""
+    if not isinstance(node, Call) or (node.name.isidentifier() and node.name != "in"):
+        return []
+    sides = node.arguments[:1] if node.name == "in" else node.arguments
+    return [side for side in sides if isinstance(side, (Select, Index, Name))]
+
+
+def list_lines(config: Config) -> Lines:
+    """Every text of the configuration that can shape a message."""
+    sections = {key: value for key, value in config.raw_values.items() if key not in _SECTIONS_WITHOUT_RULES}
+    return [(place, value) for place, value in leaves(sections) if isinstance(value, str)]
+
+
+def locate_guess(notice: MadeGuess, config: Config, lines: Lines) -> GuessLines:
+    """Finds the lines that are the text of a guess, those of its route first.
+
+    Without such a line the shortest one that contains the text counts, and without that a section or the step."""
+    guess = notice.guess
+    own_sections = {place[:2] for place in places_of_route(config, notice.route)}
+    within = config.names.shown_place(notice.within)
+    own_sections.add(within[:2])
+    part = notice.text[:-1] if notice.text.endswith("()") else notice.text  # `translate()` names any call
+    matches = [(place, value) for place, value in lines if part and part in value]
+    if not guess.difference:  # a difference is noted only once for equal lines of several routes
+        in_route = [(place, value) for place, value in matches if place[:2] in own_sections]
+        matches = in_route or matches
+        in_step = [(place, value) for place, value in matches if place[: len(within)] == within]
+        matches = in_step or matches
+    matches.sort(key=lambda line: (line[0][:2] not in own_sections, len(line[1])))
+    equal = [(place, value) for place, value in matches if value.strip() == notice.text.strip()]
+    near = [
+        (place, value)
+        for place, value in matches
+        if place[:2] in own_sections or place[0] != "route" or not notice.route
+    ]
+    matches = equal or near[:1]
+    places = [place for place, _ in matches] or [config.names.shown_place(_find_section(notice, config))]
+    problem = _build_warning(replace(guess, place=config.names.shown_part(guess.place)), Mask(config.bus.hide))
+    problems = [config.locate(place, problem) for place in places[:MAX_NOTES]]
+    return GuessLines(frozenset((place[:2], value) for place, value in matches), problems)
+
+
+def _build_warning(guess: Guess, mask: Mask) -> Problem:
+    text = one_line(mask.text(guess.place), MAX_PLACE_CHARS)
+    if guess.difference:
+        return Problem(FORMAT_WARNING, describe_difference(guess.difference, text), guess.remedy, severity="warning")
+    message = f"{text}: {guess.meaning}" if text else guess.meaning
+    return Problem(GUESS_WARNING, message, mask.text(guess.remedy), severity="warning")
+
+
+def _find_section(notice: MadeGuess, config: Config) -> Place:
+    """Finds the place of a guess that has no line of its own.
+
+    That is the section that a text such as `lookup.countries` names, else the step or the route, else the line of the
+    format."""
+    path = tuple(notice.text.split("."))
+    sections = config.raw_values.get(path[0])
+    if len(path) > 1 and isinstance(sections, Mapping) and config.names.shown_place(path)[1] in sections:
+        return path
+    if notice.within and not notice.guess.difference:
+        return notice.within
+    return ("route", notice.route) if notice.route in config.routes else ("esb",)
+
+
+def format_line(config: Config, problem: Problem) -> str:
+    """The file and the line of a problem, with a space behind them; "" if it has none."""
+    return f"{relative_name(Path(problem.file), config.folder)}:{problem.line} " if problem.file else ""

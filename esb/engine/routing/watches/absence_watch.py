@@ -1,0 +1,157 @@
+"""Watches the names that a running route reads: those that no message has had, and those that have gone."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from esb.config.contracts.contract import field_path
+from esb.config.ways import BY_STEPS
+from esb.engine.routing.compiled_route import CompiledRoute, all_steps
+from esb.engine.routing.purpose import PURPOSE
+from esb.engine.routing.watches.gone_names import NameRun, runs_of
+from esb.engine.routing.watches.list_watch import ListWatch
+from esb.engine.routing.watches.route_reads import CASES, Point, PointKey, RouteReads
+from esb.expressions.absent_fields import Absence, absent_types, is_present
+from esb.expressions.body_reads import Keys
+from esb.expressions.missing_fields import note_compared
+from esb.groups import group_pairs
+from esb.message.guesses import WORK
+from esb.message.message import Message
+from esb.message.trees.item_scope import BodyScope
+from esb.message.trees.tree_rules import TREE_RULES
+from esb.plugin.miss_log import MissLog
+
+_SEPARATORS: Final = re.compile(r"""[.\[\]"']""")
+FIRST_MESSAGES: Final = 100
+"""So many messages are searched at each point. Of the later ones only each hundredth is, for misspelt names."""
+
+
+class PointWatch:
+    """Watches the names that are read at one point of a route.
+
+    `reads` and `typed` have not found their field yet. `runs` has the history of each name that a sender may give
+    up."""
+
+    def __init__(self, point: Point) -> None:
+        self.reads = [read for read in point.reads if read.use != "value"]
+        self.typed = point.body.typed
+        point.body.typed = {}  # only the first point of a body reports its `types`
+        self.messages = 0
+        self._point = point
+        self._misses = MissLog(point.name)
+        self._missed_types = MissLog("types")
+        self.runs = runs_of(point) if point.place else []
+
+    @property
+    def is_awake(self) -> bool:
+        """Whether it must see the next message."""
+        return bool(self.reads or self.typed) or any(run.is_awake for run in self.runs)
+
+    def searches(self, ahead: int = 0) -> bool:
+        """Whether the message that was counted last is searched, or the one that comes so many after it."""
+        number = self.messages + ahead
+        return bool(self.reads or self.typed) and (number <= FIRST_MESSAGES or not number % FIRST_MESSAGES)
+
+    def search(self, message: Message) -> Sequence[str]:
+        """Logs the absent names of a message. Returns a note for each name that is probably misspelt."""
+        tree = message.body if message.tree is None else message.tree
+        self.reads = [read for read in self.reads if not is_present(read, tree)]
+        absences = self._point.body.absences(self.reads, tree, message.tree_rules)
+        is_early = self.messages <= FIRST_MESSAGES
+        hints = {}
+        for absence in absences:
+            if absence.meant or (is_early and not absence.is_expected):
+                hints[field_path(absence.path)] = suggestion(absence)
+        self._misses.count_unseen(message, hints)
+        self.typed = {text: read for text, read in self.typed.items() if not is_present(read, tree)}
+        types = absent_types(self.typed, tree, message.tree_rules).items()
+        type_hints = {path: suggestion(absence) for path, absence in types if absence.meant or is_early}
+        self._missed_types.count_unseen(message, type_hints)
+        return [f"{self._point.name}: {text} reached nothing{hint}" for text, hint in hints.items() if hint]
+
+
+class AbsenceWatch:
+    """Watches the names that one route reads.
+
+    A point leaves `points` when many messages in a row have had its names, and then costs nothing. It returns when an
+    expression misses one."""
+
+    def __init__(self, route: CompiledRoute) -> None:
+        points = RouteReads(route).points
+        self.watches = {key: PointWatch(point) for key, point in points.items()}
+        self.points = {key: watch for key, watch in self.watches.items() if watch.is_awake}
+        self._keys = group_pairs((point.place, key) for key, point in points.items())
+        if route.streaming:  # see `Planner.work_on`
+            self._keys[route.steps[(route.split_index or 0) - 1].place].append(CASES)
+        # An edit of a copy or a request must not hide a misspelt name in the route, or fail its message.
+        edits = (text for step in all_steps(route, without=BY_STEPS) for text in step.effect.edits)
+        self._edited = {name for text in edits for name in _SEPARATORS.split(text)}
+        paths = [path for point in points.values() for read in point.reads for path in read.paths]
+        self.lists = ListWatch(route.spec.name, paths)
+        # A short read leaves other spellings out, and an explanation with the whole tree must have the same result.
+        self._named = self._edited.union(*paths) if route.short_read is None else set()
+
+    def names_only(self, name: str, other: str, *, is_removed: bool) -> bool:
+        """Whether the route names the field `name`, but not its `other` spelling.
+
+        To read `IBAN` is no reason to pass it on, so for a field that `is_removed` only the paths of changes count."""
+        if is_removed:
+            return other not in self._edited
+        return name in self._named and other not in self._named
+
+    def note_missing(self, scope: BodyScope, name: str, compared: str) -> None:
+        """Counts a missing name without which the running step or case goes on.
+
+        Rows that share a plan have no id yet, and are not counted, since `notes_at` does not see the rows between
+        them."""
+        work = WORK.get()
+        for key in self._keys.get(work.place, ()):
+            for run in self.watches[key].runs:
+                if run.name != name:
+                    continue
+                if compared:
+                    note_compared(compared)
+                self.count_missing(key, run, scope)
+
+    def count_missing(self, key: PointKey, run: NameRun, scope: BodyScope) -> None:
+        """Counts the running message for one run of a point, which may wake that point."""
+        uid = WORK.get().uid
+        if uid:
+            run.count_missing(scope.get("body"), TREE_RULES[scope.format], uid, counts=PURPOSE.get().counts)
+        if run.is_awake:
+            self.points[key] = self.watches[key]
+
+    def note_list(self, scope: BodyScope, path: Keys, *, has_items: bool) -> None:
+        """Learns from the document of an `each`, or checks one without items.
+
+        A list that has gone or has another name has a more exact notice."""
+        tree = scope.get("body")
+        if has_items:
+            self.lists.learn(tree, path)
+            return
+        rules = TREE_RULES[scope.format]
+        runs = (run for key in self._keys.get(WORK.get().place, ()) for run in self.watches[key].runs)
+        if not any(run.name == path[-1] and run.is_gone(tree, rules) for run in runs):
+            self.lists.check_empty(tree, path, rules, is_record=True)
+
+    def notes_at(self, key: PointKey, message: Message) -> Sequence[str]:
+        """Counts a message that has reached a point, and returns its notes."""
+        watch = self.points.get(key)
+        if watch is None or PURPOSE.get().is_preview:
+            return ()
+        for run in watch.runs:
+            if run.is_awake and PURPOSE.get().counts:
+                tree = message.body if message.tree is None else message.tree
+                run.count_present(run.find_owner(tree, message.tree_rules))
+        watch.messages += 1
+        notes = watch.search(message) if watch.searches() else ()
+        if not watch.is_awake:
+            self.points.pop(key, None)
+        return notes
+
+
+def suggestion(absence: Absence) -> str:
+    """The end of a sentence about an absent name."""
+    return f'; did you mean "{absence.meant:.80}"?' if absence.meant.isprintable() and absence.meant else ""

@@ -1,0 +1,48 @@
+"""Finds an escape by hand in an expression whose value esb escapes itself."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any, Final
+
+from esb.errors import Problem
+from esb.expressions.syntax.syntax_tree import Call, Constant, ListLiteral, Macro, Ternary, children
+
+ESCAPES: Final = {
+    "url": r"^urlEncode\(\)|%[0-9A-F]{2}",
+    "html": r"^toXml\(\)|<!\[CDATA\[|&(?:amp|lt|gt|quot|apos|nbsp|#\w+);",
+    "filter": r"\\(?:2[89aA]|5[cC])",
+}
+"""The pattern of an escape by hand, by the quoting of a template. See `Component.escapes`."""
+
+
+def double_escapes(tree: Any, pattern: str) -> Iterator[Problem]:
+    """Yields a warning for the first piece of the result that has the pattern."""
+    for piece in _pieces(tree) if pattern else ():
+        if found := re.search(pattern, piece):
+            message = f"esb escapes this value itself, so {found[0]} is escaped a second time"
+            yield Problem("W951", message, "give the plain value", severity="warning")
+            return
+
+
+def _pieces(node: Any) -> Iterator[str]:
+    """The constant texts that can become part of the result, and as `NAME()` the functions that make the rest."""
+    parts: tuple[Any, ...] = ()
+    match node:
+        case Constant(value=str(text)):
+            yield text
+        case Call(name="replace" | "regex.replace"):
+            parts = children(node)[::2]  # not the text that is searched
+        case Call(name="+" | "string" | "join" | "trim" | "orValue") | Macro(name="default" | "optional"):
+            parts = children(node)
+        case ListLiteral():
+            parts = node.items
+        case Ternary():
+            parts = (node.yes, node.no)
+        case Macro(name="map" | "bind"):
+            parts = node.arguments[-1:]
+        case Call():
+            yield f"{node.name}()"
+    for part in parts:
+        yield from _pieces(part)

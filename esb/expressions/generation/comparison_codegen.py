@@ -1,0 +1,56 @@
+"""Generates the comparisons of literals, which follow CEL in every format. `value_codegen` has those of a message."""
+
+from __future__ import annotations
+
+from typing import Any, Protocol
+
+from esb.expressions.generation import repetition_codegen as repeated
+from esb.expressions.operators import ORDER_FUNCTIONS
+from esb.expressions.syntax.syntax_tree import Call, Constant, ListLiteral
+from esb.expressions.values import DoubleLiteral
+
+
+class Compiler(repeated.Compiler, Protocol):
+    """The methods of ExpressionCompiler that comparisons use."""
+
+    def named(self, node: Any) -> str: ...
+
+    def exact_atom(self, node: Any) -> str: ...
+
+    def scalar(self, node: Any, *, exact: bool = False) -> str: ...
+
+    def assign(self, text: str, node: Any, base: str = "") -> str: ...
+
+    def meter(self) -> str: ...
+
+
+def compile_comparison(compiler: Compiler, node: Call) -> str:
+    """Returns the value of `==`, `!=`, `in`, `<`, `<=`, `>` or `>=`."""
+    left, right = node.arguments
+    if node.name == "in":
+        item, values = compiler.exact_atom(left), literal_items(right)
+        listed = compiler.atom(right) if values is None else compiler.constant(values)
+        return compiler.assign(f"is_in({item}, {listed}, {compiler.meter()})", node)
+    if node.name in ORDER_FUNCTIONS:
+        one, other = compiler.scalar(left, exact=True), compiler.scalar(right, exact=True)
+        return compiler.assign(f"compare({one}, {other}, {node.name!r})", node)
+    called = f"equal({compiler.exact_atom(left)}, {compiler.exact_atom(right)}, {compiler.meter()})"
+    return compiler.assign(called if node.name == "==" else f"not {called}", node)
+
+
+def refuse_repeated(compiler: Compiler, operand: Any, name: str, others: str) -> None:
+    """Adds the check for an XML element that occurs several times. `others` are the values it is compared with."""
+    if operand.type == "dyn" and not isinstance(operand, Constant):
+        place = repeated.spelling(operand)
+        compiler.add_under(f"if type({name}) is list:", f"refuse_repeated(s, {name}, {place!r}, {others})", operand)
+
+
+def literal_items(node: Any) -> list[Any] | None:
+    """The values of a list that has only literals, with the written digits of doubles; else None."""
+    if not isinstance(node, ListLiteral) or node.optional or not all(isinstance(item, Constant) for item in node.items):
+        return None
+    return [_exact_literal(item) for item in node.items]
+
+
+def _exact_literal(node: Constant) -> Any:
+    return DoubleLiteral(node.digits) if node.digits is not None and type(node.value) is float else node.value

@@ -1,0 +1,166 @@
+"""Generates the tests for a field without a value: `has`, `default`, `optional`, `presence`, `.?` and `[?]`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Protocol
+
+from esb.expressions import no_value
+from esb.expressions.generation import repetition_codegen as repeated
+from esb.expressions.generation import value_codegen
+from esb.expressions.generation.value_codegen import or_none, rule_of
+from esb.expressions.missing_fields import check_has
+from esb.expressions.syntax.syntax_tree import Constant, Index, ListLiteral, Macro, Name, Select, is_new, path_of
+from esb.expressions.value_comparisons import required_key, spelling_of_key
+from esb.message.values.value_rules import has_no_value
+from esb.message.xml.element_text import operand_text
+
+_SINGLE_TYPES = frozenset(("string", "int", "uint", "double", "decimal", "bool", "timestamp", "day"))
+
+
+class Compiler(value_codegen.Compiler, Protocol):
+    """The members of ExpressionCompiler that this module uses."""
+
+    exact_optionals: set[int]
+    """The ids of the optionals that keep an empty value."""
+
+    def owner(self, node: Select) -> str: ...
+
+
+def compile_has(compiler: Compiler, node: Macro) -> str:
+    """Returns the value of `has(owner.field)`."""
+    select, field = node.operand, repr(node.operand.field)
+    is_negated = node.rules is not None and compiler.is_condition and id(node) not in compiler.deciding
+    notes = rule_of(node) if is_negated else None
+    owner = or_none(compiler, select.operand, lambda: compiler.owner(select), notes=notes, is_asked=compiler.is_strict)
+    other = f"{field} in {owner}.keys()" if _is_header(select) else f"has_field({owner}, {field})"
+    found = compiler.assign(f"{field} in {owner} if type({owner}) is dict else {other}", select, owner)
+    repeated.refuse_several(compiler, select.operand, field, f"not {found}")
+    if node.rules is not None and not _is_header(select):
+        with compiler.indented(f"if not {found}:"):
+            check, text = compiler.constant(check_has), compiler.constant(node.rules.text)
+            compiler.add_line(f"{check}({owner}, {field}, {text})", select)
+    if node.rules is not None:
+        has_value = rule_of(node).choose("has", lambda _owner, _field: True, no_value.has_value_in)
+        is_filled = ("" if _is_header(select) else f"type({owner}) is dict and ") + _is_filled(f"{owner}[{field}]")
+        with compiler.indented(f"if {found} and not ({is_filled}):"):
+            compiler.add_line(f"{found} = {compiler.constant(has_value)}({owner}, {field})", select)
+    return found
+
+
+def _is_filled(value: str) -> str:
+    """The code of a quick test for a value, which spares the usual message the call of the rule."""
+    return f"(n.strip() if isinstance(n := {value}, str) else type(n) in ALWAYS_FILLED or not has_no_value(n))"
+
+
+def _found_value(compiler: Compiler, node: Any) -> str:
+    """The value of an operand that may be missing. An absent header is None here, elsewhere an empty text."""
+    if _is_header(node):
+        return compiler.assign(f"dict.get(s[{node.operand.name!r}], {node.field!r})", node)
+    outer, compiler.missing_depth = compiler.missing_depth, compiler.loop_depth
+    found = compiler.value(node)
+    compiler.missing_depth = outer
+    return found
+
+
+def _is_header(node: Any) -> bool:
+    return isinstance(node, Select) and isinstance(node.operand, Name) and node.type == "string" and not node.optional
+
+
+def _unless_missing(compiler: Compiler, node: Any, missing: str) -> str:
+    """Returns a name for the value of an operand, or for `missing`."""
+    result = compiler.assign(missing, None)
+    with compiler.guarded() as fails, compiler.skipped_if_absent():
+        compiler.add_line(f"{result} = {_found_value(compiler, node)}")
+    if fails:
+        compiler.add_under("except Exception as e:", "raise_unless_missing(e, s)", node)
+    return result
+
+
+def _is_null(value: Any) -> bool:
+    return operand_text(value) is None
+
+
+def compile_default(compiler: Compiler, node: Macro) -> str:
+    """Returns the value of `default(x, other)`."""
+    other = node.arguments[0]
+    result = _unless_missing(compiler, node.operand, "None")
+    if node.operand.type in ("dyn", "optional_type"):
+        compiler.add_line(f"if type({result}) is Optional: {result} = unwrap_optional({result})")
+    lacks: Callable[..., Any] = _is_null
+    if node.rules is not None and node.operand.rules is not None:
+        new = no_value.has_no_text if other.type in _SINGLE_TYPES else has_no_value
+        lacks = rule_of(node).choose("default", _is_null, new if is_new(node) else _unless_same(new, other))
+    is_filled = f"{result}.strip() if isinstance({result}, str) else type({result}) in ALWAYS_FILLED"
+    is_lacking = f"{result} is None or (not ({is_filled}) and {compiler.constant(lacks)}({result}))"
+    if lacks is not _is_null and node.operand.type == other.type == "dyn":
+        _add_untyped_fallback(compiler, node, result, is_lacking)
+    else:
+        with compiler.indented(f"if {is_lacking}:"):
+            compiler.add_line(f"{result} = {compiler.value(other)}")
+    return result
+
+
+def _add_untyped_fallback(compiler: Compiler, node: Macro, result: str, is_lacking: str) -> None:
+    """Only the value of such a fallback shows whether a text is wanted, which `<Phone type="work"/>` lacks. That
+    element needs no fallback, so for it the fallback may be missing."""
+    is_needed, other = compiler.new_name("r"), compiler.new_name("r")
+    is_bare = f"type({result}) is dict and {compiler.constant(no_value.has_no_text)}({result})"
+    choose = compiler.constant(rule_of(node).choose("default", lambda element, _: element, no_value.text_or_element))
+    with compiler.indented(f"if ({is_needed} := {is_lacking}) or ({is_bare}):"):
+        with compiler.guarded() as fails:
+            compiler.add_line(f"{other} = {compiler.value(node.arguments[0])}")
+        if fails:
+            with compiler.indented("except Exception as e:"):
+                compiler.add_line(f"if {is_needed}: raise", node)
+                if is_new(node):
+                    compiler.add_line("raise_unless_missing(e, s)", node)
+                compiler.add_line(f"{other} = None")
+        compiler.add_line(f"{result} = {other} if {is_needed} else {choose}({result}, {other})")
+
+
+def _unless_same(lacks: Callable[[Any], bool], other: Any) -> Callable[[Any], bool]:
+    """`default(x, "")` of an empty text has the same result in both formats."""
+    same = other.value if isinstance(other, Constant) else [] if isinstance(other, ListLiteral) else None
+    return lambda value: _is_null(value) or (lacks(value) and operand_text(value) != same)
+
+
+def compile_optional(compiler: Compiler, node: Macro) -> str:
+    """Returns the value of `optional(x)`."""
+    result = _unless_missing(compiler, node.operand, "NONE")
+    compiler.add_line(f"if type({result}) is not Optional: {result} = Optional(True, {result})")
+    if _is_header(node.operand):
+        compiler.add_line(f"if {result}.value is None: {result} = NONE")
+    return only_with_value(compiler, node, result)
+
+
+def only_with_value(compiler: Compiler, node: Any, optional: str) -> str:
+    """Returns a name for an optional of the message. In format 2 it is none for a field without a value."""
+    if node.rules is None or id(node) in compiler.exact_optionals:
+        return optional
+    chosen = rule_of(node).choose("optional", lambda found: found, no_value.only_with_value)
+    is_filled = f"{optional} is NONE or {_is_filled(f'{optional}.value')}"
+    return compiler.assign(f"{optional} if {is_filled} else {compiler.constant(chosen)}({optional})", node)
+
+
+def spelt_key(compiler: Compiler, node: Index, operand: str, key: str) -> str:
+    """Returns a name for a key from the message. In format 2 any spelling of it finds its entry or its item."""
+    if node.index.rules is None or path_of(node.operand) == "header":
+        return key
+    new = required_key if is_new(node) and node.type != "optional_type" else spelling_of_key
+    chosen = compiler.constant(rule_of(node).choose("keys of tables", lambda _scope, _operand, given: given, new))
+    is_entry = f"type({operand}) is dict and isinstance({key}, str) and {key} in {operand}"
+    is_exact = f"{is_entry} or type({operand}) is list and type({key}) is int"
+    return compiler.assign(f"{key} if {is_exact} else {chosen}({compiler.scope}, {operand}, {key})", node, operand)
+
+
+def compile_presence(compiler: Compiler, node: Macro) -> str:
+    """Returns the value of `presence(x)`."""
+    compiler.exact_optionals.add(id(node.operand))
+    if _is_header(node.operand):
+        found = compiler.assign(_found_value(compiler, node.operand), None)
+        return compiler.assign(
+            f'"absent" if {found} is None else {compiler.constant(no_value.presence)}({found})', None
+        )
+    found = _unless_missing(compiler, node.operand, "NONE")
+    return compiler.assign(f"{compiler.constant(no_value.presence)}({found})", None)

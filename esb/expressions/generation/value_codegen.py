@@ -1,0 +1,403 @@
+"""Generates the operators over the values of a message. Each has a quick way for the values on which both formats
+agree, and else calls the function that its `Rule` has chosen."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from contextlib import nullcontext
+from typing import Any, Final, Protocol
+
+from esb.expressions import operators
+from esb.expressions import value_arithmetic as arithmetic
+from esb.expressions import value_comparisons as comparisons
+from esb.expressions.checks.operator_types import is_cel_arithmetic, is_double_literal, is_text_cast, meaning_of_plus
+from esb.expressions.format_rules import Rule
+from esb.expressions.generation import comparison_codegen
+from esb.expressions.generation import repetition_codegen as repeated
+from esb.expressions.no_value import NoValue, has_no_text, require_compared
+from esb.expressions.syntax.syntax_tree import (
+    Call,
+    Constant,
+    Index,
+    ListLiteral,
+    Logic,
+    Macro,
+    Name,
+    Select,
+    Ternary,
+    children,
+    is_new,
+    path_of,
+)
+from esb.expressions.value_comparisons import Comparison
+from esb.expressions.values import CalendarDuration
+from esb.message.values.readings import is_word
+from esb.message.values.value_order import is_limit_of_letters
+from esb.message.values.value_rules import has_no_value
+from esb.message.xml.element_text import operand_text
+
+COMPARISONS: Final = frozenset(("==", "!=", "in", *operators.ORDER_FUNCTIONS))
+_FIXED_WIDTH: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}|[0-9]+")
+"""Two such texts of one length have the same order by their letters and by their values."""
+_OTHER_PLUS: Final[Mapping[str, arithmetic.Calculation]] = {
+    "texts": arithmetic.join_texts,
+    "unknown": arithmetic.add_fields,
+}
+
+
+class Compiler(comparison_codegen.Compiler, Protocol):
+    """The members of ExpressionCompiler that this module uses."""
+
+    scope: str
+    deciding: frozenset[int]
+    """The ids of the tests that raise MissingField in the place of false, when a field has no value."""
+    is_condition: bool
+    is_strict: bool
+    """Each test raises MissingField for a field without a value, unless it asks for just that."""
+    missing_depth: int | None
+
+
+def rule_of(node: Any) -> Rule:
+    """The rule of a part that reads the message."""
+    return Rule(node.rules.format, node.rules.text[node.start : node.end][:200])
+
+
+def deciding_tests(node: Any) -> frozenset[int]:
+    """The ids of the parts of a condition in which an error has the effect of false."""
+    match node:
+        case Logic(parts=parts) | Macro(name="all" | "exists" | "bind", arguments=parts):
+            return frozenset().union(*map(deciding_tests, parts))
+        case Ternary(yes=yes, no=no):
+            return deciding_tests(yes) | deciding_tests(no)
+    return frozenset((id(node),))
+
+
+# -- operands
+
+
+def or_none(
+    compiler: Compiler,
+    node: Any,
+    read: Callable[[], str],
+    *,
+    notes: Rule | None = None,
+    test: Any = None,
+    is_asked: bool = False,
+) -> str:
+    """Returns a name for a value; in format 2 it is None for an absent field. In format 1 the error stays, and is noted
+    in `notes`, unless its presence `is_asked`. `test` is the part that expects a value, if there is one."""
+    if test is not None and compiler.is_strict and compiler.missing_depth is None and needs_value(node):
+        return _required(compiler, node, read())
+    may_be_absent = is_asked or is_new(node)
+    if not _passes_no_value(node) or (notes is None and not may_be_absent):
+        return read()
+    name = compiler.new_name()
+
+    def handle(error: str) -> None:
+        if may_be_absent:
+            compiler.add_line(f"{name} = none_if_absent({error}, s, {compiler.constant(test)})", node)
+        else:
+            compiler.add_line(f"raise {compiler.constant(notes)}.note_if_absent({error})", node)
+
+    skipping = compiler.skipped_if_absent(handle) if may_be_absent else nullcontext()
+    with compiler.guarded() as fails, skipping:
+        compiler.add_line(f"{name} = {read()}")
+    if fails:
+        with compiler.indented("except Exception as e:"):
+            handle("map_error(e, s)")
+    return name
+
+
+def _required(compiler: Compiler, node: Any, value: str) -> str:
+    name = compiler.assign(value, None)
+    with compiler.indented(f"if not ({name}.strip() if isinstance({name}, str) else type({name}) in ALWAYS_FILLED):"):
+        compiler.add_line(f"{compiler.constant(require_compared)}({name}, {rule_of(node).place!r})", node)
+    return name
+
+
+def needs_value(node: Any) -> bool:
+    """Whether an operand is a field, or is computed from fields, that the expression does not call optional."""
+    return node.rules is not None and _passes_no_value(node) and not _has_optional(node)
+
+
+def _has_optional(node: Any) -> bool:
+    return node.type == "optional_type" or any(map(_has_optional, children(node)))
+
+
+def truth_operand(compiler: Compiler, node: Any) -> str:
+    """Returns the value of a field that is used as a condition."""
+    if id(node) in compiler.deciding and not compiler.is_strict:
+        return compiler.value(node)
+    is_noted = compiler.is_condition and node.rules is not None
+    return or_none(compiler, node, lambda: compiler.value(node), notes=rule_of(node) if is_noted else None, test=node)
+
+
+def _passes_no_value(node: Any) -> bool:
+    """Whether a part has no value when a field in it has none. A joined text or the result of a loop would be wrong."""
+    if isinstance(node, Call):
+        is_joined = node.name == "+" and meaning_of_plus(*node.arguments) != "numbers"
+        return not is_joined and all(part.rules is None or _passes_no_value(part) for part in node.arguments)
+    return isinstance(node, (Select, Index)) or (isinstance(node, Name) and node.local)
+
+
+def _is_blank(node: Any) -> bool:
+    """Whether a part is written `""`, `null` or `[]`, or is a list with such an item."""
+    if isinstance(node, ListLiteral):
+        return not node.items or any(map(_is_blank, node.items))
+    return isinstance(node, Constant) and has_no_value(node.value)
+
+
+class Operands:
+    """Reads the operands of one test. `raises`: a field without a value is an error in the place of false."""
+
+    def __init__(self, compiler: Compiler, node: Call, *, holds_without_value: bool) -> None:
+        self._compiler = compiler
+        self.rule = rule_of(node)
+        is_deciding = id(node) in compiler.deciding
+        is_blank = any(map(_is_blank, node.arguments))
+        self.raises = is_deciding and not (holds_without_value or is_blank or compiler.is_strict)
+        self._test = None if is_blank else node
+        self._is_noted = holds_without_value or (compiler.is_condition and not is_deciding)
+
+    def read(self, node: Any, read: Callable[[], str] | None = None) -> str:
+        """Returns a name or a literal for an operand."""
+        compiler = self._compiler
+        read = read or (lambda: compiler.exact_atom(node))
+        if self.raises and not _is_size(node):
+            return read()
+        return or_none(compiler, node, read, notes=self.rule if self._is_noted else None, test=self._test)
+
+    def function(self, difference: str, old: Comparison, new: Comparison) -> str:
+        """Returns a name for the function of the test."""
+        chosen = self.rule.choose(difference, old, new)
+        return self._compiler.constant(_raising(chosen) if self.raises and self.rule.is_new else chosen)
+
+
+def _is_size(node: Any) -> bool:
+    return isinstance(node, Call) and node.name in ("size", "count", "length")
+
+
+def _raising(test: Comparison) -> Comparison:
+    def holds(scope: Any, left: Any, right: Any, meter: Any) -> bool:
+        if test(scope, left, right, meter):
+            return True
+        for place, value in enumerate((left, right)):
+            if has_no_text(value):
+                raise NoValue(place)
+        return False
+
+    return holds
+
+
+# -- comparisons
+
+
+def compile_comparison(compiler: Compiler, node: Call) -> str:
+    """Returns the value of `==`, `!=`, `in`, `<`, `<=`, `>` or `>=`."""
+    if node.name == "in":
+        return _in(compiler, node)
+    return _order(compiler, node) if node.name in operators.ORDER_FUNCTIONS else _equality(compiler, node)
+
+
+def _cel_equal(_scope: Any, left: Any, right: Any, meter: Any) -> bool:
+    return operators.equal(left, right, meter)
+
+
+def _equality(compiler: Compiler, node: Call) -> str:
+    left, right = node.arguments
+    is_equal = node.name == "=="
+    holds = is_equal == any(map(_is_blank, node.arguments)) and not any(map(_is_size, node.arguments))
+    operands = Operands(compiler, node, holds_without_value=holds or _holds_for_no_size(node))
+    one, other = operands.read(left), operands.read(right)
+    if _are_plain(left, right):
+        return f"({one} {node.name} {other})" if "None" not in (one, other) else str(not is_equal)
+    new = comparisons.equal_as_texts if _are_texts(left, right) else comparisons.equal_values
+    is_literal = isinstance(left, Constant) or isinstance(right, Constant)
+    general = f"{operands.function('equality', _cel_equal, new)}({compiler.scope}, {one}, {other}, "
+    general += "None)" if is_literal else f"{compiler.meter()})"
+    result = compiler.new_name("r")
+    with compiler.indented(f"if {_quick_equality(left, one, right, other, raises=operands.raises)}:"):
+        compiler.add_line(f"{result} = {one} {node.name} {other}")
+    with compiler.indented("else:"):
+        comparison_codegen.refuse_repeated(compiler, left, one, f"[{other}]")
+        comparison_codegen.refuse_repeated(compiler, right, other, f"[{one}]")
+        compiler.add_line(f"{result} = {'' if is_equal else 'not '}{general}", node)
+    return result
+
+
+def _are_texts(left: Any, right: Any) -> bool:
+    """Whether the expression asks for the letters: `string(x) == "1.10"`."""
+    return left.type == right.type == "string" and (is_text_cast(left) or is_text_cast(right))
+
+
+def _are_plain(left: Any, right: Any) -> bool:
+    """Whether both sides certainly are exact numbers, which Python compares."""
+    return all(
+        side.type in ("int", "uint", "decimal") and (side.rules is None or _is_size(side) or not is_new(side))
+        for side in (left, right)
+    )
+
+
+def _holds_for_no_size(node: Call) -> bool:
+    """Whether the test is `size(x) == 0`, or another that is true for an absent field."""
+    left, right = node.arguments
+    if not (_is_size(left) and isinstance(right, Constant) and type(right.value) is int):
+        return False
+    holds = operators.ORDER_FUNCTIONS.get(node.name)
+    return holds(0, right.value) if holds else (right.value == 0) == (node.name == "==")
+
+
+def _quick_equality(left: Any, one: str, right: Any, other: str, *, raises: bool) -> str:
+    """The test for values that Python's `==` compares as both formats do."""
+    if isinstance(left, Constant):
+        left, one, right, other = right, other, left, one
+    if not isinstance(right, Constant):
+        begins = "'A' <= {0}[:1] <= 'z' and {0}[0] not in 'tTfF'"  # true and false have other spellings
+        differ = f"{begins.format(one)} and {begins.format(other)} and {one}[0] != {other}[0]"
+        are_texts = f"isinstance({one}, str) and ({one} == {other} or {differ})"
+        are_numbers = (
+            f"(type({one}) is int or type({one}) is Decimal) and (type({other}) is Decimal or type({other}) is int)"
+        )
+        return f"{are_numbers} or type({one}) is type({other}) and {are_texts}"
+    value = right.value
+    if type(value) is int:
+        return f"type({one}) is int or type({one}) is Decimal"
+    if type(value) is bool:
+        return f"type({one}) is bool"
+    if has_no_value(value):
+        return f"isinstance({one}, str) and {one}.strip()"
+    if not isinstance(value, str) or value != value.strip():
+        return "False"
+    if is_word(value):
+        is_other = f"{other} not in {one}" + (f" and {one}.strip()" if raises else "")
+        return f"isinstance({one}, str) and ({is_other} or {one} == {other})"
+    is_other = (f" or {one}.isdigit()" if value.isdigit() else "") + ("" if raises else f" or not {one}")
+    if value.isalpha() and value.lower() not in ("true", "false"):  # such as X or NO, which are unclear beside these
+        is_other += f" or len({one}) < 4 and {one}.isalpha()"
+    return f"isinstance({one}, str) and ({one} == {other}{is_other})"
+
+
+def _order(compiler: Compiler, node: Call) -> str:
+    left, right = node.arguments
+    operator = node.name
+    operands = Operands(compiler, node, holds_without_value=_holds_for_no_size(node))
+    one, other = operands.read(left), operands.read(right)
+    if _are_plain(left, right):
+        return f"({one} {operator} {other})"
+
+    def old(_scope: Any, left: Any, right: Any, _meter: Any) -> bool:
+        return operators.compare(operand_text(left), operand_text(right), operator)
+
+    has_word = any(isinstance(side, Constant) and is_limit_of_letters(side.value) for side in node.arguments)
+    new = comparisons.ordering(operator, as_texts=_are_texts(left, right), has_word=has_word)
+    general = f"{operands.function('order', old, new)}({compiler.scope}, {one}, {other}, None)"
+    if {left.type, right.type} <= {"dyn", "string"}:
+        is_fixed = compiler.constant(_FIXED_WIDTH.fullmatch)
+        are_fixed = f"isinstance({one}, str) and isinstance({other}, str) and len({one}) == len({other})"
+        general = (
+            f"{one} {operator} {other} if {are_fixed} and {is_fixed}({one}) and {is_fixed}({other}) else {general}"
+        )
+    tests, quick = [], []
+    for side, name in ((left, one), (right, other)):
+        if _is_fraction(side):
+            name = f"{name}.digits"
+        elif not (isinstance(side, Constant) and side.type in ("int", "decimal")):
+            tests.append(f"(type({name}) is int or type({name}) is Decimal)")
+        quick.append(name)
+    return compiler.assign(f"{f' {operator} '.join(quick)} if {' and '.join(tests)} else {general}", node)
+
+
+def _cel_in(_scope: Any, item: Any, container: Any, meter: Any) -> bool:
+    return operators.is_in(item, container, meter)
+
+
+def _in(compiler: Compiler, node: Call) -> str:
+    item, container = node.arguments
+    is_listed = isinstance(container, ListLiteral) and bool(container.items)
+    operands = Operands(compiler, node, holds_without_value=is_listed and _is_blank(container))
+    name, literals = operands.read(item), comparison_codegen.literal_items(container)
+    function = operands.function("equality", _cel_in, comparisons.is_among)
+    if literals is not None:
+        return _in_literals(compiler, node, name, literals, function)
+    as_key = repeated.is_key_literal(item)
+    listed = operands.read(container, lambda: repeated.listed(compiler, container, kind="in", as_key=as_key))
+    repeated.refuse_several(compiler, container, name)
+    comparison_codegen.refuse_repeated(compiler, item, name, listed)
+    if path_of(container) == "header" and isinstance(item, Constant) and type(item.value) is str:
+        return f"({name} in {listed})"
+    return compiler.assign(f"{function}({compiler.scope}, {name}, {listed}, {compiler.meter()})", node)
+
+
+def _in_literals(compiler: Compiler, node: Call, name: str, values: list[Any], function: str) -> str:
+    """`item in [...]`: a set lookup for a text or a whole number that has only one spelling."""
+    kinds, result = {type(value) for value in values}, compiler.new_name("r")
+    known = compiler.constant(frozenset(values)) if kinds in ({str}, {int}) else ""
+    quick = f"type({name}) is int" if kinds == {int} else "False"
+    if kinds == {str}:
+        quick = f"isinstance({name}, str) and ({name} in {known} or {_is_other_text(name, values)})"
+    compiler.add_under(f"if {quick}:", f"{result} = {f'{name} in {known}' if known else 'False'}")
+    with compiler.indented("else:"):
+        listed = compiler.constant(values)
+        comparison_codegen.refuse_repeated(compiler, node.arguments[0], name, listed)
+        compiler.add_line(f"{result} = {function}({compiler.scope}, {name}, {listed}, Meter(budget))", node)
+    return result
+
+
+def _is_other_text(name: str, texts: list[str]) -> str:
+    """The test for a text that equals none of the texts unless it has the letters of one."""
+    if all(map(is_word, filter(None, texts))):
+        return f"{name}[:1].strip() and {name}[-1].strip()"
+    if all(text.isdigit() or is_word(text) or (len(text) < 4 and text.isalpha()) for text in filter(None, texts)):
+        return f"{name}.isdigit() or {name}.isalpha() and {name}[0] not in 'tTfF'"
+    return "False"
+
+
+# -- arithmetic
+
+
+def compile_calculation(compiler: Compiler, node: Call, left: str, right: str) -> str:
+    """Returns the call for `+`, `-`, `*`, `/` or `%` of these operands."""
+    operator, old = node.name, arithmetic.CEL_FUNCTIONS[node.name]
+    if is_cel_arithmetic(node) or node.type in ("list", "bytes"):
+        return f"{old.__name__}({left}, {right})"
+    meaning = meaning_of_plus(*node.arguments) if operator == "+" else "numbers"
+    new = arithmetic.CALCULATIONS[operator] if meaning == "numbers" else _OTHER_PLUS[meaning]
+    if is_new(node) or any(map(_may_have_calendar_days, node.arguments)):
+        sides = zip((left, right), node.arguments, strict=True)
+        left, right = (f"{name}.digits" if _is_fraction(side) else name for name, side in sides)
+        general = f"{compiler.constant(new)}({compiler.scope}, {left}, {right})"
+        return _with_quick_ints(operator, left, right, general) if meaning == "numbers" else general
+    left, right = (
+        _beside_fraction(compiler, name, other) for name, other in zip((left, right), node.arguments[::-1], strict=True)
+    )
+    if operator != "/" and meaning != "unknown":
+        return f"{old.__name__}({left}, {right})"
+    difference = "division" if operator == "/" else "plus"
+    watched = rule_of(node).choose(difference, lambda _scope, one, other: old(one, other), new)
+    call = f"{compiler.constant(watched)}({compiler.scope}, {left}, {right})"
+    kind = "int" if operator == "/" else "str"
+    return f"{call} if type({left}) is {kind} else {old.__name__}({left}, {right})"
+
+
+def _may_have_calendar_days(node: Any) -> bool:
+    """Days of the calendar need the time zone of the bus, in format 1 too."""
+    return node.type == "duration" and (not isinstance(node, Constant) or isinstance(node.value, CalendarDuration))
+
+
+def _with_quick_ints(operator: str, left: str, right: str, general: str) -> str:
+    if operator in "/%":
+        return general
+    fits = f"-9223372036854775808 <= (n := {left} {operator} {right}) <= 9223372036854775807"
+    return f"n if type({left}) is type({right}) is int and {fits} else {general}"
+
+
+def _beside_fraction(compiler: Compiler, name: str, other: Any) -> str:
+    """A price of 100 is multiplied by 1.19 as 100.0 is."""
+    if not (_is_fraction(other) and name.isidentifier()):
+        return name
+    return compiler.assign(f"Decimal({name}) if type({name}) is int else {name}", None)
+
+
+def _is_fraction(node: Any) -> bool:
+    return is_double_literal(node) and type(node.value) is float

@@ -1,0 +1,214 @@
+"""`translate` and `groupBy`, which compare values by their keys."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import date, timedelta
+from decimal import Decimal
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from esb.errors import ExpressionError
+from esb.expressions.library.conversions import to_decimal
+from esb.expressions.library.list_functions import refuse_colliding
+from esb.expressions.operators import ABSENT, Meter, TypeMismatch, UnreadableValue
+from esb.expressions.spellings import mark_of_scope
+from esb.expressions.syntax.syntax_tree import Call, Constant, ListLiteral, Macro, MapLiteral
+from esb.expressions.values import KeyedMap, describe_value, type_name
+from esb.groups import group_by
+from esb.message.config_format import ConfigFormat
+from esb.message.trees.item_scope import body_scope
+from esb.message.values.typed_keys import is_typed_key, note_missed_key, sent_key
+from esb.message.values.typed_values import DeclaredText, SchemaText
+from esb.message.values.value_rules import guessed_key, has_no_value, key_of, keys_of, letters_of, note_empty_key
+from esb.message.xml.element_text import element_text, operand_text
+
+_SINGLE_VALUES: Final = (str, int, float, Decimal, date, timedelta, type(None))
+_MIN_INDEXED_CODES: Final = 8
+_MAX_SCANNED_CODES: Final = 64
+_MAX_INDEXES: Final = 16
+
+
+class UnknownCode(UnreadableValue):
+    """`translate()` got a code that its map does not have, and no default."""
+
+    code = "M391"
+
+
+class KeyFunctions:
+    """The functions for one configuration. Each gets the scope, which has the decimal mark of the file."""
+
+    def __init__(self, format: ConfigFormat) -> None:
+        self._format = format
+        self._is_by_value = format.applies("keys of tables")
+        self._indexes: dict[int, tuple[Mapping[Any, Any], dict[str, list[Any]]]] = {}
+
+    def translate(self, scope: Any, value: Any, codes: Any, other: Any = ABSENT) -> Any:
+        """`translate(code, {"D": "DE"}, other)`: the value of a code in the map, else `other`. Without `other` an
+        error. A code of the map that is written like the value goes first."""
+        if type(codes) is not dict and not isinstance(codes, Mapping):
+            raise TypeMismatch("translate()", codes, argument=1)
+        if type(value) is not str and is_typed_key(single := element_text(value)):
+            value = sent_key(single, codes, body_scope(scope).typed_from)
+        is_exact = isinstance(value, str) or (type(value) is int and value > 1)  # Python takes 1 for true, 0 for false
+        found = codes.get(value, ABSENT) if is_exact else ABSENT
+        if found is ABSENT and other is not ABSENT and _lacks_word(codes, value):
+            return other
+        if found is ABSENT:
+            found = self._find_by_key(operand_text(value), codes, mark_of_scope(scope), other)
+        if found is ABSENT:
+            shown = "" if value is None else str(operand_text(value))
+            raise UnknownCode(shown, f"is no code of the map; it has {', '.join(map(str, codes))[:120]}")
+        return found
+
+    def _find_by_key(self, value: Any, codes: Mapping[Any, Any], mark: str, other: Any) -> Any:
+        if not isinstance(value, _SINGLE_VALUES) or (value is None and not self._is_by_value):
+            raise TypeMismatch("translate()", value)
+        written = str(value).strip()
+        if isinstance(value, DeclaredText):
+            similar = self._index_of(codes).get(key_of(written), ())
+            same = [codes[code] for code in similar if letters_of(code) == written]
+            if similar and not same and type(value) is SchemaText and self._is_by_value:
+                note_missed_key()
+            return same[0] if same else other
+        if not (equal := self._index_of(codes).get((guessed_key if self._is_by_value else key_of)(value, mark))):
+            return other
+        exact = [code for code in equal if code == value and type_name(code) == type_name(value)]
+        equal = exact or [code for code in equal if str(code).strip() == written] or equal
+        is_unclear = any(codes[code] != codes[equal[0]] for code in equal[1:])
+        if not self._is_by_value and (is_unclear or is_other_text(value, equal[0])):
+            if is_unclear or codes[equal[0]] != other:
+                self._format.note("keys of tables", "translate()")
+            return other
+        if is_unclear:
+            raise UnknownCode(written, f"can be the code {equal[0]} or {equal[1]} of the map")
+        return codes[equal[0]]
+
+    def _index_of(self, codes: Mapping[Any, Any]) -> dict[str, list[Any]]:
+        """The codes of a map by their keys. Large maps, such as those of `var`, are indexed once."""
+        if (known := self._indexes.get(id(codes))) is not None:
+            return known[1]
+        index = group_by(codes, key_of)
+        if len(codes) >= _MIN_INDEXED_CODES:
+            if len(self._indexes) >= _MAX_INDEXES:
+                self._indexes.clear()
+            self._indexes[id(codes)] = codes, index  # the reference keeps the id from being used again
+        return index
+
+    def group_by(self, scope: Any, meter: Meter, pairs: Sequence[Any], defaults: int) -> dict[Any, list[Any]]:
+        """`list.groupBy(x, x.field)`: a map from each key to its items, in the order of the list."""
+        meter.charge(len(pairs))
+        note_empty_keys([key for key, _ in pairs], defaults)
+        mark = mark_of_scope(scope)
+        if self._is_by_value or any(type(key) is list for key, _ in pairs):
+            return _group_by_key(pairs, mark)
+        groups = _group_by_spelling(pairs)
+        if len({key_of(name, mark) for name in groups}) < len(groups):
+            self._format.note("keys of groupBy", "groupBy()")
+        return groups
+
+
+def _lacks_word(codes: Mapping[Any, Any], value: Any) -> bool:
+    """Whether a small map certainly has no other spelling of a word. An index of it would take longer."""
+    if (
+        not isinstance(value, str)
+        or len(codes) > _MAX_SCANNED_CODES
+        or not value.isalpha()
+        or value in ("true", "false")
+    ):
+        return False
+    return value not in map(str.strip, map(str, codes))
+
+
+def is_other_text(value: Any, code: Any) -> bool:
+    """Whether both are texts that differ in more than blanks, such as "1.1" and "1.10". Format 1 tells them apart."""
+    return isinstance(value, str) and isinstance(code, str) and value.strip() != code.strip()
+
+
+def _group_by_key(pairs: Sequence[Any], mark: str) -> KeyedMap:
+    groups = KeyedMap(mark)
+    by_key: dict[str, list[Any]] = {}
+    for key, (value, item) in zip(keys_of([value for value, _ in pairs], mark), pairs, strict=True):
+        if (items := by_key.get(key)) is None:
+            items = by_key[key] = []
+            groups.add(key, key if isinstance(value, (date, Decimal, float)) else _group_name(value), items)
+        items.append(item)
+    return groups
+
+
+def _group_name(value: Any) -> Any:
+    """The key as the result shows it: the value of the group's first item."""
+    if has_no_value(value):
+        return ""
+    if isinstance(value, (list, tuple)):
+        return tuple(map(_group_name, value))
+    name = _require_single(value, _SINGLE_VALUES)
+    return type(name)(name.strip()) if isinstance(name, str) else name
+
+
+def _group_by_spelling(pairs: Sequence[Any]) -> dict[Any, list[Any]]:
+    groups: dict[Any, list[Any]] = {}
+    for value, item in pairs:
+        name = _require_single(value, (str, int, Decimal, date))
+        if isinstance(name, (int, Decimal)):
+            refuse_colliding(groups, name)
+        groups.setdefault(name, []).append(item)
+    return groups
+
+
+def _require_single(value: Any, kinds: tuple[type, ...]) -> Any:
+    name = element_text(value)
+    name = to_decimal(name) if isinstance(name, float) else name
+    if not isinstance(name, kinds):
+        message = f"the key of groupBy() must be a string, a number, true or false, not {describe_value(name)}"
+        raise ExpressionError(message, code="M254")
+    return name
+
+
+def with_optional_key(name: str, call: Any, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
+    """The arguments of a call, where an absent key of `translate` or `lookup` counts as null. A call that refuses no
+    value anyway stays as it is: its error names the absent field."""
+    match name, arguments:
+        case "translate", (_, MapLiteral(entries=entries)) if all(
+            isinstance(code, Constant) and key_of(code.value) for code, _ in entries
+        ):
+            return arguments
+        case "translate", (key, *rest):
+            return (or_null(key), *rest)
+        case "lookup", (Constant(value=lookup), _) if lookup not in getattr(call, "with_empty_keys", ()):
+            return arguments
+        case "lookup", (lookup, key, *rest):
+            return (lookup, or_null(key), *rest)
+    return arguments
+
+
+def has_default(key: Any) -> bool:
+    """Whether the node of a key, or of each in a list of keys, says what a missing value means."""
+    if isinstance(key, ListLiteral):
+        return all(map(has_default, key.items))
+    return isinstance(key, (Macro, Call)) and key.name in ("default", "orValue")
+
+
+def defaults_in(key: Any) -> int:
+    """A bit for each position in a list of keys that has a default; -1 if the whole key has one."""
+    items = key.items if isinstance(key, ListLiteral) else ()
+    return -1 if has_default(key) else sum(has_default(item) << at for at, item in enumerate(items))
+
+
+def note_empty_keys(keys: list[Any], defaults: int, place: str = "") -> None:
+    """Makes a notice of a key, or a part of one, without a value. `defaults` is the result of `defaults_in`."""
+    if defaults > 0 and None not in keys:
+        keys = [part for key in keys for at, part in enumerate(key) if not defaults >> at & 1]
+    if keys and defaults >= 0:
+        note_empty_key(keys, place)
+
+
+def or_null(key: Any) -> Any:
+    """The node of a key, or of a list of keys, that gives null for an absent field."""
+    if isinstance(key, ListLiteral):
+        return replace(key, items=tuple(map(or_null, key.items)))
+    if isinstance(key, Constant):
+        return key
+    null = Constant(value=None, start=key.start, end=key.end)
+    return Macro(name="default", operand=key, arguments=(null,), start=key.start, end=key.end)

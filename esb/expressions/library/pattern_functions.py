@@ -1,0 +1,85 @@
+"""The regex extension of CEL. Patterns are RE2, as for `matches`. Each match costs a step."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from functools import lru_cache
+from itertools import islice
+from typing import Any, Final
+
+from esb.errors import ExpressionError
+from esb.expressions.library.text_functions import compile_pattern, require_int, require_texts, text_too_long
+from esb.expressions.operators import MAX_LENGTH, Meter, UnreadableValue
+from esb.expressions.values import NONE, Optional
+
+_ESCAPE: Final = re.compile(r"\\(.?)", re.DOTALL)
+
+
+def _matches(meter: Meter, text: str, pattern: str) -> Iterator[Any]:
+    """Yields the matches. As in RE2 itself, an empty match right after another match does not count."""
+    meter.charge_size(text)
+    end = -1
+    for found in compile_pattern(pattern).finditer(text):
+        meter.charge(1)
+        if found.end() != end:
+            end = found.end()
+            yield found
+
+
+@lru_cache(maxsize=1000)
+def parse_replacement(replacement: str, pattern: str) -> tuple[str | int, ...]:
+    """Returns the texts and the numbers of groups in a replacement. Raises ExpressionError."""
+    groups = compile_pattern(pattern).groups
+    pieces: list[str | int] = []
+    for place, piece in enumerate(_ESCAPE.split(replacement)):
+        if place % 2 == 0 or piece == "\\":
+            pieces.append(piece)
+        elif not (piece.isascii() and piece.isdigit()):
+            raise UnreadableValue(replacement, r"is no replacement: write \1 for a group, and \\ for a backslash")
+        elif int(piece) > groups:
+            raise UnreadableValue(replacement, f"names group {piece}, and the pattern has {groups}")
+        else:
+            pieces.append(int(piece))
+    return tuple(pieces)
+
+
+def replace(meter: Meter, text: Any, pattern: Any, replacement: Any, limit: Any = -1) -> str:
+    """`regex.replace(text, "[^0-9]", "")`, at most `limit` times. `\\1` in the replacement is the first group."""
+    require_texts("regex.replace", text, pattern, replacement)
+    count = require_int(limit, "regex.replace()")
+    pieces = parse_replacement(replacement, pattern)
+    made: list[str] = []
+    end, size = 0, len(text)
+    for found in islice(_matches(meter, text, pattern), None if count < 0 else count):
+        meter.charge(len(pieces) >> 3)
+        new = [piece if isinstance(piece, str) else found[piece] or "" for piece in pieces]
+        size += sum(map(len, new)) - (found.end() - found.start())
+        if size > MAX_LENGTH:
+            raise text_too_long("regex.replace()")
+        made += [text[end : found.start()], *new]
+        end = found.end()
+    return "".join([*made, text[end:]])
+
+
+def wanted_group(pattern: str) -> int:
+    """Returns the group that is extracted: 1, or 0 for the whole match. Raises ExpressionError."""
+    groups: int = compile_pattern(pattern).groups
+    if groups > 1:
+        raise ExpressionError(f"the pattern has {groups} groups; keep one, write the others as (?:...)", code="M259")
+    return groups
+
+
+def extract(meter: Meter, text: Any, pattern: Any) -> Optional:
+    """`regex.extract(text, "No ([0-9]+)")`: the first match, or its group, as an optional."""
+    require_texts("regex.extract", text, pattern)
+    group = wanted_group(pattern)
+    found = next(_matches(meter, text, pattern), None)
+    return NONE if found is None or (group and not found[group]) else Optional(True, found[group])
+
+
+def extract_all(meter: Meter, text: Any, pattern: Any) -> list[str]:
+    """`regex.extractAll(text, "[0-9]+")`: all matches, or their groups that are not empty."""
+    require_texts("regex.extractAll", text, pattern)
+    group = wanted_group(pattern)
+    return [found[group] for found in _matches(meter, text, pattern) if not group or found[group]]

@@ -1,0 +1,132 @@
+"""The rule by which all readers of rows find a header: for messages, stored parts, tables, workbooks and samples."""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections.abc import Collection, Sequence
+from itertools import islice
+from typing import Final, NamedTuple
+
+from esb.message.bodies.encoding import marked_encoding
+from esb.message.csv.column_names import SetName
+from esb.message.csv.csv_reader import CsvDialect, open_parser
+from esb.message.guesses import note_guess
+
+HEADER_LINES: Final = 10
+"""A header below a title is among the first lines. Masking searches as many."""
+DELIMITERS: Final = ",;\t|"
+_SEPARATOR_LINE: Final = re.compile(rf'"?sep=([{DELIMITERS}])"?[\r\n]', re.IGNORECASE)
+_CODE: Final = re.compile(r"(?=\S*\d)\S+")
+
+
+class FoundHeader(NamedTuple):
+    """The delimiter of a text, and the number of lines above its header if there is a title."""
+
+    delimiter: str
+    title_lines: int = 0
+
+
+class HeaderRule:
+    """Finds the header of a table: the first line with a `named` column, in any letter case. Only titles may stand
+    above it. Without such a line the first one is the header, and the reader judges it."""
+
+    def __init__(self, named: Collection[str] = ()) -> None:
+        self._named = {name.strip().casefold() for name in named if name and type(name) is not SetName}
+
+    @staticmethod
+    def find_encoding(start: bytes) -> str:
+        """The encoding of the byte order mark; "" without one."""
+        return marked_encoding(start)
+
+    def find_in_text(
+        self,
+        text: str,
+        delimiter: str | None = None,
+        *,
+        dialect: CsvDialect = CsvDialect(),
+        above: int | None = None,
+        comment: str = "",
+        by_width: bool = False,
+    ) -> FoundHeader:
+        """The form of CSV that begins with this text. A given `delimiter` or number of lines `above` is kept. With
+        `by_width` the most cells decide where the names do not; else a comma comes first."""
+        lines = io.StringIO(text.lstrip("\ufeff"), newline="").readlines()
+        start = above or 0
+        stated = _SEPARATOR_LINE.match("".join(lines[:1]))
+        if stated and not above and delimiter in (None, stated[1]):
+            delimiter = stated[1]
+            start = 1
+        filled = (at for at in range(start, len(lines)) if _has_cells(lines[at], comment))
+        places = list(islice(filled, HEADER_LINES if above is None else 1))
+        dialects = [dialect._replace(delimiter=mark, skip_spaces=True) for mark in delimiter or DELIMITERS]
+        dialects = [one for one in dialects if one.delimiter not in (dialect.quote, dialect.escape)]
+        if not places or not dialects:
+            return FoundHeader(delimiter or ",")
+        best = max(dialects, key=lambda one: self._rank(_cells_at(lines, places[0], one), by_width))
+        if self._named and not self.count_names(_cells_at(lines, places[0], best)):
+            widths = [len(_cells_at(lines, at, best)) for at in places]
+            for one in dialects:
+                rows = [_cells_at(lines, at, one) or lines[at].split(one.delimiter) for at in places]
+                count = self.count_titles(rows)
+                is_within_cell = one != best and widths[0] > 1 and len(set(widths[: count + 1])) == 1
+                if count and places[count] < HEADER_LINES and not is_within_cell:
+                    return FoundHeader(one.delimiter, places[count])
+        return FoundHeader(best.delimiter)
+
+    def _rank(self, cells: Sequence[str], by_width: bool) -> tuple[int, int]:
+        count = self.count_names(cells)
+        has_all = 0 < count == len(self._named)
+        return count, len(cells) if by_width and not has_all else 0
+
+    def count_names(self, cells: Sequence[str]) -> int:
+        """The number of named columns among these cells."""
+        return len(self._named.intersection([cell.strip().casefold() for cell in cells]))
+
+    def count_titles(self, rows: Sequence[Sequence[str]]) -> int:
+        """The number of rows above the header; 0 if one of them may be data."""
+        at = next((at for at, cells in enumerate(rows) if self.count_names(cells)), 0)
+        if not at or self.count_names(rows[at]) < min(len(self._named), 2):
+            return 0
+        width = len(_filled(rows[at]))
+        return at if all(self.is_title(cells, width) for cells in rows[:at]) else 0
+
+    @staticmethod
+    def note_titles(rows: Sequence[Sequence[str]], width: int, setting: str) -> None:
+        """Reports the rows that were passed over. The `setting` would skip them.
+
+        One that looks like data is only information too: `Customer`, `4711` is a usual title of a workbook."""
+        remedy = f"write {setting} if each file has this title; if the line is data, move it below the header"
+        if all(HeaderRule.is_title(_filled(cells), width) for cells in rows):
+            note_guess("a title above the header is passed over", remedy, is_information=True)
+        else:
+            note_guess("a line above the header looks like a row, and is passed over", remedy, is_information=True)
+
+    @staticmethod
+    def is_title(cells: Sequence[str], width: int) -> bool:
+        """Whether a line has fewer values than the header, and a label (`Date:`) or at most one sign of a row."""
+        filled = _filled(cells)
+        if len(filled) >= width:
+            return False
+        has_label = bool(filled) and filled[0].endswith(":")
+        has_all_cells = len(cells) >= width
+        has_most_values = 2 * len(filled) > width
+        has_code = any(map(_CODE.fullmatch, filled))
+        return has_label or has_all_cells + has_most_values + has_code <= 1
+
+
+def _filled(cells: Sequence[str]) -> list[str]:
+    return [cell.strip() for cell in cells if cell.strip()]
+
+
+def _has_cells(line: str, comment: str) -> bool:
+    return bool(line.strip(f"{DELIMITERS} \xa0\r\n")) and not (comment and line.startswith(comment))
+
+
+def _cells_at(lines: Sequence[str], at: int, dialect: CsvDialect) -> list[str]:
+    """The cells of the record that begins in this line; none if its quotes are wrong."""
+    try:
+        return next(open_parser(islice(lines, at, None), dialect))
+    except csv.Error:
+        return []

@@ -1,0 +1,129 @@
+"""Scopes: the variables of an expression over a body, or over one item of a list."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import UTC, tzinfo
+from functools import lru_cache
+from typing import Any, Final
+
+from esb.message.trees.tree_types import TreeTypes
+from esb.message.values.typed_keys import TypedFrom
+
+ONE_ITEM: Final = "[]"
+"""Stands for an index among the names of a path."""
+
+
+class BodyScope(dict[str, Any]):
+    """Variables that know how their body was read. This class has the answers for plain variables, which are no
+    message; `MessageScope` describes the members."""
+
+    __slots__ = ()
+
+    @property
+    def format(self) -> str:
+        return ""
+
+    @property
+    def types(self) -> TreeTypes | None:
+        return None
+
+    @property
+    def typed_from(self) -> TypedFrom:
+        return ""
+
+    @property
+    def zone(self) -> tzinfo:
+        return UTC
+
+    @property
+    def decimal_mark(self) -> str:
+        return ""
+
+    @property
+    def key_mark(self) -> str:
+        return self.decimal_mark
+
+    def refuses_thousands(self) -> bool:
+        return False
+
+
+class FileScope(BodyScope):
+    """A scope that knows only the decimal mark of a file."""
+
+    __slots__ = ("_decimal_mark",)
+
+    def __init__(self, decimal_mark: str) -> None:
+        self._decimal_mark = decimal_mark
+
+    @property
+    def decimal_mark(self) -> str:
+        return self._decimal_mark
+
+
+class InnerScope(dict[str, Any]):
+    """Adds variables to the scope `base`, and has its attributes. `outermost` is the result of `body_scope`."""
+
+    __slots__ = ("base", "outermost")
+    outermost: BodyScope
+    base: Mapping[str, Any]
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.base, name)
+
+
+_PLAIN: Final = BodyScope()
+
+
+def body_scope(scope: object) -> BodyScope:
+    """The outermost scope. Plugins may evaluate an expression with any mapping."""
+    if isinstance(scope, BodyScope):
+        return scope
+    return scope.outermost if isinstance(scope, InnerScope) else _PLAIN
+
+
+class ItemScope(InnerScope):
+    """`item`, and all variables of the outer scope. `item_names` are the names of the path that the item comes from.
+
+    `memo` keeps what is the same for all items, and `origins` has the paths of the named values. Both are those of the
+    outer scope unless they are set."""
+
+    __slots__ = ("item_names", "memo", "origins")
+    memo: dict[Any, Any]
+    origins: Mapping[str, tuple[str, ...]]
+
+    def __init__(self, outer: Mapping[str, Any], item: Any, item_names: tuple[str, ...] = ()) -> None:
+        self["item"] = item
+        self.base = outer
+        self.outermost = body_scope(outer)
+        self.item_names = item_names
+
+    def __missing__(self, name: str) -> Any:
+        return self.base[name]
+
+    def get(self, name: str, default: Any = None) -> Any:
+        return self[name] if name in self else self.base.get(name, default)
+
+
+def full_names(scope: Any, names: tuple[str, ...]) -> tuple[str, ...]:
+    """The names of a path, with those of `item` or of a named value in its place. A computed value has none."""
+    if not names or names[0] == "body":
+        return names
+    if names[0] != "item":
+        above = getattr(scope, "origins", {}).get(names[0], names[:1])
+        return (*above, *names[1:]) if above else ()
+    return (*(getattr(scope, "item_names", ()) or ("", ONE_ITEM)), *names[1:])
+
+
+@lru_cache(1024)
+def without_indexes(names: tuple[str, ...]) -> tuple[str, ...]:
+    """The names of a path without `ONE_ITEM`."""
+    return tuple(name for name in names if name != ONE_ITEM)
+
+
+def declared_field(scope: Any, names: tuple[str, ...]) -> TreeTypes | None:
+    """The declarations of the read step for the field at a path; None when it has none."""
+    if (types := body_scope(scope).types) is None:
+        return None
+    keys = [name for name in full_names(scope, names) if name != ONE_ITEM]
+    return types.at(keys[1:]) if keys[:1] == ["body"] else None

@@ -1,0 +1,27 @@
+"""The one rule for a name that a message lacks while it has that name in another letter case."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from esb.errors import ExpressionError, MissingField
+from esb.message.guesses import WORK
+from esb.message.values.value_rules import has_no_value
+
+
+def find_other_case(owner: Any, name: Any, *, is_removed: bool = False) -> str:
+    """The field of `owner` that has a value, and is `name` in another letter case. It is "" too outside of a route, and
+    if the running route names both spellings."""
+    if isinstance(owner, dict) and isinstance(name, str) and (watch := WORK.get().watch) is not None:
+        wanted = name.lower()
+        for key in owner:
+            is_same = isinstance(key, str) and key.lower() == wanted
+            if is_same and not has_no_value(owner[key]) and watch.names_only(name, key, is_removed=is_removed):
+                return str(key)
+    return ""
+
+
+def refuse_other_case(owner: Any, name: Any, place: str, *, is_removed: bool = False) -> None:
+    """Raises ExpressionError if `find_other_case` finds a field. A MissingField would only make a case false."""
+    if other := find_other_case(owner, name, is_removed=is_removed):
+        raise ExpressionError(f'{place} is missing; did you mean "{other}"?', code=MissingField.code, place=place)

@@ -1,0 +1,92 @@
+"""Days and times in the spellings that formats give them, and the day of a time in a time zone."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from datetime import UTC, date, datetime, tzinfo
+from functools import lru_cache
+from typing import Any, Final
+
+from esb.message.dates.date_format import parse_format
+from esb.message.dates.reading import date_reader
+from esb.message.values.scalar_format import read_moment
+from esb.message.values.typed_values import TimeText
+
+_DAY_CHARACTERS: Final = len("2026-12-24")
+_ISO_START: Final = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
+_DAY: Final = re.compile(r"(\d{4}-\d\d-\d\d)(?:Z|[+-]\d\d:\d\d)?|(\d{8})", re.ASCII)
+"""XML Schema allows an offset after a day."""
+
+
+def read_day_or_time(text: str) -> date:
+    """A text of ISO 8601 as a `date`, or as a `datetime` if it has a time. That has an offset only if the text has
+    one. Raises ValueError."""
+    written = text.strip()
+    day = _DAY.fullmatch(written)
+    return date.fromisoformat(day[1] or day[2]) if day else read_moment(written.upper())
+
+
+def time_text(text: str, formats: Sequence[str] = ()) -> TimeText:
+    """A day or a time of ISO 8601, or of one of these formats, with hyphens. It keeps its offset. Raises ValueError,
+    also when the formats disagree."""
+    written = text.strip()
+    if not formats:
+        value = read_day_or_time(written)
+        return TimeText(written.replace(" ", "T", 1) if _ISO_START.match(written) else value.isoformat())
+    found = set()
+    for form in formats:
+        try:
+            found.add(_reader_of(form)(written))
+        except ValueError:
+            continue
+    [value] = found
+    return TimeText(value.isoformat())
+
+
+@lru_cache(1000)
+def _reader_of(format_text: str) -> Callable[[str], date]:
+    form = parse_format(format_text)
+    reader = date_reader(form)
+
+    def read(text: str) -> date:
+        moment = reader.read(text, UTC).moment
+        if not form.has_time:
+            return moment.date()
+        return moment if form.zone is None else moment_in(moment, form.zone)
+
+    return reader.read_day if reader.has_only_day else read
+
+
+def as_day_or_time(value: Any) -> date | None:
+    """A day, a timestamp, or a text that begins like `2026-12-24` and is one of them. None for any other value."""
+    if not isinstance(value, str):
+        return value if isinstance(value, date) else None
+    try:
+        if len(value) == _DAY_CHARACTERS:
+            return date.fromisoformat(value) if value[4] == value[7] == "-" else None
+        return read_day_or_time(value) if _ISO_START.match(value.lstrip()) else None
+    except ValueError:
+        return None
+
+
+def day_in(value: date, zone: tzinfo) -> date:
+    """The day of a time in a zone. A day, and a time without an offset, have the day that they name."""
+    if not isinstance(value, datetime):
+        return value
+    return value.date() if value.tzinfo is None else shown_in(value, zone).date()
+
+
+def shown_in(moment: datetime, zone: tzinfo) -> datetime:
+    """A time with an offset as the clocks of a zone show it."""
+    try:
+        return moment.astimezone(zone)
+    except OverflowError:  # systems use the years 1 and 9999 for "no date", and a zone can be beyond both
+        return moment
+
+
+def moment_in(value: date, zone: tzinfo) -> datetime:
+    """A time with an offset. A day begins in the zone, and a time without an offset is one of the zone."""
+    if not isinstance(value, datetime):
+        return datetime(value.year, value.month, value.day, tzinfo=zone)
+    return datetime.combine(value, value.time(), zone) if value.tzinfo is None else value

@@ -1,0 +1,72 @@
+"""Finds the key of a table for a value whose type has removed its spelling: the row `0100` for the number 100."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Container, Mapping
+from decimal import Decimal
+from typing import Any, Final, Literal, TypeVar
+
+from esb.errors import ExpressionError
+from esb.message.guesses import note_guess
+from esb.message.values.typed_values import TimeText
+from esb.message.values.value_rules import key_of
+
+K = TypeVar("K")
+TypedFrom = Literal["", "texts", "any"]
+"""The values of which a read may have made the numbers of a message: none, texts, or texts and numbers."""
+_TYPES: Final = frozenset((int, Decimal, bool, TimeText))
+_MAX_WIDTH: Final = 20
+may_be_respelled: Final = re.compile(r"\+|-?0|.$|[0-9]{8}|[0-9]{2}\.").match
+"""True for each text that `sent_spellings` can give."""
+_TRUTHS: Final = {True: ("1", 1, "X", "Y", "J"), False: ("0", 0, "N")}
+
+
+def is_typed_key(value: Any) -> bool:
+    """Whether a read may have made this value of a text with other letters."""
+    return type(value) in _TYPES
+
+
+def sent_spellings(value: Any, keys: Container[Any]) -> list[Any]:
+    """The keys of which a read makes this value, and which have another key themselves."""
+    text = str(value)
+    if type(value) is bool:
+        return [spelling for spelling in _TRUTHS[value] if spelling in keys]
+    if type(value) is TimeText:
+        spellings = [text.translate(dict.fromkeys(b"-:T")), ".".join(reversed(text.split("-")))]
+    else:
+        spellings = [f"+{text}", *map(text.zfill, range(len(text) + 1, _MAX_WIDTH + 1))]
+    return [spelling for spelling in spellings if spelling in keys]
+
+
+def choose_key(own: K, others: list[K], rows: Mapping[K, Any], typed_from: TypedFrom) -> K:
+    """The key that the sender has written, among the `own` one of a value and the `others` in `rows`. Raises
+    ExpressionError if they have different rows. A number of JSON is its own key, if there is one."""
+    if not others or (own in rows and typed_from != "texts"):
+        return own
+    if not typed_from:
+        meaning = "a number, a boolean or a date does not find the key with another spelling, such as 0100 for 100"
+        note_guess(meaning, "write string(x), with padLeft() for the zeros", is_notice=True)
+        return own
+    if twins := [key for key in (own, *others) if key in rows and rows[key] != rows[others[0]]]:
+        one, other = (", ".join(key) if isinstance(key, tuple) else key for key in (twins[0], others[0]))
+        hint = 'give the field the type "text" in types of the read, or write string(x) for a computed value'
+        raise ExpressionError(f'a value with a type can be the key "{one}" or "{other}"; {hint}', code="M351")
+    return own if own in rows else others[0]
+
+
+def sent_key(value: Any, rows: Mapping[Any, Any], typed_from: TypedFrom) -> Any:
+    """The key of `rows` that the sender has written for a value with a type; else the value."""
+    if typed_from != "texts" and str(value) in rows:
+        return value  # the usual case, which needs no search
+    is_truth = type(value) is bool  # Python takes true for 1
+    if not (others := sent_spellings(value, rows)) or (is_truth and any(key is value for key in rows)):
+        return value
+    own = value if not is_truth and value in rows else key_of(value)
+    return value if (key := choose_key(own, others, rows, typed_from)) is own else key
+
+
+def note_missed_key(remedy: str = "write decimal(x) or string(x)", place: str = "") -> None:
+    """Reports a declared text that would have found a key without its declaration."""
+    meaning = "a declared string does not find the key of the same number, such as 1.1 for 1.10"
+    note_guess(meaning, remedy, place, is_information=True)

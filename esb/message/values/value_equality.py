@@ -1,0 +1,195 @@
+"""Whether two single values are equal by their readings: for `==`, `in`, cases, selectors and decision tables. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Hashable, Iterable, Iterator
+from contextlib import suppress
+from datetime import UTC, date, tzinfo
+from typing import Any, Final, TypeVar
+
+from esb.errors import ExpressionError
+from esb.message.guesses import note_guess, without_guesses
+from esb.message.values import readings
+from esb.message.values.days import as_day_or_time, moment_in
+from esb.message.values.readings import is_number, read_clock, read_day, read_number, read_truth
+from esb.message.values.typed_values import DeclaredText, SchemaText, decimal_mark_of, undeclared
+from esb.message.values.value_rules import key_of, letters_of
+
+_CODE: Final = re.compile(r"\+?[0-9]+")
+_ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
+_PADDED: Final = re.compile(r"[+-]?0[0-9]|\+[0-9]+$")
+_NO_DIGITS: Final = re.compile(r"[^0-9]+")
+_NANOSECONDS: Final = re.compile(r":\d\d[.,]\d{6}0*[1-9]")
+"""Python would drop these digits, and two times would be equal."""
+_AS_NUMBER: Final = 'write decimal(x), decimal(x, ",") or decimal(x, ".")'
+T = TypeVar("T")
+
+
+class UnclearValue(ExpressionError):
+    """A value that may or may not equal another one."""
+
+    def __init__(self, subject: str, meaning: str, hint: str) -> None:
+        super().__init__(f"{subject} resembles {meaning}, but may mean something else; {hint}", code="M770")
+
+
+def are_equal(left: Any, right: Any, zone: tzinfo = UTC) -> bool:
+    """Whether two texts, numbers, days or booleans are one value. Raises ExpressionError for a text that resembles the
+    other value, and has no single reading."""
+    one, other = letters_of(left), letters_of(right)
+    if one == other and {decimal_mark_of(left), decimal_mark_of(right)} != {",", "."}:
+        return True
+    if not one or not other:
+        return False
+    if one[0].isalpha() and other[0].isalpha() and one[0] not in "tTfF" and other[0] not in "tTfF":
+        return False  # the usual case of two words
+    are_texts = isinstance(left, str) and isinstance(right, str)
+    if are_texts and _CODE.fullmatch(one) and _CODE.fullmatch(other):
+        return False
+    if _ISO_DAY.fullmatch(one) and _ISO_DAY.fullmatch(other):
+        return False
+    if are_texts and SchemaText in (kinds := (type(left), type(right))) and DeclaredText not in kinds:
+        return _are_equal_strings(undeclared(left), undeclared(right), zone)
+    if isinstance(left, DeclaredText) or isinstance(right, DeclaredText):
+        return _equals_declared(*((one, right) if isinstance(left, DeclaredText) else (other, left)), zone)
+    if _is_boolean(left) or _is_boolean(right):
+        return _are_equal_truths(left, right) if _is_boolean(left) else _are_equal_truths(right, left)
+    is_equal = _are_equal_readings(left, right, zone)
+    if is_equal and are_texts:
+        remedy = "write decimal(FIELD) or string(FIELD)"
+        note_guess("two different strings are equal as numbers or times", remedy, is_information=True)
+    return is_equal
+
+
+def _are_equal_strings(left: str, right: str, zone: tzinfo) -> bool:
+    """Two strings of a schema with other letters may be the positions 1.1 and 1.10. No two codes spell one time."""
+    with suppress(UnclearValue):
+        if without_guesses(are_equal, left, right, zone):
+            if all(read_day(text) or read_clock(text) for text in (left, right)):
+                return True
+            meaning = "two strings of a schema have different characters but the same value, such as 6.00 and 6.0000"
+            note_guess(meaning, "write decimal(x) or string(x)", is_notice=True)
+    return False
+
+
+def _equals_declared(text: str, other: Any, zone: tzinfo) -> bool:
+    """A declared text with other letters is unequal. Beside a value that it spells, one of the two is a mistake."""
+    if isinstance(other, str):
+        return False
+    if is_number(other) and str(other) == text:
+        return True
+    is_equal = are_equal(text, other, zone)
+    if is_equal and not (isinstance(other, date) and as_day_or_time(text)):
+        raise UnclearValue("a declared string", "the other value", "convert it, or compare it with a string")
+    return is_equal
+
+
+def _is_boolean(value: Any) -> bool:
+    return type(value) is bool or (isinstance(value, str) and value.strip().lower() in ("true", "false"))
+
+
+def _are_equal_truths(boolean: Any, other: Any) -> bool:
+    """`N` differs from true as a code and as a boolean. `X` differs only as a code."""
+    if (truth := read_truth(other)) is not None:
+        return truth is read_truth(boolean)
+    likely = readings.likely_truth(letters_of(other))
+    if likely is None and (number := read_number(other)) is not None:
+        return read_truth(number) is read_truth(boolean)
+    if likely is read_truth(boolean):
+        raise UnclearValue("a string", "true or false", 'compare it with its own word: x == "X"')
+    return False
+
+
+def _are_equal_readings(left: Any, right: Any, zone: tzinfo) -> bool:
+    one, other = read_number(left), read_number(right)
+    if one is not None and other is not None:
+        if one == other and _may_be_codes(left, right):
+            raise UnclearValue(
+                "a string with a leading zero or plus", "the other number", "write decimal(x) or string(x)"
+            )
+        return one == other
+    for value, number in ((left, right), (right, left)) if one is not None or other is not None else ():
+        if read_number(value) is None and _may_be_number(letters_of(value), number):
+            raise UnclearValue("a string", "the other number", _AS_NUMBER)
+    day, other_day = read_day(left), read_day(right)
+    if day is not None and other_day is not None:
+        is_equal = (
+            day == other_day
+            if type(day) is type(other_day) is date
+            else moment_in(day, zone) == moment_in(other_day, zone)
+        )
+        return is_equal and not any(isinstance(value, str) and _NANOSECONDS.search(value) for value in (left, right))
+    if (day or other_day) and readings.resembles_day(letters_of(right if day else left), in_digits=True):
+        raise UnclearValue("a value", "a date", 'read it with its format: date(x, "%d/%m/%Y"), or write string(x)')
+    return (clock := read_clock(left)) is not None and clock == read_clock(right)
+
+
+def _may_be_codes(left: Any, right: Any) -> bool:
+    """`0100` beside `100.00`, and `038.10` beside `038.1`, can be one number or two codes. Zero is always zero."""
+    if not (isinstance(left, str) and isinstance(right, str) and read_number(left)):
+        return False
+    padded = [text for text in (left.strip(), right.strip()) if _PADDED.match(text)]
+    return any(map(_CODE.fullmatch, padded)) or (len(padded) == 2 and padded[0].rstrip("0") == padded[1].rstrip("0"))
+
+
+def _may_be_number(text: str, number: Any) -> bool:
+    """`1,000` may be 1 or 1000, but it is not 0 in any reading."""
+    resembles = readings.resembles_amount(text) or (is_number(number) and readings.has_unit(text))
+    return resembles and _significant_digits(text) == _significant_digits(key_of(read_number(number)))
+
+
+def _significant_digits(text: str) -> str:
+    return _NO_DIGITS.sub("", text).strip("0")
+
+
+def equal_among(values: Iterable[T], is_equal: Callable[[T], bool]) -> Iterator[T]:
+    """The values that are equal. Raises the ExpressionError of an unclear one only if there are none: `"X"` is in
+    `[true, "X"]`."""
+    unclear, is_found = None, False
+    for value in values:
+        try:
+            if is_equal(value):
+                is_found = True
+                yield value
+        except UnclearValue as error:
+            unclear = unclear or error
+    if unclear is not None and not is_found:
+        raise unclear
+
+
+class ValueIndex:
+    """Finds the equal values of a list, without a comparison for each of them."""
+
+    def __init__(self, values: Iterable[Any], zone: tzinfo = UTC) -> None:
+        self._values = list(values)
+        self._zone = zone
+        self._places: dict[Hashable, list[int]] = {}
+        for place, value in enumerate(self._values):
+            for trace in self._traces(value, is_listed=True):
+                self._places.setdefault(trace, []).append(place)
+
+    def find(self, value: Any) -> list[int]:
+        """The places of the equal values, in order. Raises as `equal_among` does."""
+        if isinstance(value, str) and readings.is_word(value):
+            return self._places.get(value, [])
+        places = {place for trace in self._traces(value, is_listed=False) for place in self._places.get(trace, ())}
+        return list(equal_among(sorted(places), lambda place: are_equal(value, self._values[place], self._zone)))
+
+    def _traces(self, value: Any, *, is_listed: bool) -> set[Hashable]:
+        """Two values that are equal, or unclear beside each other, share one of these."""
+        text = letters_of(value)
+        if not text or readings.is_word(text):
+            return {text}
+        if text.isdecimal() and len(text) < 5 and int(text) > 1:
+            return {("digits", text.strip("0"))}  # the usual number is no day and no boolean
+        number, day = read_number(value), read_day(value)
+        traces: set[Hashable] = {text, read_clock(value) or text}
+        if number is not None or readings.resembles_amount(text) or readings.has_unit(text):
+            traces.add(("digits", _significant_digits(text if number is None else key_of(number))))
+        if _is_boolean(value) or number in (0, 1) or readings.likely_truth(text) is not None:
+            traces |= {("boolean", True), ("boolean", False)} if _is_boolean(value) else {("boolean", is_listed)}
+        if day is not None:
+            traces.add(moment_in(day, self._zone))
+        if day is not None or readings.resembles_day(text, in_digits=True):
+            traces.add(("day", (day is None) == is_listed))
+        return traces

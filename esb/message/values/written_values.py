@@ -1,0 +1,59 @@
+"""The rules that all writers share for texts with a type."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from decimal import Decimal
+from types import NoneType
+from typing import Any, Final
+
+from esb.errors import EncodeError
+from esb.message.guesses import note_guess
+from esb.message.values.days import as_day_or_time
+from esb.message.values.typed_values import DeclaredText, SchemaText, TimeText, has_made_thousands, looks_like_fraction
+
+_WITHOUT_MARK: Final = frozenset({str, int, bool, Decimal, NoneType, DeclaredText, SchemaText, TimeText})
+_DECLARE: Final = 'write decimal = "," or "." at the read, or the type "text" for a code'
+_NAMES: Final = re.compile(r"\.(\w+)")
+
+
+def time_of(value: Any) -> Any:
+    """The `date` or `datetime` of a TimeText that has a date. Any other value is unchanged."""
+    return as_day_or_time(value) or value if isinstance(value, TimeText) else value
+
+
+def refuse_misread_numbers(tree: Any, place: str = "body", texts: Collection[str] = ()) -> None:
+    """Raises EncodeError for a string such as 1.250 from a file with a decimal comma, which a receiver with a decimal
+    point takes for a fraction. Its digits alone would be wrong for a code. The fields in `texts` are codes.
+    Such a string from a file with an unclear mark makes a notice."""
+    if has_made_thousands() and (path := _find_thousands(tree, texts)) is not None:
+        raise misread_number(place + path)
+
+
+def misread_number(place: str, mark: str = ",") -> EncodeError:
+    """The error for a string at this place from a file with this decimal mark, whose thousands look like a fraction."""
+    own, other = ("comma", "point") if mark == "," else ("point", "comma")
+    column = next(reversed(_NAMES.findall(place)), "NAME")
+    return EncodeError(
+        f"{place} has the {other} of thousands of a file with a decimal {own}, and would be read as a fraction;"
+        f' give its column a type at the read, as in types = {{ {column} = "decimal" }}, or "text" for a code;'
+        " or write decimal(x) or string(x)",
+        code="M226",
+        place=place,
+    )
+
+
+def _find_thousands(tree: Any, texts: Collection[str]) -> str | None:
+    is_map = isinstance(tree, dict)
+    if not is_map and not isinstance(tree, (list, tuple)):
+        mark = tree.mark if looks_like_fraction(tree) else ""
+        if mark == "?":
+            note_guess("a string such as 1.250 is passed on as a fraction, but can be 1250", _DECLARE, is_notice=True)
+        return "" if mark == "," else None
+    for key, value in tree.items() if is_map else enumerate(tree):
+        if type(value) in _WITHOUT_MARK or (isinstance(value, str) and value.count(".") != 1):
+            continue
+        if key not in texts and (path := _find_thousands(value, texts)) is not None:
+            return f".{key}{path}" if is_map else f"[{key}]{path}"
+    return None

@@ -1,0 +1,1 @@
+"""The source `poll`, which asks an API at an interval. Read `poll_options.py`, `poll.py` and `poller.py` first."""

@@ -1,0 +1,89 @@
+"""The source `poll`: polls an HTTP API. poller.py sends the requests.
+
+The client is imported when it is needed, because this module is loaded with the source `http` too."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Final
+
+from esb_plugins.adapters.http.peers import poll_peer
+from esb_plugins.adapters.http.polling.poll_options import HttpPoll, check_options
+from esb_plugins.adapters.http.polling.poll_request import body_warnings
+
+from esb import Component, Context, Reach, Remote, Sample, Source
+
+
+@asynccontextmanager
+async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Source]:
+    from esb_plugins.adapters.http.client import Client, post_form
+    from esb_plugins.adapters.http.client_settings import read_settings
+    from esb_plugins.adapters.http.polling.poll_rounds import PollRounds
+    from esb_plugins.adapters.http.session import open_session
+    from esb_plugins.adapters.http.source_client import SourceClient
+
+    check_options(options)
+    settings = read_settings(options, context)
+    async with Client(settings) as client, Client(settings.for_strangers()) as plain:
+        if context.auth is not None:
+            context.auth.set_token_client(partial(post_form, settings=settings))
+        own = await open_session(client, options.cookies, context) or client
+        source_client = SourceClient(options.poll, options, context, own, plain, fields=options.secrets)
+        yield PollRounds(options, context, source_client)
+
+
+def _describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
+    from esb_plugins.adapters.http.polling.poll_position import describe_position
+
+    return describe_position(options, checkpoint, reset)
+
+
+POLL: Final = Component(
+    kind="source",
+    name="poll",
+    about="Polls an HTTP API at an interval, page by page",
+    options=HttpPoll,
+    main="poll",
+    source_fields=lambda options: ["url", "index", "count"],
+    reach=lambda options: Reach(reads=[options.ca, options.cert, options.key]),
+    calls=lambda options, context: [Remote.of_url(options.poll.partition(" ")[2]), *Remote.of_proxy(options.proxy)],
+    secret_options=("poll", "headers"),
+    open=open_source,
+    trusted=True,
+    traits=lambda options: ["http", "polls"],
+    check=check_options,
+    warnings=body_warnings,
+    position=_describe_position,
+    # With a `state` an API may give an item again at any time. Without one only an unfinished page comes again.
+    source_id_lifetime=lambda options: None if options.state or options.has_overlap else 7 * 86400.0,
+    rereads=lambda options: True,
+    placement="one node",
+    sample=Sample(
+        body=b'{"id":"A-1"}',
+        other=b'{"id":"A-2"}',
+        media_type="application/json",
+        source_peer=poll_peer,
+    ),
+    example="""
+esb = 2
+
+[defaults]
+owner = "integration@example.org"
+
+[target.out]
+memory = "out"
+
+[route.orders]
+to = ["out"]
+
+[route.orders.from]
+poll = "GET https://api.example.org/orders?since={state.since}"
+every = "15m"
+items = "body.data"
+next = "Link"
+state = { since = "item.updated" }
+start = { since = "2026-01-01" }
+""",
+)

@@ -1,0 +1,139 @@
+"""Recognises a page of a poll that is not the expected document, and reports it by its form."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from hashlib import sha256
+from typing import Any, Final
+
+from esb_plugins.adapters.http.connection import Response
+from esb_plugins.adapters.http.outcome import MAX_EVIDENCE_BYTES
+from esb_plugins.adapters.http.paging import Doubts
+from esb_plugins.adapters.http.polling.poll_doubts import list_forms
+from esb_plugins.adapters.http.polling.poll_options import HttpPoll
+from msgspec import Struct
+
+from esb import Context, Rejected, quoted
+
+MAX_SHOWN_CHARACTERS: Final = 200
+_SHORT_NUMBER: Final = re.compile(r"-?\d{1,4}")
+"""A longer number in a page is a time or an id, and no part of its form."""
+_LETTERED_CODE: Final = re.compile(r"[A-Z][A-Z_-]*\d{1,5}")
+"""Such as E401 or ORA-01017."""
+_WORD: Final = re.compile(r"[\w-]+")
+_NOTICE: Final = "notice "
+_ACKNOWLEDGED: Final = "acknowledged "
+_GIVEN_UP: Final = "given up "
+
+
+class UnexpectedPage(Struct, frozen=True):
+    """`form` is the same for pages that differ only in dates and ids. An operator confirms it by this name."""
+
+    form: str
+    reason: str
+
+
+class PollDocuments:
+    """Compares the pages of one source with its earlier ones."""
+
+    def __init__(self, options: HttpPoll, context: Context) -> None:
+        self._context = context
+        self._request = (options.poll, options.body)
+        self._items = options.items or ""
+        self._others = " ".join((options.next or "", options.cursor or "", *options.state.values()))
+        self._place = ".".join((*context.name.split(".")[:2], "from"))
+        self._partner = context.documents.partner(self._place, options.poll, self._items)
+
+    @property
+    def is_waived(self) -> bool:
+        """Whether the configuration accepts every page."""
+        return self._context.documents.is_waived(self._place)
+
+    def find_unexpected(self, response: Response, tree: Any, *, has_items: bool) -> UnexpectedPage | None:
+        """Learns from an expected page, and describes any other."""
+        media_type = response.headers.get("content-type", "")
+        reason = self._partner.check_response(response.body, media_type) if response.body else ""
+        names = ""
+        if reason:
+            content = _without_numbers(response.body.decode(errors="replace"))
+        elif reason := self._partner.check_items(tree, self._items, self._others, has_items=has_items):
+            fields = self._partner.list_new_fields(tree, self._items)
+            content = ", ".join(sorted(_describe_fields(fields)))
+            names = _quote_names(fields)
+        else:
+            return None
+        form = sha256(ascii((self._place, self._request, content)).encode()).hexdigest()[:8]
+        return UnexpectedPage(
+            form,
+            f"answered {response.status}, but not with the expected document: {reason} ({len(response.body)} bytes); "
+            f"check the API's answer, and if it only means that there are no items: esb resume notice {form}; "
+            "to accept all pages, also errors such as an expired session, "
+            f'write a [[waive]] with code = "W481", at = "{self._place}", reason and until{names}',
+        )
+
+    async def report(self, page: UnexpectedPage, response: Response) -> None:
+        """Makes the page a problem of the source. With `strict` it then raises Rejected."""
+        is_strict = self._context.accepted_format().is_strict
+        problems = self._context.problems
+        if _NOTICE + page.form not in await problems.list_keys():
+            state: Final = "down" if is_strict else "degraded"
+            await problems.report(_NOTICE + page.form, state, "got an unexpected page", f"D543 {page.reason}")
+            self._context.logger("http").warning("%s: D543 an unexpected page; see esb status", self._context.name)
+        if is_strict:
+            raise Rejected(page.reason, evidence=response.body[:MAX_EVIDENCE_BYTES], code="D543")
+
+    async def read_confirmed(self) -> set[str]:
+        """The forms that an operator has confirmed since the last poll."""
+        keys = await self._context.problems.list_keys()
+        return {key.removeprefix(_ACKNOWLEDGED) for key in keys if key.startswith(_ACKNOWLEDGED)}
+
+    async def update_problems(self, doubts: Doubts, current: Collection[str]) -> None:
+        """Ends the problems that are over, and reports the polls that were given up. The latest poll has met the
+        `current` forms."""
+        problems = self._context.problems
+        keys = await problems.list_keys()
+        open_forms = list_forms(doubts).union(current)
+        for key in keys:
+            form = key.rpartition(" ")[2]
+            is_over = form in doubts.confirmed if key.startswith(_ACKNOWLEDGED) else form not in open_forms
+            if is_over or (key.startswith(_GIVEN_UP) and form not in doubts.given_up):
+                await problems.end(key)
+        for form, values in doubts.given_up.items():
+            if _GIVEN_UP + form not in keys:
+                await problems.report(_GIVEN_UP + form, "degraded", "may lack items", self._advise_reset(form, values))
+
+    def _advise_reset(self, form: str, values: Mapping[str, str]) -> str:
+        words = ["esb", "sources", "reset", self._context.name.removeprefix("route.")]
+        for name, value in values.items():
+            words += ["--set", f"{name}={value}"]
+        return f"D543 the page of notice {form} is not requested again; if it was an error: {shlex.join(words)}"
+
+
+def _quote_names(fields: Iterable[tuple[str, Any]]) -> str:
+    """Shows no values, because no erasure reaches a stored problem."""
+    names = ", ".join(sorted(name for name, _ in fields))
+    return f"; the new names are {quoted(names, MAX_SHOWN_CHARACTERS)}"
+
+
+def _describe_fields(fields: Iterable[tuple[str, Any]]) -> Iterator[str]:
+    """Texts and codes belong to the form, because an error often has the same names as an empty page."""
+    for name, value in fields:
+        if isinstance(value, dict):
+            yield from _describe_fields(value.items())
+        elif isinstance(value, list) and value:
+            yield from _describe_fields([(name, value[0])])
+        else:
+            text = str(value)
+            is_code = name.lower().endswith("code") or _SHORT_NUMBER.fullmatch(text)
+            yield f'{name} = "{text if is_code else _without_numbers(text)}"'
+
+
+def _without_numbers(text: str) -> str:
+    """Replaces each word that has a digit by `#`, unless it is a code."""
+    return _WORD.sub(lambda word: "#" if _may_vary(word[0]) else word[0], text)
+
+
+def _may_vary(word: str) -> bool:
+    return any(map(str.isdigit, word)) and not _LETTERED_CODE.fullmatch(word)

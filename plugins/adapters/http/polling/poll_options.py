@@ -1,0 +1,127 @@
+"""The options of the source `poll`, and their check."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC
+from typing import Final, Literal
+
+from esb_plugins.adapters.http.address import check_origin
+from esb_plugins.adapters.http.polling.poll_window import WindowOptions, first_window
+from esb_plugins.steps.page_numbers import page_number
+from esb_plugins.steps.paging import check_paging, page_field
+from msgspec import Struct
+
+from esb import Expression, HeaderTemplate, OptionError, Secret, Size, Template, UrlTemplate
+
+_CALL: Final = re.compile(r"(?:GET|POST) +(https?://[^/?#{}\s]+(?:[^\s{]|\{[^{}]*\}|\{(?![^{}]*\}))*)", re.IGNORECASE)
+_USES_WINDOW: Final = re.compile(r"(?<![\w./])period\.(?:start|end)\b(?!=[^=])")
+
+
+class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
+    """The options of the source `poll`."""
+
+    poll: UrlTemplate
+    """`GET` or `POST`, and a URL."""
+    headers: dict[str, HeaderTemplate] = {}
+    items: Expression | None = None
+    """The list in the response whose elements become messages. Without it the response is one message."""
+    next: Expression | None = None
+    """The URL of the next page; `Link` reads it from that header."""
+    page: str | None = None
+    """A query parameter that counts up until a page is empty: from the number in the URL, or from `first`, by `step`
+    (`"items"`: by the number of items of a page)."""
+    first: int | None = None
+    step: int | Literal["items"] | None = None
+    end: tuple[int, ...] | None = None
+    """The statuses of a page behind the last one."""
+    state: dict[str, Expression] = {}
+    """Computed after each page and saved with its last item."""
+    start: dict[str, str | int | float | bool] = {}
+    """The first values of `state`."""
+    pages: int = 1000
+    """The most pages of one poll."""
+    max_reply: Size = Size(50_000_000)
+    ca: str | None = None
+    cert: str | None = None
+    key: str | None = None
+    proxy: str | None = None
+    proxy_login: Secret | None = None
+    cookies: bool | str = False
+    """True, or the name of a jar."""
+    close_notify: bool | None = None
+    """Whether a response without a length is complete only when the server ends TLS properly. By default it
+    also is when a second request gives the same bytes."""
+    redirects: bool = False
+    hosts: tuple[str, ...] = ()
+    """The other hosts to which a redirect may lead."""
+    body: Template | None = None
+    """The body of a POST: JSON, XML or a form, or one placeholder whose value is sent as JSON."""
+    secrets: dict[str, Secret] = {}
+    """The secrets for the body, by the paths of their fields."""
+    next_method: Literal["GET", "POST"] | None = None
+    cursor: Expression | None = None
+    """The value that the next request has at the place `page`."""
+    partial: bool = False
+    """Whether a page is used although it has a further one that is not requested."""
+    period: WindowOptions | None = None
+
+    @property
+    def is_post(self) -> bool:
+        return self.poll[:4].upper() == "POST"
+
+    @property
+    def request_texts(self) -> str:
+        return " ".join((self.poll, self.body or "", *self.headers.values()))
+
+    @property
+    def sends_window_end(self) -> bool:
+        """Whether a later repeat of a request leaves out the items that have come since."""
+        return "period.end" in _USES_WINDOW.findall(self.request_texts)
+
+    @property
+    def has_overlap(self) -> bool:
+        """Whether two windows may give the same item."""
+        return self.period is not None and self.period.overlap > 0
+
+
+def check_options(options: HttpPoll) -> None:
+    """Raises OptionError for invalid options, without a request."""
+    match = _CALL.fullmatch(options.poll)
+    if match is None:
+        raise OptionError("poll", f'"{options.poll}" is not GET or POST with a URL', 'write "GET https://host/path"')
+    check_origin("poll", "//".join(match[1].split("/", 3)[::2][:2]))
+    check_paging(options)
+    if options.pages < 1:
+        raise OptionError("pages", "pages must be 1 or more")
+    if options.page is not None and options.first is not None and page_number(options.poll, options.page) is not None:
+        raise OptionError("first", f'the URL has a first number already: "{options.page}"', "keep one")
+    _check_body(options)
+    _check_window(options)
+
+
+def _check_body(options: HttpPoll) -> None:
+    if options.secrets:
+        from esb_plugins.adapters.http.body_secrets import check_fields  # loads the client
+
+        check_fields(options.secrets)
+    if (options.body is not None or options.secrets) and not options.is_post:
+        raise OptionError("body" if options.body else "secrets", "a GET has no body", 'write poll = "POST https://..."')
+    if options.body is None and page_field(options) is not None:
+        raise OptionError("page", f"{options.page} is a field of the request, which has no body", "write body = ...")
+
+
+def _check_window(options: HttpPoll) -> None:
+    texts = options.request_texts
+    if (window := options.period) is None:
+        if _USES_WINDOW.search(texts):
+            raise OptionError("poll", "the request uses period, which is not set", 'write period = { overlap = "1m" }')
+        return
+    if not _USES_WINDOW.search(texts):
+        raise OptionError("window", "the request does not use period", "write {period.start} and {period.end} in it")
+    if window.longest is not None and window.longest < 1:
+        raise OptionError("period", "longest must be 1s or more")
+    try:
+        first_window(window.start, window, UTC, 0)
+    except ValueError as error:
+        raise OptionError("period", f"start: {error}") from error

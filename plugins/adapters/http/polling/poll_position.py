@@ -1,0 +1,70 @@
+"""Reads the saved position of a poll, and the reset of an operator. Pure functions."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import UTC
+from decimal import Decimal
+from typing import Any, Final
+
+import msgspec
+from esb_plugins.adapters.http.paging import Doubts, Progress
+from esb_plugins.adapters.http.polling.poll_options import HttpPoll
+from esb_plugins.adapters.http.polling.poll_state import kind_of
+from esb_plugins.adapters.http.polling.poll_window import (
+    as_time,
+    parse_time,
+)
+
+_decode: Final = msgspec.json.Decoder(float_hook=Decimal).decode
+
+
+class Reset(msgspec.Struct, frozen=True):
+    """The checkpoint "reset". Each worker saves it with the same `id` and its own time `at`, in milliseconds."""
+
+    id: str
+    at: int
+    values: dict[str, str]
+
+
+def read_progress(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> Progress:
+    """Returns the position to continue from. Raises ValueError for a reset with a wrong name or value."""
+    saved = Progress(state=options.start) if checkpoint is None else msgspec.convert(_decode(checkpoint), Progress)
+    wanted = None if reset is None else msgspec.json.decode(reset, type=Reset)
+    if wanted is None or wanted.id == saved.reset[0] or wanted.at < saved.reset[1]:
+        return saved
+    known = {**dict.fromkeys(options.state), **options.start, **saved.state}
+    texts = dict(wanted.values)
+    if (start := None if options.period is None else texts.pop("period", None)) is not None:
+        parse_time(start, UTC)
+    values = {name: _parse_value(name, text, known) for name, text in texts.items()}
+    # The count goes on, because it is a part of the source message ids.
+    return Progress(
+        count=saved.count,
+        state={**options.start, **values},
+        reset=(wanted.id, wanted.at),
+        window_start=start,
+        doubts=Doubts(confirmed=saved.doubts.confirmed),
+    )
+
+
+def _parse_value(name: str, text: str, known: dict[str, Any]) -> Any:
+    """Returns a typed text as a value of the kind that the state has."""
+    if name not in known:
+        raise ValueError(f'the state has no "{name:.40}"; it has {", ".join(known) or "no values"}')
+    current, value = known[name], text
+    if isinstance(current, (int, float, Decimal)):
+        with suppress(msgspec.DecodeError):
+            value = _decode(text)
+    if (kind := kind_of(current)) and kind_of(value) != kind:
+        raise ValueError(f'{name} is a {kind} such as {current}, not "{text:.40}"')
+    return value
+
+
+def describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
+    """Returns the state, and the page behind the last one that had items."""
+    progress = read_progress(options, checkpoint, reset)
+    page = {"following page": progress.url} if progress.url else {}
+    start = progress.window_start if progress.window is None else f"{as_time(progress.window.start):%FT%TZ}"
+    window = {"period": start} if options.period and start else {}
+    return {name: str(value) for name, value in progress.state.items()} | window | page

@@ -1,0 +1,123 @@
+"""Decides what the source `poll` requests next: a new window, or a poll that got an unexpected page."""
+
+from __future__ import annotations
+
+from typing import Final
+from zoneinfo import ZoneInfo
+
+from esb_plugins.adapters.http.polling import poll_doubts
+from esb_plugins.adapters.http.polling.poll_documents import PollDocuments
+from esb_plugins.adapters.http.polling.poll_options import HttpPoll
+from esb_plugins.adapters.http.polling.poll_position import read_progress
+from esb_plugins.adapters.http.polling.poll_window import (
+    WindowOptions,
+    after_clock_change,
+    as_time,
+    first_window,
+    opened,
+)
+from esb_plugins.adapters.http.polling.poller import HttpPoller
+from esb_plugins.adapters.http.source_client import SourceClient
+from msgspec.structs import replace
+
+from esb import (
+    Accept,
+    Context,
+    DeliveryError,
+    MessageError,
+    Rejected,
+    StoreError,
+    Throttled,
+)
+
+MAX_CLOCK_DIFFERENCE_S: Final = 60
+"""A clock that is further behind the last window is reported."""
+MAX_REPEATS_PER_ROUND: Final = 20
+
+
+class PollRounds:
+    """Runs one poll at each interval, and then the repeats that are due."""
+
+    def __init__(self, options: HttpPoll, context: Context, client: SourceClient) -> None:
+        self._options = options
+        self._context = context
+        self._documents = PollDocuments(options, context)
+        self._poller = HttpPoller(options, context, client, self._documents)
+        self._every = self._poller.every
+        self._is_first_window = True
+
+    async def run(self, accept: Accept) -> None:
+        checkpoint, reset = await self._context.checkpoint(), await self._context.checkpoint("reset")
+        self._poller.progress = read_progress(self._options, checkpoint, reset)
+        while True:
+            pause = self._every
+            try:
+                await self._apply_confirmations()
+                if self._options.period is None:
+                    await self._poller.poll(accept)
+                elif await self._poll_window(accept, self._options.period):
+                    pause = 0.0
+                pause = max(pause, await self._repeat_doubted(accept))
+                await self._documents.update_problems(self._poller.progress.doubts, self._poller.current_forms)
+                self._context.health("up")
+            except (DeliveryError, MessageError, StoreError) as error:
+                self._context.health("down", f"{error.code} {error}", code=error.code)
+                if isinstance(error, Throttled) and error.after is not None:
+                    pause = max(pause, error.after)
+            await self._context.clock.sleep(pause)
+
+    async def _apply_confirmations(self) -> None:
+        """Saves the forms that an operator has confirmed, and forgets their polls."""
+        forms = await self._documents.read_confirmed()
+        doubts = poll_doubts.without_forms(self._poller.progress.doubts, forms)
+        doubts = replace(doubts, confirmed=doubts.confirmed | forms)
+        if self._documents.is_waived:
+            doubts = replace(doubts, given_up={})
+        if doubts != self._poller.progress.doubts:
+            await self._poller.save(replace(self._poller.progress, doubts=doubts))
+
+    async def _repeat_doubted(self, accept: Accept) -> float:
+        """Repeats the polls that are due. Returns the seconds that the API asks us to wait."""
+        poller = self._poller
+        now = self._context.clock.now()
+        due = [
+            poll
+            for poll in poller.progress.doubts.polls
+            if poll_doubts.is_due(poll, now, self._every) or self._documents.is_waived
+        ]
+        return await poller.repeat(accept, due[:MAX_REPEATS_PER_ROUND])
+
+    async def _poll_window(self, accept: Accept, options: WindowOptions) -> bool:
+        """Reads the unfinished window, or a new one. Returns whether another one is waiting."""
+        now = self._context.clock.now()
+        await self._open_window(options, now)
+        window = self._poller.progress.window
+        assert window is not None
+        if window.end is None:
+            if window.start > max(now + MAX_CLOCK_DIFFERENCE_S, window.earliest):
+                reason = f"the clock is behind the end of the last window, {as_time(window.start):%FT%TZ}"
+                raise Rejected(f"{reason}; the next poll waits for that time", code="D542")
+            return False
+        await self._poller.poll(accept)
+        if self._poller.progress.url or self._poller.begins_again:
+            return False
+        await self._poller.save(self._poller.with_closed_window(self._poller.progress))
+        after = self._poller.progress.window
+        return after is not None and after.start == window.end and window.end < int(now - options.delay)
+
+    async def _open_window(self, options: WindowOptions, now: float) -> None:
+        """Saves a new window before its first request, so that it is the same after a failure or a crash."""
+        progress, zone = self._poller.progress, ZoneInfo(self._context.time_zone)
+        saved = progress.window or first_window(progress.window_start or options.start, options, zone, now)
+        if saved.end is not None:
+            return
+        window = after_clock_change(saved, options, now)
+        if window != saved:
+            self._context.logger("http").warning(
+                "%s: the clock was set back; polling again from %s", self._context.name, as_time(window.start)
+            )
+        if self._is_first_window:
+            window = replace(window, before_run=window.start)
+        await self._poller.save(replace(progress, url="", window=opened(window, options, now)))
+        self._is_first_window = False
+        self._poller.is_window_unread = True

@@ -1,0 +1,621 @@
+"""Requests an API page by page, and creates a message from each item."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from decimal import Decimal
+from functools import partial
+from typing import Any, Final
+
+from esb_plugins.adapters.http.call_url import check_filled
+from esb_plugins.adapters.http.connection import Response
+from esb_plugins.adapters.http.outcome import (
+    MAX_EVIDENCE_BYTES,
+    classify,
+    delivery_error,
+    describe_incomplete,
+    format_of,
+    media_type_of,
+)
+from esb_plugins.adapters.http.paging import (
+    DoubtedPoll,
+    Doubts,
+    Progress,
+    next_address,
+    parse_response,
+    source_message_ids,
+)
+from esb_plugins.adapters.http.polling import poll_doubts
+from esb_plugins.adapters.http.polling.poll_documents import PollDocuments, UnexpectedPage
+from esb_plugins.adapters.http.polling.poll_options import HttpPoll
+from esb_plugins.adapters.http.polling.poll_request import PollRequests
+from esb_plugins.adapters.http.polling.poll_state import state_after, state_after_empty_page, uses_item, went_back
+from esb_plugins.adapters.http.polling.poll_window import (
+    time_of_header,
+)
+from esb_plugins.adapters.http.rate_limits import is_limited
+from esb_plugins.adapters.http.session import NtlmAuth
+from esb_plugins.adapters.http.source_client import SourceClient, fill_header
+from esb_plugins.steps.page_numbers import page_numbers
+from esb_plugins.steps.paging import (
+    END_STATUSES,
+    compile_option,
+    digests_of,
+    end_statuses,
+    evaluate_items,
+    further_page,
+    list_of_items,
+    next_link,
+    pointer_to_next,
+    reports_errors,
+)
+from msgspec import Struct, to_builtins
+from msgspec.structs import replace
+
+from esb import (
+    Accept,
+    Busy,
+    CaselessHeaders,
+    Context,
+    DeliveryError,
+    ExpressionError,
+    Incoming,
+    MessageError,
+    MissingField,
+    Rejected,
+    StoreError,
+    Throttled,
+    note_guess,
+)
+
+RETRY_DELAY_S: Final = 1.0
+"""Wait before items that were refused temporarily are submitted again."""
+MAX_BATCH_ITEMS: Final = 200
+"""Maximum number of items in one commit."""
+
+MAX_GROWTH_S: Final = 86400
+"""Without `longest`, a window with an unexpected page grows up to this length."""
+MAX_EQUAL_STATES: Final = 3
+"""An unexpected page moves the state when it has given the same new one so often. The time in an error differs."""
+
+
+class Page(Struct, frozen=True):
+    """The items of a page, the message body and the digest of each, and the address of the next page or "". `problem`
+    is the reason why the next page cannot be requested."""
+
+    items: Sequence[Any]
+    bodies: Sequence[bytes]
+    digests: tuple[str, ...]
+    next_url: str
+    problem: Rejected | None = None
+    unexpected: UnexpectedPage | None = None
+
+
+class HttpPoller:
+    """Polls an API. A page is requested again until its last item is on disk; the source message ids of its items
+    prevent duplicates."""
+
+    def __init__(self, options: HttpPoll, context: Context, client: SourceClient, documents: PollDocuments) -> None:
+        self._options = options
+        self._context = context
+        self._client = client
+        self._url = context.template(options.poll)
+        self._headers = {name: context.template(text) for name, text in options.headers.items()}
+        self._items = compile_option(context, "items", options.items)
+        self._next = compile_option(context, "next", options.next)
+        self._cursor = compile_option(context, "cursor", options.cursor)
+        is_counted = options.page is not None and options.cursor is None
+        self._numbers = page_numbers(options.page or "", options.first, options.step) if is_counted else None
+        self._requests = PollRequests(options, context)
+        self._documents = documents
+        self._state = {name: context.expression(text) for name, text in options.state.items()}
+        self._has_positions = self._items is not None and any(uses_item(program) for program in self._state.values())
+        self._codecs = {name: context.codec(name) for name in ("json", "xml")}
+        self.progress = Progress(state=options.start)
+        self._has_warned = self._has_gone_back = self._has_seen_repeat = False
+        self._is_announced = False
+        self._longest_page = 0
+        self._end = end_statuses(options)
+        # An item with its own position is the same item in every page and poll.
+        self._is_known_by_content = self._has_positions or (options.has_overlap and self._items is not None)
+        self._offered_states: list[Mapping[str, Any]] = []
+        self.every = context.every or 60.0
+        self._restarts = 0
+        self._regular: Progress | None = None
+        """The position of the source, while `progress` is that of a repeat."""
+        self.current_forms: set[str] = set()
+        """The forms of the unexpected pages since the latest regular poll began."""
+        self.is_window_unread = False
+        self.begins_again = False
+        """Whether the latest poll has gone back to its beginning, so that its window is not complete."""
+
+    def with_closed_window(self, progress: Progress) -> Progress:
+        """The position behind a complete poll."""
+        if progress.window is None or self._options.period is None:
+            return progress
+        return replace(progress, window=progress.window.closed(self._options.period))
+
+    async def save(self, progress: Progress) -> None:
+        """Commits a position without a message."""
+        await self._context.save_checkpoint(self._checkpoint(progress))
+        self.progress = progress
+
+    def _checkpoint(self, progress: Progress) -> bytes:
+        return self._codecs["json"].encode(to_builtins(self._regular or progress, builtin_types=(Decimal,)))
+
+    async def poll(self, accept: Accept) -> None:
+        """Reads all pages, beginning where the last poll was interrupted."""
+        self.current_forms.clear()
+        self.begins_again = False
+        await self._read_pages(accept)
+
+    async def repeat(self, accept: Accept, polls: Sequence[DoubtedPoll], *, is_early: bool = False) -> float:
+        """Repeats these polls, and returns the seconds that the API asks us to wait. An early repeat precedes the items
+        of the page that has ended an outage."""
+        now = self._context.clock.now()
+        for poll in polls:
+            try:
+                rest = await self._read_again(accept, poll, is_late=poll.api != "unknown" and not is_early)
+            except Throttled as error:
+                return error.after or self.every
+            doubts = poll_doubts.after_repeat(self.progress.doubts, poll, rest, now)
+            await self.save(replace(self.progress, doubts=doubts))
+        return 0.0
+
+    async def _end_outage(self, accept: Accept) -> None:
+        """Repeats the passed windows before newer items are accepted, so that no old value overwrites a new one. The
+        repeat of a request without an end has to wait, because it brings some of the newer items too."""
+        self.progress = replace(self.progress, doubts=poll_doubts.after_expected_page(self.progress.doubts))
+        if not self._options.sends_window_end:
+            return
+        polls = [poll for poll in self.progress.doubts.polls if poll.api == "is back"]
+        is_announced = self._is_announced
+        wait = await self.repeat(accept, polls, is_early=True)
+        self._is_announced = is_announced
+        if wait:
+            await self._context.clock.sleep(wait)
+
+    async def _read_again(self, accept: Accept, poll: DoubtedPoll, *, is_late: bool) -> DoubtedPoll | None:
+        """Reads a doubted poll again, and returns its unread rest. The position of the source stays. Raises Throttled
+        and StoreError; any other failure concerns only this poll."""
+        regular = self._regular = self.progress
+        self.progress = replace(poll.position, doubts=Doubts(confirmed=regular.doubts.confirmed))
+        try:
+            await self._read_pages(accept)
+            is_complete = not self.progress.url
+        except Throttled:
+            raise
+        except (DeliveryError, MessageError) as error:
+            self._context.logger("http").warning("%s: a repeated poll failed with %s", self._context.name, error.code)
+            is_complete = False
+        finally:
+            reached = self.progress
+            self.progress = regular
+            self._regular = None
+        unread = reached.doubts.polls[0].position if reached.doubts.polls else reached
+        if is_late and self._options.sends_window_end and unread.count > poll.position.count:
+            remedy = "check the records of that window, or write strict = true to keep the order"
+            note_guess("the items of a repeated window arrive after newer ones", remedy, is_information=True)
+        if reached.doubts.polls:
+            return reached.doubts.polls[0]
+        return None if is_complete else replace(poll, position=replace(reached, doubts=Doubts()))
+
+    async def _read_pages(self, accept: Accept) -> None:
+        scope: dict[str, Any] = {"state": dict(self.progress.state)}
+        if self.progress.window is not None and self._options.period is not None:
+            scope["period"] = self.progress.window.variables(self._options.period)
+        pages = self._begin_poll()
+        url = self.progress.url or self._first_url(scope)
+        seen = {url}
+        for _ in range(pages):
+            response = await self._fetch_page(url, scope)
+            if response is None:
+                return
+            page = self._read_page(url, response, scope)
+            next_url = self._unseen_next_url(page, url, seen)
+            if page.unexpected is None:
+                self._offered_states.clear()
+                if not self.progress.url:
+                    await self._end_outage(accept)
+            else:
+                await self._report(page.unexpected, response)
+                if not await self._pass_unexpected(page, scope, has_next=bool(next_url)):
+                    return
+            # The ETag of a first page does not cover the following pages.
+            has_no_tag = next_url or len(seen) > 1 or self._options.is_post or self._options.period or page.unexpected
+            tagged, tag = ("", "") if has_no_tag else (url, response.headers.get("etag", ""))
+            items = digests_of(["".join(page.digests).encode()])[0] if tag else ""
+            progress = self.progress
+            is_known = (tagged, tag, items) == (progress.tagged, progress.tag, progress.tagged_items)
+            if tag and is_known and page.problem is None and not progress.url:
+                return  # the API ignores If-None-Match
+            last_page = () if self._numbers is None else page.digests
+            progress = replace(
+                progress, url=next_url, tagged=tagged, tag=tag, tagged_items=items, last_page=last_page, last_url=url
+            )
+            progress = replace(progress, count=self._count_after(page, next_url), state=self._state_after(page, scope))
+            await self._commit_page(accept, page, response, progress)
+            scope["state"] = progress.state
+            if page.problem is not None:
+                self.progress = progress.restarted()
+                raise page.problem
+            self.progress = progress
+            if not next_url:
+                self._restarts = 0
+                return
+            seen.add(next_url)
+            url = next_url
+        self._context.logger("http").warning(
+            "%s: more than %d pages; the next round goes on", self._context.name, self._options.pages
+        )
+
+    def _unseen_next_url(self, page: Page, url: str, seen: set[str]) -> str:
+        if page.next_url == url and self._cursor is not None and not page.items:
+            return ""  # some APIs repeat their last cursor when there is nothing more
+        if page.next_url in seen:
+            self._context.logger("http").warning(
+                "%s: a page leads back to one of this round: %s", self._context.name, page.next_url[:200]
+            )
+            return ""
+        return page.next_url
+
+    async def _report(self, page: UnexpectedPage, response: Response) -> None:
+        """Reports an unexpected page. With `strict` it keeps the position, and raises Rejected."""
+        self.current_forms.add(page.form)
+        try:
+            await self._documents.report(page, response)
+        except Rejected:
+            await self._stay()
+            await self._documents.update_problems((self._regular or self.progress).doubts, self.current_forms)
+            raise
+
+    async def _stay(self) -> None:
+        """Lets the next poll begin where this one did, since the address of a later page may expire. A window without
+        items gets a new end: if its page means "empty", only a longer one has another answer."""
+        self.progress = self.progress.restarted()
+        window = self.progress.window
+        if window is not None and self.is_window_unread and self._regular is None:
+            await self.save(replace(self.progress, window=replace(window, end=None)))
+
+    async def _pass_unexpected(self, page: Page, scope: Mapping[str, Any], *, has_next: bool) -> bool:
+        """Returns whether the position moves past an unexpected page. The poll is then saved for a repeat."""
+        assert page.unexpected is not None
+        progress = self.progress
+        is_repeat = self._regular is not None
+        if not (is_repeat or self._state or self._options.period):
+            return True  # each poll reads the whole list
+        self._offered_states = [*self._offered_states, self._state_after(page, scope)][-MAX_EQUAL_STATES:]
+        if not (is_repeat or has_next) and self._is_covered_by_next_poll():
+            await self._stay()
+            return False
+        now = self._context.clock.now()
+        position = progress if self._numbers is not None else progress.restarted()
+        position = replace(position, first=progress.first, begun=progress.begun, tag="", doubts=Doubts())
+        poll = DoubtedPoll(position, page.unexpected.form, since=now, asked_at=now)
+        if is_repeat or self._is_known_by_content or self._options.sends_window_end:
+            doubts = poll_doubts.with_poll(progress.doubts, poll)
+        elif self._should_restart(page.unexpected, has_next=has_next):
+            self._restarts += 1
+            self.begins_again = True
+            await self._stay()
+            return False
+        else:  # a repeat would bring the items of later polls a second time
+            doubts = poll_doubts.give_up(progress.doubts, poll)
+        await self.save(replace(progress, doubts=doubts))
+        if not has_next:  # the pages of the repeat need their own counts for the ids of their items
+            self.progress = replace(self.progress, count=progress.count + self._options.pages)
+        return True
+
+    def _should_restart(self, page: UnexpectedPage, *, has_next: bool) -> bool:
+        """Whether a poll that cannot be repeated later begins again after an unexpected later page. There is a bound
+        only if the page may be a usual one: it leads on, or no poll with items has ever ended without it."""
+        if not self.progress.url or page.form in self.progress.doubts.given_up:
+            return False
+        may_be_usual = has_next or not self.progress.first
+        return not may_be_usual or self._restarts < poll_doubts.MAX_REPEATS
+
+    def _is_covered_by_next_poll(self) -> bool:
+        """Whether a poll from the same beginning also brings the later items."""
+        progress = self.progress
+        window = progress.window
+        if window is None or window.end is None or self._options.period is None:
+            offered = self._offered_states[-1]
+            leads_on = offered != progress.state and self._offered_states.count(offered) == MAX_EQUAL_STATES
+            return progress.state == progress.begun and not leads_on
+        has_room = window.end - window.start < int(self._options.period.longest or MAX_GROWTH_S)
+        is_endless = not self._options.sends_window_end and self._options.period.longest is None
+        return self.is_window_unread and (has_room or is_endless)
+
+    def _count_after(self, page: Page, next_url: str) -> int:
+        """A position from another node may be below the counts that this store knows. So a complete poll moves on to a
+        number that no node has used."""
+        count = self.progress.count + bool(page.items)
+        is_complete = count > self.progress.first and not next_url and page.problem is None
+        unused = int(self._context.clock.now() * 1e6) if is_complete and self._context.runs_on_other_nodes else 0
+        return max(count, unused)
+
+    def _state_after(self, page: Page, scope: Mapping[str, Any]) -> Mapping[str, Any]:
+        before = self.progress
+        if page.items:
+            return state_after(self._state, scope, page.items, before.begun)
+        if self._numbers is not None and before.url:
+            return before.state  # the page before may have got more items since it was read
+        return state_after_empty_page(self._state, scope, self._items, has_had_items=before.count > 0)
+
+    async def _commit_page(self, accept: Accept, page: Page, response: Response, progress: Progress) -> None:
+        """Stores the items of a page and the position behind it. An empty page saves only a new state or count."""
+        # Without the next page the following poll begins where this one did, so that no page is omitted.
+        position = progress if page.problem is None else progress.restarted()
+        if not progress.url and page.problem is None:
+            position = self.with_closed_window(position)
+        if page.items:
+            self.is_window_unread = False  # in a longer window, these items could get other ids
+            count = self.progress.count + 1
+            await self._accept_all(accept, self._messages(page, progress.last_url, response, count, position))
+            self._warn_of_going_back(progress)
+        elif page.unexpected or (progress.state, progress.count) != (self.progress.state, self.progress.count):
+            await self._context.save_checkpoint(self._checkpoint(position))
+
+    def _begin_poll(self) -> int:
+        """Sets the position at which a poll begins. Returns how many pages it may request."""
+        position = self.progress
+        if not position.url:
+            self.progress = replace(position, first=position.count, begun=position.state, last_page=())
+        elif self._numbers is not None and self._has_positions and position.last_url:
+            # The last page may have got more items. The state of a later page would pass over them.
+            self.progress = replace(position, url=position.last_url, last_page=())
+            return self._options.pages + 1
+        return self._options.pages
+
+    def _warn_of_going_back(self, progress: Progress) -> None:
+        if not self._has_gone_back and (names := went_back(progress.state, progress.begun)):
+            self._has_gone_back = True
+            self._context.logger("http").warning(
+                "%s: state.%s went back: the API gave only older items", self._context.name, names[0]
+            )
+
+    async def _fetch_page(self, url: str, scope: Mapping[str, Any]) -> Response | None:
+        """Requests a page. Returns None if it has not changed, or if it is behind the last page. If another
+        page is refused, its address may have expired: the poll then restarts at the first page, so that none is
+        omitted."""
+        try:
+            response = await self._request_page(url, scope, conditional=not self.progress.url)
+        except Rejected:
+            self.progress = self.progress.restarted()
+            raise
+        if response is None:
+            self.progress = replace(self.progress, url="")
+        elif (window := self.progress.window) is not None and not self.progress.url:
+            api_time = time_of_header(response.headers.get("date", ""))
+            self.progress = replace(self.progress, window=replace(window, api_time=api_time))
+        return response
+
+    def _first_url(self, scope: Mapping[str, Any]) -> str:
+        """Returns the address of the first page."""
+        url = str(self._url.fill(scope, "url")).partition(" ")[2].strip()
+        if "" not in self._options.start.values():  # otherwise the first poll has such a path too
+            check_filled(url, self._options.poll)
+        return url if self._options.first is None else self._requests.address(url, self._options.first)
+
+    async def _request_page(self, url: str, scope: Mapping[str, Any], *, conditional: bool) -> Response | None:
+        """Sends the request for a page. Returns None if there is no page, or no changed one. Raises the DeliveryError
+        of any other outcome."""
+        headers = {"Accept": "application/json"}
+        headers |= {name: fill_header(text, scope) for name, text in self._headers.items()}
+        if conditional and self.progress.tagged == url and self.progress.tag:
+            headers["If-None-Match"] = self.progress.tag
+        auth = None if isinstance(self._context.auth, NtlmAuth) else self._context.auth
+        if auth is not None:
+            headers |= await auth.headers()
+        method, body = self._method_and_body(url, scope)
+        if body and "content-type" not in map(str.lower, headers):
+            headers["Content-Type"] = self._requests.media_type
+        response = await self._send_confirmed(method, url, headers, body)
+        if is_limited(response):
+            raise delivery_error(response, "throttled", self._context.clock.now())
+        if response.status == 304:
+            return None
+        if self.progress.url and self._is_behind_last_page(response.status):
+            self._context.logger("http").info(
+                "%s: answered %d behind the last page: %s", self._context.name, response.status, url[:200]
+            )
+            return None
+        if self.progress.url and response.status in END_STATUSES:
+            advice = f"if the API answers so behind its last page, write end = [{response.status}]"
+            raise Rejected(
+                f"answered {response.status} for the next page; {advice}", evidence=response.body[:MAX_EVIDENCE_BYTES]
+            )
+        outcome = classify(response.status)
+        if outcome != "delivered":
+            if outcome == "auth" and auth is not None:
+                auth.invalidate_token()
+            raise delivery_error(response, outcome, self._context.clock.now())
+        if not response.is_complete:
+            raise Rejected(describe_incomplete(response), code="D446")
+        return response
+
+    def _is_behind_last_page(self, status: int) -> bool:
+        """The default of `end` does not apply to a page that the one before has announced. Format 1 warns."""
+        options, format = self._options, self._context.config_format
+        if status not in self._end or not self._is_announced or options.end is not None or options.partial:
+            return status in self._end
+        if format.applies("further pages") or options.is_post or options.period:
+            return False
+        format.note("further pages", options.poll)
+        return True
+
+    def _method_and_body(self, url: str, scope: Mapping[str, Any]) -> tuple[str, bytes]:
+        """All pages of a poll have the same body, with the state at its beginning."""
+        options = self._options
+        is_link = options.next is not None and self.progress.url
+        if not (options.next_method == "POST" if is_link else options.is_post):
+            return "GET", b""
+        return "POST", self._requests.body(url, {**scope, "state": self.progress.begun})
+
+    async def _send_confirmed(self, method: str, url: str, headers: dict[str, str], body: bytes) -> Response:
+        """Requests a page twice when nothing shows that it is whole: a cut does not hit the same byte again."""
+        seconds, limit = self._context.timeout, int(self._options.max_reply)
+        get = partial(self._client.send, method, url, headers, body, seconds=seconds, limit=limit)
+        first = await get()
+        if not first.is_unconfirmed or first.status != 200:
+            return first
+        second = await get()
+        if second.is_unconfirmed and second.status == 200 and second.body != first.body:
+            reason = "the answer has no length, TLS did not end properly, and a second answer differs"
+            raise Rejected(f"{reason}; if the server always answers so, write close_notify = false", code="D446")
+        return second
+
+    def _read_page(self, url: str, response: Response, scope: dict[str, Any]) -> Page:
+        """Reads a page, and sets its variables in `scope`. A page that the API has given before has no items."""
+        headers = CaselessHeaders(response.headers)
+        scope |= {"status": response.status, "header": headers, "body": parse_response(response, self._codecs)}
+        scope["Link"] = next_link(response.headers.get("link", ""))
+        items = self._extract_items(scope, response)
+        unexpected = self._documents.find_unexpected(response, scope["body"], has_items=bool(items))
+        page = self._build_page(url, response, scope, () if unexpected else items)
+        is_confirmed = unexpected is not None and unexpected.form in self.progress.doubts.confirmed
+        return page if is_confirmed else replace(page, unexpected=unexpected)
+
+    def _build_page(self, url: str, response: Response, scope: Mapping[str, Any], items: Sequence[Any]) -> Page:
+        json = self._codecs["json"]
+        bodies = [response.body for _ in items] if self._items is None else [json.encode(item) for item in items]
+        digests = digests_of(bodies)
+        if self._numbers is None:
+            try:
+                is_new, next_url = True, self._next_url((self._next and response.url) or url, scope)
+            except Rejected as problem:
+                return Page(items, bodies, digests, "", problem)
+        else:
+            is_new, number = self._numbers.next_page(self._requests.number(url), digests, self.progress.last_page)
+            next_url = "" if number is None else self._requests.address(url, number)
+            self._is_announced = bool(further_page(response.status, response.headers, response.body, is_paged=True))
+            self._warn_of_repeat(digests, is_last=number is None)
+        if not next_url and (items or (self._next is None and self._options.page is None)):
+            self._check_last_page(response)
+        return Page(items, bodies, digests, next_url) if is_new else Page((), (), digests, next_url)
+
+    def _warn_of_repeat(self, digests: Sequence[str], *, is_last: bool) -> None:
+        """A full page that comes twice may be the last one, but the API may also ignore or limit the parameter."""
+        self._longest_page = max(self._longest_page, len(digests))
+        is_repeat = is_last and digests and digests == self.progress.last_page
+        if is_repeat and len(digests) == self._longest_page and not self._has_seen_repeat:
+            self._has_seen_repeat = True
+            self._context.logger("http").warning(
+                '%s: a full page equals the one before, and ends the poll; check that the API counts by "%s"',
+                self._context.name,
+                self._options.page,
+            )
+
+    def _extract_items(self, scope: Mapping[str, Any], response: Response) -> Sequence[Any]:
+        """Returns the items of a page. Without the option `items` the whole response is one item. A page without a body
+        or without its list has no items."""
+        if not response.body.strip():
+            return []
+        if (self._options.is_post or self._options.period or self._cursor) and reports_errors(scope["body"]):
+            reason = f"answered {response.status}, and reports errors: {response.body[:200].decode(errors='replace')}"
+            raise Rejected(reason, evidence=response.body[:MAX_EVIDENCE_BYTES], code="D446")
+        if self._items is None:
+            return [scope["body"]]
+        try:
+            items = evaluate_items(self._items, scope)
+        except MissingField as error:
+            if response.is_result:  # the GET had no query, and an empty page would move the position past its items
+                reason = f"answered {', '.join(response.redirects)}, and a GET there gives no items: {error}"
+                advice = "if the API has moved, write its new address"
+                evidence = response.body[:MAX_EVIDENCE_BYTES]
+                raise Rejected(f"{reason}; {advice}", evidence=evidence, code="D446") from error
+            self._warn_without_list(error)
+            return []
+        except ExpressionError as error:
+            if not isinstance(scope["body"], str):
+                raise
+            media = response.headers.get("content-type", "none")[:80]
+            reason = f"the answer is neither JSON nor XML, its Content-Type is {media}"
+            raise Rejected(reason, evidence=response.body[:MAX_EVIDENCE_BYTES], code="D446") from error
+        found = list_of_items(items, scope["body"], is_xml=format_of(media_type_of(response)) == "xml")
+        if found is None:
+            raise Rejected(
+                f"{self._items.text:.60} is no list in the answer",
+                evidence=response.body[:MAX_EVIDENCE_BYTES],
+                code="D446",
+            )
+        return found
+
+    def _warn_without_list(self, error: MissingField) -> None:
+        """Logs once that a page has no list, if no page had one before: `items` may be misspelt."""
+        if not self.progress.count and not self._has_warned:
+            self._has_warned = True
+            self._context.logger("http").warning("%s: the answer has no items: %s", self._context.name, error)
+
+    def _next_url(self, url: str, scope: Mapping[str, Any]) -> str:
+        if self._cursor is not None:
+            cursor = pointer_to_next(self._cursor, scope)
+            return "" if cursor is None else self._requests.address(url, cursor)
+        if self._next is None or scope["body"] is None:
+            return ""
+        try:
+            return next_address(url, self._next.evaluate(scope))
+        except MissingField:
+            return ""
+
+    def _check_last_page(self, response: Response) -> None:
+        """Raises Rejected when the last page that the options find has a further one. Format 1 warns."""
+        options, format = self._options, self._context.config_format
+        is_paged = options.next is not None or options.page is not None
+        state = " ".join(options.state.values())
+        further = further_page(response.status, response.headers, response.body, is_paged=is_paged, state=state)
+        if not further or options.partial:
+            return
+        if format.applies("further pages") or options.is_post or options.cursor or options.period:
+            advice = "write next, cursor or page so that they find it, or partial = true"
+            note_guess("the response seems to have a further page, so it is not used", advice, is_information=True)
+            raise Rejected(f"the answer has a further page ({further}); {advice}", code="D541")
+        format.note("further pages", options.poll)
+
+    def _messages(self, page: Page, url: str, response: Response, count: int, position: Progress) -> list[Incoming]:
+        """Creates a message from each item of page `count`. The last one carries the new position as its checkpoint."""
+        json = self._codecs["json"]
+        media = response.headers.get("content-type", "") if self._items is None else json.media_type
+        prefix = self._context.name if self._is_known_by_content else f"{self._context.name} {count}"
+        ids = source_message_ids(prefix, page.digests)
+        about = {"url": url.partition("#")[0], "count": len(page.bodies)}
+        messages = [
+            Incoming(body=body, source_id=name, media_type=media, about={**about, "index": index})
+            for index, (body, name) in enumerate(zip(page.bodies, ids, strict=True), 1)
+        ]
+        messages[-1] = replace(messages[-1], checkpoint=self._checkpoint(position))
+        return messages
+
+    async def _accept_all(self, accept: Accept, messages: Sequence[Incoming]) -> None:
+        """Returns when all messages are on disk or finally refused. The last one, with the checkpoint, is submitted
+        after the others."""
+        for begin in range(0, len(messages) - 1, MAX_BATCH_ITEMS):
+            waiting: Sequence[Incoming] = messages[begin : min(begin + MAX_BATCH_ITEMS, len(messages) - 1)]
+            while waiting:
+                outcomes = await accept.many(waiting)
+                waiting = [
+                    message
+                    for message, outcome in zip(waiting, outcomes, strict=True)
+                    if isinstance(outcome, Exception) and self._is_retryable(outcome)
+                ]
+                if waiting:
+                    await self._context.clock.sleep(RETRY_DELAY_S)
+        while True:
+            try:
+                await accept(messages[-1])
+                return
+            except (MessageError, Busy, StoreError) as error:
+                if not self._is_retryable(error):
+                    return
+                await self._context.clock.sleep(RETRY_DELAY_S)
+
+    def _is_retryable(self, error: Exception) -> bool:
+        """Whether an item is to be submitted again. Raises an error that is neither a temporary nor a final refusal."""
+        if isinstance(error, MessageError):
+            self._context.logger("http").warning(
+                "%s: its route refused an item: %s %s", self._context.name, error.code, error
+            )
+            return False
+        if isinstance(error, (Busy, StoreError)):
+            return True
+        raise error

@@ -1,0 +1,202 @@
+"""The aiohttp server with additional limits for headers and connections, and with our error responses."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, cast
+
+from aiohttp import web
+from aiohttp.http import RawRequestMessage
+from esb_plugins.adapters.http.serving.problems import RequestRefused, raw_response
+from msgspec import Struct
+
+log = logging.getLogger("esb.http")
+
+MAX_HEADER_LINES: Final = 200
+LINGER_S: Final = 1.0
+"""Time that a refused sender has to read the response before the connection is closed."""
+
+_LARGE_RESPONSE_BYTES: Final = 65_536
+
+
+class ConnectionLimits(Struct, frozen=True):
+    """The limits of a listener; times in seconds, sizes in bytes."""
+
+    max_header: int = 16_384
+    max_connections: int = 1000
+    header_timeout: float = 10.0
+    idle_timeout: float = 75.0
+
+
+class ServerConnection(web.RequestHandler):
+    """A server connection. In addition to aiohttp it limits the size and the time of the whole request head, fails a
+    badly framed body immediately, and answers unreadable requests with problem+json. `peer` is the address of the
+    client, without its port, and `certificate` the one that it has shown."""
+
+    def __init__(self, server: Server, **options: Any) -> None:
+        super().__init__(server, **options)
+        self._limits = server.limits
+        self._head_tail = b""
+        self._head_bytes = 0
+        self._in_head = True
+        self._refused = False
+        self._timer: asyncio.TimerHandle | None = None
+        self.current_request: web.BaseRequest | None = None
+        self.peer = ""
+        self.certificate = b""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        address = transport.get_extra_info("peername") or ""
+        self.peer = str(address[0] if isinstance(address, (list, tuple)) else address)
+        if (tls := transport.get_extra_info("ssl_object")) is not None:
+            self.certificate = tls.getpeercert(binary_form=True) or b""
+        self._timer = self._loop.call_later(self._limits.header_timeout, self._on_head_timeout)
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        self._stop_timer()
+        super().connection_lost(exc)
+
+    def data_received(self, data: bytes) -> None:
+        if self._refused:
+            return
+        if self._in_head and data and not self._is_head_within_limit(data):
+            self._refuse("A314")
+            return
+        super().data_received(data)
+        if self.current_request is not None and self._messages and not _is_request(self._messages[-1][0]):
+            self.current_request.content.set_exception(
+                RequestRefused("A316", "the body is not framed as its headers say")
+            )
+
+    def _is_head_within_limit(self, data: bytes) -> bool:
+        """Counts the bytes of a head up to its blank line. Returns false when it exceeds the limit."""
+        end = (self._head_tail + data).find(b"\r\n\r\n")
+        if end < 0:
+            self._head_bytes += len(data)
+            self._head_tail = data[-3:] if len(data) >= 3 else (self._head_tail + data)[-3:]
+            if self._timer is None:
+                self._timer = self._loop.call_later(self._limits.header_timeout, self._on_head_timeout)
+            return self._head_bytes <= self._limits.max_header
+        size = self._head_bytes + end - len(self._head_tail) + 4
+        self._finish_head()
+        return size <= self._limits.max_header
+
+    def _finish_head(self) -> None:
+        self._stop_timer()
+        self._in_head, self._head_bytes, self._head_tail = False, 0, b""
+
+    def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _on_head_timeout(self) -> None:
+        self._timer = None
+        if self._head_bytes:
+            self._refuse("A317")
+        else:
+            self.force_close()
+
+    def _refuse(self, code: str) -> None:
+        """Sends an error response and ignores further data. The connection is closed after LINGER_S, because closing it
+        with unread data sends a reset, which could discard the response."""
+        self._refused = True
+        self._stop_timer()
+        if self.transport is not None:
+            self.transport.write(raw_response(code))
+            if self.transport.can_write_eof():
+                self.transport.write_eof()
+        self._timer = self._loop.call_later(LINGER_S, self.force_close)
+
+    def skip_lingering(self) -> None:
+        """Closes without waiting for a request body that was never read."""
+        self._lingering_time = 0.0
+
+    async def finish_response(self, request: Any, resp: Any, start_time: float | None) -> tuple[Any, bool]:
+        """Sends the response. Aborts the connection if the client stops reading a large one."""
+        if self.current_request is None and "Expect" in request.headers:
+            self.skip_lingering()
+        self.current_request = None
+        body = getattr(resp, "body", None)
+        if isinstance(body, bytes) and len(body) > _LARGE_RESPONSE_BYTES:
+            try:
+                async with asyncio.timeout(self._limits.idle_timeout):
+                    done = await super().finish_response(request, resp, start_time)
+            except TimeoutError:
+                if self.transport is not None:
+                    self.transport.abort()
+                return resp, True
+        else:
+            done = await super().finish_response(request, resp, start_time)
+        self._in_head = not self._messages
+        return cast("tuple[Any, bool]", done)
+
+    def handle_error(
+        self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
+    ) -> web.StreamResponse:
+        """Returns our error response for a request that aiohttp could not parse, without text from aiohttp or the
+        request."""
+        log.info("a request from %s was not readable: %s", request.remote, type(exc).__name__)
+        if request.writer.output_size > 0:
+            raise ConnectionError("an answer is on its way already")
+        too_long = type(exc).__name__ == "LineTooLong" or "Too many headers" in str(exc)
+        code = "A314" if too_long else "A319" if status >= 500 else "A316"
+        response = RequestRefused(code).response()
+        response.force_close()
+        return response
+
+    def log_exception(self, *args: Any, **kw: Any) -> None:
+        """Logs at debug level: aiohttp reports lost connections here, and our own errors are logged where they are
+        handled."""
+        log.debug(*args, **kw)
+
+
+def _is_request(message: object) -> bool:
+    return isinstance(message, RawRequestMessage)
+
+
+class TooManyConnections(asyncio.Protocol):
+    """Answers a connection beyond the limit with an error, and closes it."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        writing = cast("asyncio.Transport", transport)
+        writing.write(raw_response("A320"))
+        writing.close()
+
+
+class ClosedListener(asyncio.Protocol):
+    """Closes a connection that was accepted while the listener was closing."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        transport.close()
+
+
+class Server(web.Server):
+    """Creates the protocol of each connection: up to the limit, and none after `closing` is set."""
+
+    def __init__(
+        self, handler: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]], limits: ConnectionLimits
+    ) -> None:
+        super().__init__(handler)
+        self.limits = limits
+        self.closing = False
+
+    def __call__(self) -> Any:
+        if self.closing:
+            return ClosedListener()
+        if len(self._connections) >= self.limits.max_connections:
+            return TooManyConnections()
+        return ServerConnection(
+            self,
+            loop=asyncio.get_running_loop(),
+            keepalive_timeout=self.limits.idle_timeout,
+            access_log=None,
+            lingering_time=LINGER_S,
+            auto_decompress=False,
+            max_line_size=self.limits.max_header,
+            max_field_size=self.limits.max_header,
+            max_headers=MAX_HEADER_LINES,
+        )

@@ -1,0 +1,135 @@
+"""Opens a connection with the driver that the address names. A driver is imported when it is first used."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from datetime import UTC
+from typing import TYPE_CHECKING, cast
+from zoneinfo import ZoneInfo
+
+from esb_plugins.adapters.sql.address import Address, parse_address
+from esb_plugins.adapters.sql.database import CONNECT_TIMEOUT_S, Database
+from esb_plugins.adapters.sql.options import SqlOptions, SqlSource, SqlTarget, named_zone, only_reads
+from msgspec import Struct
+
+from esb import Context, check_egress, unreachable
+
+if TYPE_CHECKING:
+    from esb_plugins.adapters.sql.drivers.mariadb import Mariadb
+
+
+class OdbcMode(Struct, frozen=True, kw_only=True):
+    """The settings that a connection through ODBC gets from its use, and keeps. odbc.py explains them."""
+
+    locks: bool
+    writes: bool
+    in_blocks: bool
+
+
+def odbc_mode_of(options: SqlOptions) -> OdbcMode:
+    return OdbcMode(
+        locks=isinstance(options, SqlSource) and options.growing is None,
+        writes=not (isinstance(options, SqlTarget) and only_reads(options)),
+        # These targets write the rows of a refused block again, one by one.
+        in_blocks=isinstance(options, SqlTarget) and bool(options.upsert or options.replace or options.lines),
+    )
+
+
+async def connect(options: SqlOptions, context: Context) -> Database:
+    """Connects and logs in. Raises Unavailable or Unauthorized."""
+    address = parse_address(options.sql)
+    if address.is_remote:
+        check_egress(address.host, address.port)
+    try:
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            return await _connect(address, options, context)
+    except OSError as error:
+        raise unreachable(error, str(address), CONNECT_TIMEOUT_S, host=address.host) from error
+
+
+@asynccontextmanager
+async def connected(options: SqlOptions, context: Context) -> AsyncIterator[Database]:
+    """A connection for the duration of the block, outside of the pool."""
+    database = await connect(options, context)
+    context.count_connections(1)
+    try:
+        yield database
+    finally:
+        context.count_connections(-1)
+        await database.close()
+
+
+async def probe_database(options: SqlOptions, context: Context) -> str:
+    """Logs in, and checks that the table exists."""
+    async with connected(options, context) as database:
+        if options.table is None:
+            return "connected"
+        return f"connected; {options.table} has {len(await database.columns(options.table))} columns"
+
+
+def statement_limit_s(options: SqlOptions, context: Context) -> float | None:
+    """The time after which MariaDB ends a statement of this use."""
+    return context.timeout if isinstance(options, SqlTarget) and options.table is not None else None
+
+
+async def warn_of_zone(database: Database, options: SqlOptions, context: Context) -> None:
+    """Warns when MariaDB has another time than a session without `time_zone`."""
+    if options.time_zone is not None or parse_address(options.sql).kind != "mariadb":
+        return
+    zone = await cast("Mariadb", database).server_zone()
+    if zone != UTC:
+        context.logger("sql").warning(
+            "%s: W840 the time zone of the server is %s, but NOW(), defaults and triggers get UTC in this "
+            'connection; write time_zone = "server", or time_zone = "UTC" if that is meant',
+            context.name,
+            zone,
+        )
+
+
+async def _connect(address: Address, options: SqlOptions, context: Context) -> Database:
+    password = None if options.password is None else context.secret(options.password)
+    tls = None if options.tls is None else options.tls.client(context.folder)
+    reads = isinstance(options, SqlTarget) and only_reads(options)
+    match address.kind:
+        case "postgresql":
+            from esb_plugins.adapters.sql.drivers.postgresql import connect_postgresql
+
+            return await connect_postgresql(address, password, tls, options.time_zone)
+        case "mariadb":
+            from esb_plugins.adapters.sql.drivers.mariadb import connect_mariadb
+
+            limit_s = statement_limit_s(options, context)
+            database = await connect_mariadb(address, options.password, tls, context, limit_s)
+            return await _with_zone(database, options, context)
+        case "sqlite":
+            from esb_plugins.adapters.sql.drivers.sqlite import connect_sqlite
+
+            return await connect_sqlite(context.folder / address.name, writes=not reads)
+        case "odbc":
+            from esb_plugins.adapters.sql.drivers.odbc import connect_odbc
+
+            mode = odbc_mode_of(options)
+            return await connect_odbc(
+                address.name,
+                password,
+                locks=mode.locks,
+                writes=mode.writes,
+                table=options.table,
+                in_blocks=mode.in_blocks,
+            )
+
+
+async def _with_zone(database: Mariadb, options: SqlOptions, context: Context) -> Mariadb:
+    """Applies `time_zone`. Without it, warns when the server has another time than the session."""
+    try:
+        if options.time_zone == "server":
+            database.follow_zone(context.clock.now)
+        elif (name := named_zone(options)) is not None:
+            database.follow_zone(context.clock.now, ZoneInfo(name))
+        await warn_of_zone(database, options, context)
+    except BaseException:
+        await database.close()
+        raise
+    return database

@@ -1,0 +1,486 @@
+"""A connection to any database with an ODBC driver, by pyodbc. Describes the columns and the errors of a database
+behind ODBC.
+
+ODBC reports one type for columns that keep different values, such as `datetime` and `datetime2`, and one SQLSTATE for
+most errors. The name of the type and the number of the error tell them apart.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import suppress
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any, Final
+
+from esb_plugins.adapters.sql import dialects
+from esb_plugins.adapters.sql.columns import Column, Kind
+from esb_plugins.adapters.sql.database import CONNECT_TIMEOUT_S, Rows, Values, bad_value, error_of
+from esb_plugins.adapters.sql.drivers import postgresql_types, sqlite
+from esb_plugins.adapters.sql.drivers.threaded import ThreadedDatabase
+from esb_plugins.adapters.sql.literals import literal
+from esb_plugins.adapters.sql.moments import MICROSECOND_DIGITS
+from esb_plugins.adapters.sql.options import is_select
+from esb_plugins.adapters.sql.statements import MAX_PARAMETERS, PARAMETER, Dialect, without_end, words_of
+from esb_plugins.adapters.sql.table_changes import run_if_any
+from msgspec.structs import replace
+
+from esb import DeliveryError, Unavailable
+
+POSTGRESQL: Final = "PostgreSQL"
+MARIADB: Final = "MariaDB"
+VIRTUOSO: Final = "OpenLink Virtuoso"
+SQLITE: Final = "SQLite"
+SQL_SERVER: Final = "Microsoft SQL Server"
+ORACLE: Final = "Oracle"
+MAX_BLOCK_ROWS: Final = 50
+MAX_BLOCK_CHARS: Final = 200_000
+DATETIMEOFFSET: Final = -155
+"""A type of SQL Server that pyodbc does not read by itself."""
+
+_KINDS: Final[dict[type, Kind]] = {
+    str: "text",
+    bool: "boolean",
+    int: "exact",
+    Decimal: "exact",
+    float: "float64",
+    date: "date",
+    time: "time",
+    datetime: "local",
+    bytes: "binary",
+    bytearray: "binary",
+}
+_STEPS_S: Final = {"datetime": 1 / 300, "smalldatetime": 60.0}
+_ORACLE_CHARSET: Final = re.compile(r"MSWIN(\d+)|ISO8859P(\d+)|US7ASCII")
+_NATIVE_ERROR: Final = re.compile(r"\((-?\d+)\) \(SQL\w+\)")
+_STATES: Final[dict[str, dict[str, Sequence[int]]]] = {
+    SQL_SERVER: {
+        "22000": (245, 248, 295, 511, 1946, 2628, 3609, 6522, 8114, 8115, 8152, 8169, 13609),
+        "42501": (229, 230, 262),
+        "53000": (701, 1101, 1105, 1204, 1222, 3906, 3960, 9002, 40197, 40501, 40613),
+    },
+    ORACLE: {
+        "22000": (1, 1400, 1401, 1402, 1407, 1426, 1438, 1461, 1476, 1722, 2290, 2291, 2292, 6502, 12899, 14400),
+        "42501": (1031,),
+        "53000": (54, 60, 1536, 1555, 1652, 1653, 1654, 1688, 1691, 4031, 4061, 4068, 8177, 16000, 30006, 30036),
+        "08000": (28, 1012, 1089, 2396, 3113, 3114, 3135),
+    },
+}
+"""The numbers of errors about a row, about a right, about a busy or full database, and about the connection."""
+_RAISED: Final = {SQL_SERVER: range(50_000, 2**31), ORACLE: range(20_000, 21_000)}
+"""The numbers of RAISERROR, THROW and RAISE_APPLICATION_ERROR."""
+
+try:
+    import pyodbc
+except ImportError as missing:
+    raise Unavailable(f"ODBC needs the driver manager unixODBC: {missing}") from missing
+
+pyodbc.pooling = False
+
+_SQLITE_CODE: Final = re.compile(r"\((\d+)\) \(SQL\w+\)")
+_WHOLE_INTEGERS: Final = ";BigInt=1"
+"""Without it the driver of SQLite returns only the lower 32 bits of an integer."""
+_WRITE_LOCK: Final = "PRAGMA incremental_vacuum(1)"
+"""Takes the write lock of SQLite, and changes no row. Its driver has no BEGIN IMMEDIATE, and two transactions that read
+before they write would wait for each other."""
+_CODE_PAGES: Final = """SELECT name, CAST(COLLATIONPROPERTY(collation_name, 'CodePage') AS int)
+FROM sys.columns WHERE object_id = OBJECT_ID(?)"""
+_OWN_CODE_PAGE: Final = """SELECT CAST(COLLATIONPROPERTY(
+CAST(DATABASEPROPERTYEX(DB_NAME(), 'Collation') AS nvarchar(128)), 'CodePage') AS int)"""
+_MAX_VARCHAR_BYTES: Final = 8000
+_CHARSET: Final = "SELECT value FROM nls_database_parameters WHERE parameter = 'NLS_CHARACTERSET'"
+_REFUSED_BY_POSTGRESQL: Final = "password authentication failed"
+_REFUSED_LOGIN: Final = re.compile(rf"SQL30082N|ORA-(?:01017|28000|28001)|{_REFUSED_BY_POSTGRESQL}")
+"""Db2, Oracle and PostgreSQL may give a refused login another SQLSTATE. Quick retries would lock the account."""
+_DRIVER_NAME: Final = re.compile(r"(?:^|;)\s*(driver|dsn)\s*=\s*\{?([^;}]*)", re.IGNORECASE)
+_CHECKED_MARIADB: Final = replace(dialects.MARIADB, obstacle=dialects.WITHOUT_TRANSACTIONS)
+_DIALECTS: Final = {
+    SQL_SERVER: dialects.SQL_SERVER,
+    ORACLE: dialects.ORACLE,
+    POSTGRESQL: replace(dialects.POSTGRESQL, block="{}"),
+    MARIADB: replace(_CHECKED_MARIADB, block="BEGIN NOT ATOMIC {}; END", streaming_scheme="mariadb://"),
+    "MySQL": _CHECKED_MARIADB,
+    # Its driver returns rows only for a statement that begins like a query.
+    SQLITE: replace(
+        sqlite.DIALECT, returning="WITH esb AS (SELECT 1) " + sqlite.DIALECT.returning, streaming_scheme="sqlite:"
+    ),
+}
+_PADDED: Final = {"char": "CAST({} AS CHAR(2000))", "nchar": "CAST({} AS NCHAR(1000))"}
+"""Oracle ignores the spaces at the end of such a column only if the other side has a fixed length too."""
+_SECONDS_LENGTH: Final = len("2026-03-01 19:30:00.")
+
+
+def login_of(password: str | None, *, is_psqlodbc: bool) -> str:
+    """The end of a connection string. Some drivers take braces for a part of the password. Without them the driver of
+    PostgreSQL decodes `+` and `%` as in a URL."""
+    if password is None:
+        return ""
+    needs_braces = re.search(r";|\A[{\s]|\s\Z", password) or (is_psqlodbc and re.search("[+%]", password))
+    return ";PWD={" + password.replace("}", "}}") + "}" if needs_braces else f";PWD={password}"
+
+
+def dialect_of(product: str, quote: str) -> Dialect:
+    """The dialect of a product, without the short ways that only its own driver takes."""
+    dialect = _DIALECTS.get(product) or Dialect(quote, limits=False)
+    return replace(dialect, call="{{CALL {}({})}}", lock="", merges=False, arrays=False, limited="{query}", storage="")
+
+
+def describe(product: str, described: Sequence[Any], type_name: str, encoding: str | None, digits: int) -> Column:
+    """The column for an entry of `cursor.description`. `digits` is the length of a second's fraction that pyodbc sends
+    to this driver."""
+    name, type_, _, size, _, scale, *_ = described
+    column, type_name = Column(name, _KINDS.get(type_, "any"), scale), type_name.lower().removesuffix(" identity")
+    if type_name == "datetimeoffset" or (has_zone(type_name) and product != ORACLE):
+        return replace(column, kind="zoned")
+    if column.kind == "local":
+        step_s = _STEPS_S.get(type_name) if product == SQL_SERVER else None
+        most = 7 if type_name == "datetime2" else MICROSECOND_DIGITS  # only this type is known to take a text
+        return replace(column, scale=min(scale or 0, digits, most), step_s=step_s)
+    if column.kind == "float64":
+        if product == ORACLE and not type_name.startswith("binary_"):  # a NUMBER without a precision
+            return Column(name, "exact")
+        return Column(name, "float32" if type_name in ("real", "binary_float") else "float64")
+    if column.kind == "text":
+        is_cut = "varchar" in type_name or type_name == "uniqueidentifier"
+        is_unicode = type_name.startswith("n") or type_name in ("xml", "sysname", "")
+        column = Column(name, "text", length=(is_cut and size) or None, encoding=None if is_unicode else encoding)
+        return replace(column, compared_as=_PADDED.get(type_name, "{}")) if product == ORACLE else column
+    return replace(column, length=size) if type_name == "binary" else column
+
+
+def with_cast(column: Column, type_name: str, database_encoding: str | None) -> Column:
+    """The column of SQL Server, compared in its own type. pyodbc sends `datetime2` and `nvarchar`, to which the server
+    would widen the column: a stored .003 becomes .0033333, and the index of a `varchar` is scanned.
+
+    A cast cuts and replaces characters without an error, by the code page of the database. So a text is cast only if
+    `fit` refuses all values that would change. A character has up to two bytes."""
+    if type_name == "datetime":
+        return replace(column, compared_as="CAST({} AS datetime)", has_narrow_cast=True)
+    keeps_characters = column.encoding is not None and column.encoding == database_encoding
+    keeps_length = column.length is not None and 2 * column.length <= _MAX_VARCHAR_BYTES
+    if type_name == "varchar" and keeps_characters and keeps_length:
+        return replace(column, compared_as=f"CAST({{}} AS varchar({_MAX_VARCHAR_BYTES}))", has_narrow_cast=True)
+    return column
+
+
+def read_datetimeoffset(data: bytes | None) -> datetime | str | None:
+    """The time in UTC of an SQL_SS_TIMESTAMPOFFSET_STRUCT. One with more digits than Python keeps is a text."""
+    if data is None:
+        return None
+    year, month, day, hour, minute, second, nanoseconds, hours, minutes = struct.unpack("<6hI2h", data)
+    moment = datetime(year, month, day, hour, minute, second, tzinfo=UTC) - timedelta(hours=hours, minutes=minutes)
+    if nanoseconds % 1000:
+        return f"{moment.isoformat()[:19]}.{nanoseconds // 100:07}Z"
+    return moment.replace(microsecond=nanoseconds // 1000)
+
+
+def has_zone(type_name: str) -> bool:
+    """Whether the type is a time with a zone."""
+    return re.search(r"with (local )?time ?zone|timestamp_?l?tz", type_name, re.IGNORECASE) is not None
+
+
+def encoding_of(charset: object) -> str | None:
+    """Python's name for a code page of SQL Server or a character set of Oracle; None for Unicode and unknown ones."""
+    if isinstance(charset, int):
+        return f"cp{charset}" if 0 < charset < 1300 else None
+    found = _ORACLE_CHARSET.search(str(charset))
+    return found and (f"cp{found[1]}" if found[1] else f"iso8859-{found[2]}" if found[2] else "ascii")
+
+
+def state_of(product: str, state: str, message: str) -> str:
+    """The SQLSTATE that says best what an error of pyodbc means."""
+    state = state if len(state) == 5 else "HY000"
+    if state not in ("HY000", "S1000", "42000", "37000") or (found := _NATIVE_ERROR.search(message)) is None:
+        return state
+    number = int(found[1])
+    if number in _RAISED.get(product, ()):
+        return "45000"
+    return next((known for known, numbers in _STATES.get(product, {}).items() if number in numbers), state)
+
+
+class OdbcDriver:
+    """Gives an unknown product only SQL that all databases know. With `locks` a transaction is
+    serializable, in place of FOR UPDATE. Oracle gets FOR UPDATE, because its serializable transaction fails when others
+    write nearby (ORA-08177), unless `table` is a view that refuses it. Without `writes` a transaction of SQLite takes
+    no write lock. `product` is the name that the database gives itself."""
+
+    error: type[Exception] = pyodbc.Error
+
+    def __init__(
+        self,
+        connection_string: str,
+        password: str | None,
+        *,
+        locks: bool,
+        writes: bool = True,
+        table: str | None = None,
+    ) -> None:
+        self._locks = locks
+        self._writes = writes
+        self._table = table
+        self._connection_string = connection_string.rstrip("; ")
+        self._password = password
+        self._is_latin = False
+        self.product = ""
+
+    def connect(self) -> tuple[Any, Dialect]:
+        connection = self._log_in(is_psqlodbc=False)
+        if connection.getinfo(pyodbc.SQL_TXN_CAPABLE) == 0:
+            connection.close()
+            raise Unavailable("the ODBC driver has no transactions")
+        self.product = connection.getinfo(pyodbc.SQL_DBMS_NAME)
+        if self.product == SQLITE and _WHOLE_INTEGERS not in self._connection_string:
+            connection.close()
+            self._connection_string += _WHOLE_INTEGERS
+            return self.connect()
+        dialect = dialect_of(self.product, connection.getinfo(pyodbc.SQL_IDENTIFIER_QUOTE_CHAR).strip())
+        if self._locks and self.product == ORACLE:
+            with suppress(pyodbc.Error):
+                if self._table is not None:
+                    connection.execute(f"SELECT * FROM {dialect.path(self._table)} WHERE 1 = 0 FOR UPDATE")
+                dialect = replace(dialect, lock=" FOR UPDATE")
+        if self._locks and not dialect.lock:
+            with suppress(pyodbc.Error):  # a driver without isolation levels locks the whole file
+                connection.set_attr(pyodbc.SQL_ATTR_TXN_ISOLATION, pyodbc.SQL_TXN_SERIALIZABLE)
+        _read_decimals_as_text(connection)
+        self._is_latin = self.product == VIRTUOSO and connection.execute("SELECT 'ab'").fetchval() != "ab"
+        if self._is_latin:  # the wide characters of this driver have four bytes, and those of unixODBC two
+            connection.setencoding("latin-1", ctype=pyodbc.SQL_CHAR)
+            connection.setdecoding(pyodbc.SQL_CHAR, "latin-1", ctype=pyodbc.SQL_CHAR)
+            connection.setdecoding(pyodbc.SQL_WCHAR, "utf-32le", ctype=pyodbc.SQL_WCHAR)
+        if self.product == SQL_SERVER and hasattr(connection, "add_output_converter"):
+            connection.add_output_converter(DATETIMEOFFSET, read_datetimeoffset)
+        return connection, dialect
+
+    def _log_in(self, *, is_psqlodbc: bool) -> Any:
+        """The driver of PostgreSQL is known by its name, or else by the words of its refusal."""
+        login = login_of(self._password, is_psqlodbc=is_psqlodbc or _names_psqlodbc(self._connection_string))
+        try:
+            return pyodbc.connect(self._connection_string + login, autocommit=True, timeout=int(CONNECT_TIMEOUT_S))
+        except pyodbc.Error as error:
+            state, message = error.args[0], error.args[-1]
+            if _REFUSED_BY_POSTGRESQL in message and login != login_of(self._password, is_psqlodbc=True):
+                return self._log_in(is_psqlodbc=True)
+            if state.startswith("28") or _REFUSED_LOGIN.search(message):
+                raise error_of("28000", message) from error
+            raise Unavailable(f"the ODBC database cannot be reached: {message}", code="D411") from error
+
+    def verify(self, connection: Any) -> None:
+        """Does nothing: only the driver knows what the address means."""
+
+    def begin(self, connection: Any) -> None:
+        connection.autocommit = False
+        if self._writes and self.product == SQLITE:
+            connection.execute(_WRITE_LOCK)
+
+    def end(self, connection: Any) -> None:
+        connection.autocommit = True
+
+    def interrupt(self, connection: Any, cursor: Any) -> None:
+        cursor.cancel()
+
+    def columns(self, cursor: Any, table: str) -> Sequence[Column]:
+        if self.product == SQLITE:  # its driver reports types that the file does not have
+            return sqlite.sqlite_columns(cursor, table)
+        if self.product == POSTGRESQL:
+            found = cursor.execute(postgresql_types.COLUMNS.replace(PARAMETER, "?"), [table]).fetchall()
+            columns = [described.column for described in postgresql_types.describe(found)]
+            # The driver would send true as 1, also to a column of text.
+            return [replace(column, kind="text") if column.kind == "any" else column for column in columns]
+        described = cursor.execute(f"SELECT * FROM {table} WHERE 1 = 0").description
+        types = _type_names(cursor, table)
+        digits = MICROSECOND_DIGITS if self.product == MARIADB else _fraction_digits(cursor)
+        encodings = self._encodings(cursor, table, [column[0] for column in described])
+        if self.product == ORACLE and any(map(has_zone, types.values())):
+            cursor.execute("ALTER SESSION SET TIME_ZONE = '+00:00'")  # pyodbc sends a time without its offset
+        columns = [
+            describe(self.product, column, types.get(column[0], ""), encodings.get(column[0]), digits)
+            for column in described
+        ]
+        if self.product != SQL_SERVER:
+            return columns
+        encoding = _database_encoding(cursor)
+        return [with_cast(column, types.get(column.name, "").lower(), encoding) for column in columns]
+
+    def bind(self, values: Values) -> Values:
+        if self.product in (SQLITE, POSTGRESQL) and any(type(value) is str and "\0" in value for value in values):
+            raise bad_value("a string has a NUL character, at which the driver would cut it")
+        if self._is_latin and any(type(value) is str and max(value, default="") > "\xff" for value in values):
+            raise bad_value("a string has a character outside of Latin-1, which the driver cannot send")
+        if self.product == ORACLE:  # its driver lacks the type by which pyodbc binds more than 32 bits
+            values = [Decimal(value) if type(value) is int and abs(value) >= 2**31 else value for value in values]
+        if self.product == MARIADB:  # pyodbc sends its driver no fraction of a second
+            values = [str(value) if type(value) is datetime and value.microsecond else value for value in values]
+        return sqlite.sqlite_values(values) if self.product == SQLITE else list(map(_whole, values))
+
+    def error_of(self, error: Exception) -> DeliveryError:
+        state, message = str(error.args[0]), str(error.args[-1])
+        if self.product == SQLITE and (code := _SQLITE_CODE.search(message)):  # its state is HY000 for every error
+            return sqlite.sqlite_error(int(code[1]), message)
+        return error_of(state_of(self.product, state, message), message)
+
+    def _encodings(self, cursor: Any, table: str, names: Sequence[str]) -> dict[str, str | None]:
+        """The character sets of columns. SQL Server and Oracle store `?` or a similar letter for one that they lack."""
+        with suppress(pyodbc.Error):  # the user may not see the catalogue
+            if self.product == SQL_SERVER:
+                found = cursor.execute(_CODE_PAGES, [table]).fetchall()
+                return {name: encoding_of(page) for name, page in found}
+            if self.product == ORACLE:
+                return dict.fromkeys(names, encoding_of(cursor.execute(_CHARSET).fetchall()[0][0]))
+        return {}
+
+
+class OdbcDatabase(ThreadedDatabase):
+    """The driver of PostgreSQL gives a `timestamptz` in the zone of the session, and without an offset. So a query
+    asks for such columns in UTC. The session keeps its zone, on which `now()` in other columns depends."""
+
+    def __init__(self, driver: OdbcDriver, *, in_blocks: bool = False) -> None:
+        super().__init__(driver)
+        self._odbc = driver
+        self._in_blocks = in_blocks
+
+    async def execute_many(self, sql: str, rows: Sequence[Values]) -> None:
+        """With `in_blocks` one request has the statements of many small rows. The arrays of parameters that pyodbc
+        offers are not used, because they convert values in another way."""
+        if not (self._in_blocks and self.dialect.block):
+            await super().execute_many(sql, rows)
+            return
+        size = max(min(MAX_BLOCK_ROWS, MAX_PARAMETERS // sql.count(PARAMETER)), 1)
+        for begin in range(0, len(rows), size):
+            part = rows[begin : begin + size]
+            values = [value for row in part for value in row]
+            if (
+                len(part) > 1
+                and sum(len(value) for value in values if isinstance(value, str | bytes)) < MAX_BLOCK_CHARS
+            ):
+                await self.execute(self.dialect.block.format("; ".join([sql] * len(part))), values)
+            else:
+                await super().execute_many(sql, part)
+
+    async def fetch(self, sql: str, values: Values, count: int) -> Rows:
+        """A writer of blocks reads only keys and counts, and so asks about zones only if it finds a time."""
+        if self._odbc.product != POSTGRESQL or not is_select(words_of(sql, "postgresql")):
+            return await super().fetch(sql, values, count)
+        found = await super().fetch(sql, values, count) if self._in_blocks else None
+        if found is not None and not any(datetime in map(type, row) for row in found.values):
+            return found
+        sql, names, are_zoned = await self._with_utc(sql, values)
+        return _as_utc(await super().fetch(sql, values, count), names, are_zoned)
+
+    async def pages(self, query: str, count: int) -> AsyncGenerator[Rows]:
+        """Without a cursor the driver of PostgreSQL would hold all rows in memory."""
+        await run_if_any(self, self.dialect.before_export)
+        if self._odbc.product != POSTGRESQL:
+            read = self._sqlite_pages if self._odbc.product == SQLITE else super().pages
+            async for page in read(query, count):
+                yield page
+            return
+        query, names, are_zoned = await self._with_utc(query, ())
+        await self.begin()
+        await self.execute(f"DECLARE esb_rows NO SCROLL CURSOR FOR {query}", ())
+        while True:
+            yield _as_utc(await super().fetch(f"FETCH {count} FROM esb_rows", (), count), names, are_zoned)
+
+    async def _sqlite_pages(self, query: str, count: int) -> AsyncGenerator[Rows]:
+        """The driver gives the numbers in a column such as `decimal` as texts, so each value comes with its type."""
+        names = (await self.fetch(query, (), 1)).names
+        numbered = [f"c{number}" for number in range(len(names))]
+        typed = ", ".join(f"{name}, typeof({name})" for name in numbered)
+        sql = f"WITH esb_rows ({', '.join(numbered)}) AS ({query}\n) SELECT {typed} FROM esb_rows"
+        async for page in super().pages(sql, count):
+            yield Rows(names, [tuple(map(_as_stored, row[::2], row[1::2])) for row in page.values])
+
+    async def _with_utc(self, sql: str, values: Values) -> tuple[str, Sequence[str], Values]:
+        """The query that gives its times in UTC, the names of its columns, and whether each has a zone."""
+        query = f"({without_end(sql)}\n)"
+        names = (await super().fetch(f"SELECT * FROM {query} AS found LIMIT 0", values, 1)).names
+        numbered = [f"c{number}" for number in range(len(names))]
+        found = f"found ({', '.join(numbered)})"
+        tests = ", ".join(
+            f"(pg_typeof(CASE WHEN true THEN {name} END) = 'timestamptz'::regtype)::int" for name in numbered
+        )
+        no_row = f"(SELECT) AS one LEFT JOIN (SELECT * FROM {query} AS found LIMIT 0) AS {found} ON true"
+        (are_zoned,) = (await super().fetch(f"SELECT {tests} FROM {no_row}", values, 1)).values
+        if not any(are_zoned):
+            return sql, names, are_zoned
+        columns = ", ".join(
+            f"{name} AT TIME ZONE 'UTC'" if is_zoned else name
+            for name, is_zoned in zip(numbered, are_zoned, strict=True)
+        )
+        return f"SELECT {columns} FROM {query} AS {found}", names, are_zoned
+
+
+async def connect_odbc(
+    connection_string: str,
+    password: str | None,
+    *,
+    locks: bool,
+    writes: bool = True,
+    table: str | None = None,
+    in_blocks: bool = False,
+) -> ThreadedDatabase:
+    """Raises Unavailable or Unauthorized."""
+    return await OdbcDatabase(
+        OdbcDriver(connection_string, password, locks=locks, writes=writes, table=table), in_blocks=in_blocks
+    ).open()
+
+
+def _names_psqlodbc(connection_string: str) -> bool:
+    names = _DRIVER_NAME.findall(connection_string)
+    drivers = (pyodbc.dataSources().get(name, "") if key.lower() == "dsn" else name for key, name in names)
+    return any(re.search("postgres|psqlodbc", driver, re.IGNORECASE) for driver in drivers)
+
+
+def _read_decimals_as_text(connection: Any) -> None:
+    """Drivers fill the binary form wrongly. A pyodbc that has neither setting always reads text."""
+    if hasattr(connection, "decimal_mode"):
+        connection.decimal_mode = "text"
+    elif hasattr(connection, "fetch_decimal_as_string"):
+        connection.fetch_decimal_as_string = True
+
+
+def _type_names(cursor: Any, table: str) -> dict[str, str]:
+    """The names of the types by column. A driver that does not find the table, as behind a synonym, gives none."""
+    *path, name = [part.strip('"`') for part in table.split(".")]
+    with suppress(pyodbc.Error):
+        found = cursor.columns(table=name, **dict(zip(("schema", "catalog"), reversed(path), strict=False))).fetchall()
+        return {row[3]: row[5] for row in found if row[2].lower() == name.lower()}  # `_` in the name is a wildcard
+    return {}
+
+
+def _database_encoding(cursor: Any) -> str | None:
+    """The default character set of the current database of SQL Server."""
+    with suppress(pyodbc.Error):
+        found = cursor.execute(_OWN_CODE_PAGE).fetchall()
+        return encoding_of(found[0][0]) if found else None
+    return None
+
+
+def _fraction_digits(cursor: Any) -> int:
+    """The digits of a second's fraction that pyodbc sends. It cuts them by the driver's first timestamp type."""
+    found = cursor.getTypeInfo(pyodbc.SQL_TYPE_TIMESTAMP).fetchall()
+    return max(int(found[0][2] or 0) - _SECONDS_LENGTH, 0) if found else 0
+
+
+def _whole(value: Any) -> Any:
+    """A text in place of a value of which pyodbc would send only a part: it drops offsets, and the fraction of a time
+    of day."""
+    if isinstance(value, datetime | time) and (value.tzinfo or (isinstance(value, time) and value.microsecond)):
+        return str(value)
+    return literal(value) if isinstance(value, list) else value
+
+
+def _as_stored(value: Any, sqlite_type: str) -> Any:
+    return Decimal(value) if isinstance(value, str) and sqlite_type in ("integer", "real") else value
+
+
+def _as_utc(rows: Rows, names: Sequence[str], are_zoned: Values) -> Rows:
+    if not any(are_zoned):
+        return rows
+    return replace(rows, names=names, values=[tuple(map(_in_utc, row, are_zoned)) for row in rows.values])
+
+
+def _in_utc(value: Any, is_zoned: int) -> Any:
+    return value.replace(tzinfo=UTC) if is_zoned and isinstance(value, datetime) else value

@@ -1,0 +1,166 @@
+"""A connection to an SQLite file."""
+
+from __future__ import annotations
+
+import os
+import re
+import sqlite3
+from collections.abc import Sequence
+from contextlib import suppress
+from decimal import Decimal
+from operator import methodcaller
+from pathlib import Path
+from typing import Any, Final
+
+from esb_plugins.adapters.sql.columns import Column, Kind
+from esb_plugins.adapters.sql.database import ConnectionLost, UnclearError, Values, bad_value
+from esb_plugins.adapters.sql.drivers.threaded import ThreadedDatabase
+from esb_plugins.adapters.sql.statements import PARAMETER, Dialect, parameters
+
+from esb import DeliveryError, Unavailable
+
+LOCK_TIMEOUT_S: Final = 5.0
+
+_PRIMARY_KEY: Final = f"SELECT name, {PARAMETER} FROM pragma_table_info({PARAMETER}) WHERE pk"
+_REFERENCED: Final = f"""WITH given (name, line_schema, line, head_schema, head) AS (VALUES ({parameters(5)}))
+SELECT DISTINCT whole.`to` FROM given, pragma_foreign_key_list(line) AS own, pragma_foreign_key_list(line) AS whole
+WHERE own.id = whole.id AND own.`table` = head COLLATE NOCASE AND own.`from` = given.name COLLATE NOCASE"""
+DIALECT: Final = Dialect(
+    "`",
+    merges=True,
+    primary_key=_PRIMARY_KEY,
+    referenced=_REFERENCED,
+    json_columns=f"SELECT name, {PARAMETER} FROM pragma_table_info({PARAMETER}) WHERE type LIKE '%JSON%'",
+    # Without the plus sign, the number 7 would differ from the 7 of a text column.
+    in_json_list="{sign} (SELECT +value FROM json_each(:{field}))",
+    cascades=f"""SELECT `from`, coalesce(`to`, part.name), 'main', owner.name, owner.name = `table` COLLATE NOCASE, 0,
+id, {PARAMETER} FROM sqlite_master AS owner, pragma_foreign_key_list(owner.name)
+LEFT JOIN pragma_table_info(`table`) AS part ON pk = seq + 1 WHERE owner.type = 'table'
+AND `table` = {PARAMETER} COLLATE NOCASE AND on_delete NOT IN ('NO ACTION', 'RESTRICT')""",
+    key_collations=f"""SELECT part.name, coll, {PARAMETER} FROM pragma_index_list({PARAMETER}) AS list,
+pragma_index_xinfo(list.name) AS part WHERE list.`unique` AND part.`key` AND upper(coll) <> 'BINARY'""",
+)
+"""SQLite takes an unknown name in double quotes for a text, but not one in back quotes."""
+_INTEGERS: Final = range(-(2**63), 2**63)
+_UNIQUE: Final = """SELECT max(part.name)
+FROM sqlite_master AS owner, pragma_index_list(owner.name) AS list, pragma_index_info(list.name) AS part
+WHERE owner.type = 'table' AND owner.name = ? COLLATE NOCASE AND owner.sql NOT LIKE '%conflict%'
+  AND list.`unique` AND NOT list.partial
+GROUP BY list.name HAVING count(*) = 1"""
+"""The columns that refuse a second equal value. With ON CONFLICT a table may replace a row instead."""
+_AFFINITIES: Final[Sequence[tuple[tuple[str, ...], Kind]]] = (
+    (("INT",), "double"),
+    (("CHAR", "CLOB", "TEXT"), "text"),
+    (("BLOB",), "binary"),
+    (("REAL", "FLOA", "DOUB"), "float64"),
+    (("NUM", "DEC", "MONEY", "CURRENCY", "BOOL", "BIT"), "double"),
+    (("ANY",), "any"),
+    (("JSON",), "loose json"),
+)
+"""SQLite makes a number of a text that looks like one, also in a column of a type that it does not know."""
+_REFUSALS: Final = (sqlite3.SQLITE_CONSTRAINT, sqlite3.SQLITE_MISMATCH, sqlite3.SQLITE_TOOBIG)
+_WRONG_VALUE: Final = re.compile("malformed JSON|integer overflow|JSON path error|bad JSON path")
+_WRONG_SQL: Final = re.compile("no such |syntax error|has no column|ON CONFLICT clause|foreign key mismatch")
+
+
+class SqliteDriver:
+    """The file must exist: a misspelt name would otherwise become an empty database."""
+
+    error: type[Exception] = sqlite3.Error
+
+    def __init__(self, file: Path, *, writes: bool) -> None:
+        self._file = file
+        self._begin = "BEGIN IMMEDIATE" if writes else "BEGIN"
+        self._seen: os.stat_result | None = None
+
+    def connect(self) -> tuple[Any, Dialect]:
+        if not self._file.is_file():
+            raise Unavailable(f"there is no file {self._file}")
+        self._seen = self._file.stat()
+        address = f"{self._file.resolve().as_uri()}?mode=rw"
+        connection = sqlite3.connect(address, uri=True, timeout=LOCK_TIMEOUT_S, isolation_level=None)
+        connection.text_factory = methodcaller("decode", "utf-8", "surrogateescape")
+        connection.execute("PRAGMA foreign_keys = ON")
+        return connection, DIALECT
+
+    def verify(self, connection: Any) -> None:
+        """SQLite goes on with a file that has lost its name. It also keeps its cache when a file with the same number
+        of commits is copied over its own."""
+        seen, now = self._seen, self._stat()
+        if seen is None or now is None:
+            raise ConnectionLost(f"the file {self._file} was replaced or removed")
+        if now.st_ctime_ns != seen.st_ctime_ns and not connection.in_transaction:
+            connection.executescript("PRAGMA shrink_memory; PRAGMA writable_schema = RESET")
+            self._seen = now
+
+    def begin(self, connection: Any) -> None:
+        connection.execute(self._begin)
+
+    def end(self, connection: Any) -> None:
+        self._seen = self._stat()  # the cache has the connection's own changes
+
+    def interrupt(self, connection: Any, cursor: Any) -> None:
+        connection.interrupt()
+
+    def columns(self, cursor: Any, table: str) -> Sequence[Column]:
+        return sqlite_columns(cursor, table)
+
+    def bind(self, values: Values) -> Values:
+        return sqlite_values(values)
+
+    def error_of(self, error: Exception) -> DeliveryError:
+        code = sqlite3.SQLITE_TOOBIG if isinstance(error, sqlite3.DataError) else getattr(error, "sqlite_errorcode", 0)
+        return sqlite_error(code, str(error))
+
+    def _stat(self) -> os.stat_result | None:
+        """The state of the file; None if the name no longer belongs to the file that was opened."""
+        with suppress(OSError):
+            if self._seen is not None and os.path.samestat(self._seen, now := self._file.stat()):
+                return now
+        return None
+
+
+async def connect_sqlite(file: Path, *, writes: bool) -> ThreadedDatabase:
+    """Without `writes` a transaction takes no write lock. Raises Unavailable."""
+    return await ThreadedDatabase(SqliteDriver(file, writes=writes)).open()
+
+
+def sqlite_error(code: int, message: str) -> DeliveryError:
+    """The error for a result code of SQLite."""
+    code &= 0xFF
+    if code in _REFUSALS or (code == sqlite3.SQLITE_ERROR and _WRONG_VALUE.search(message)):
+        return bad_value(f"the database refuses the row: {message}")
+    if code == sqlite3.SQLITE_ERROR and not _WRONG_SQL.search(message):
+        return UnclearError(message)
+    return Unavailable(f"the database answered: {message}")
+
+
+def sqlite_columns(cursor: Any, table: str) -> Sequence[Column]:
+    """The columns of a table by their declared types."""
+    name = table.rpartition(".")[2]
+    found = cursor.execute(f"PRAGMA table_info({name})").fetchall()
+    if not found:
+        raise Unavailable(f"the database has no table {table[1:-1]}")
+    unique = {row[0] for row in cursor.execute(_UNIQUE, [name[1:-1].replace("``", "`")]).fetchall()}
+    return [
+        Column(
+            name, _kind_of(declared.upper()), is_unique=name in unique, is_required=bool(not_null) and default is None
+        )
+        for _, name, declared, not_null, default, _ in found
+    ]
+
+
+def sqlite_values(values: Values) -> Values:
+    """A number for which SQLite has no type is bound as its digits."""
+    types = set(map(type, values))
+    if types.isdisjoint((int, Decimal)) or (types == {int} and min(values) in _INTEGERS and max(values) in _INTEGERS):
+        return values
+    return [
+        f"{Decimal(value):f}" if type(value) is Decimal or (type(value) is int and value not in _INTEGERS) else value
+        for value in values
+    ]
+
+
+def _kind_of(declared: str) -> Kind:
+    kinds = (kind for words, kind in _AFFINITIES if any(word in declared for word in words))
+    return next(kinds, "loose" if declared else "any")

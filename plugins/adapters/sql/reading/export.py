@@ -1,0 +1,154 @@
+"""The source `sql` with `export`: on a schedule, the whole result of a query becomes one message in CSV."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncGenerator
+from contextlib import aclosing, suppress
+from datetime import date
+from functools import partial
+from typing import Any, Final, cast
+
+import msgspec
+from esb_plugins.adapters.sql.database import Rows
+from esb_plugins.adapters.sql.options import SqlSource
+from esb_plugins.adapters.sql.pooling import Connections
+from esb_plugins.adapters.sql.reading.pages import QUERY_TIMEOUT_S, in_time
+from esb_plugins.adapters.sql.reading.position import Reset
+from esb_plugins.adapters.sql.row_bodies import row_bodies
+from esb_plugins.adapters.sql.statements import without_end
+from esb_plugins.adapters.sql.zones import zones_of
+from esb_plugins.adapters.timer import Timer, TimerOptions, check_options
+from esb_plugins.formats.csv import esb_codecs
+from msgspec.structs import replace
+
+from esb import (
+    Accept,
+    Context,
+    DeliveryError,
+    Incoming,
+    MessageError,
+    OptionError,
+    StoreError,
+    TimeText,
+    Unauthorized,
+    Unavailable,
+    replacing_guesses,
+    typed_value,
+)
+
+MAX_EXPORT_BYTES: Final = 2_000_000_000
+MANY_ROWS: Final = 100_000
+"""From here on the memory counts that a driver needs for a whole result."""
+MAX_RETRY_DELAY_S: Final = 300.0
+_HELD_WHOLE: Final = "%s: the ODBC driver holds the whole export in memory; an address with %s reads it in pages"
+_INSTANT: Final = re.compile(rb"[\d.]+")
+_ROW_PLACE: Final = re.compile(r"body\.rows\[(\d+)\]\.?")
+
+
+class Export:
+    """The instant of a run is committed together with its whole body. So a run that has failed is still due, also after
+    a crash. `esb sources reset` asks for a run outside the schedule."""
+
+    def __init__(self, options: SqlSource, context: Context) -> None:
+        self._options = options
+        self._context = context
+        self.connections = Connections(options, context)
+        export = dict(options.export or {})
+        schedule = TimerOptions("export", str(export.pop("cron")) if "cron" in export else None)
+        check_options(schedule)
+        self._timer = Timer(schedule, context)
+        self.next_instant = self._timer.next_instant  # the status shows the next run
+        if (schedule.cron is None) == (context.every is None):
+            hint = 'write export = { cron = "0 2 * * *" }, or every = "1h" beside export'
+            raise OptionError("export", "an export needs either every or cron", hint, code="E241")
+        idle = export.keys() & esb_codecs()[0].reading - {"types"}
+        if idle or export.get("header") == "once":
+            raise OptionError("export", f"{min(idle, default='once')} is not for writing a whole file", "leave it out")
+        self._csv = context.codec("csv", export)
+        self._json = context.codec("json")
+        self._types = export.get("types", {})
+        self._zones = zones_of(options, context.time_zone)
+        self._delay_s = 1.0
+
+    async def run(self, accept: Accept) -> None:
+        context = self._context
+        while True:
+            try:
+                timer, submit = self._timer, cast(Accept, partial(self._submit, accept))
+                reset = await context.checkpoint("reset")
+                asked_at = msgspec.json.decode(reset, type=Reset).at / 1000 if reset else 0.0
+                # Without an instant of an earlier run, a crash in the first run would lose that run.
+                if not _INSTANT.fullmatch(saved := await context.checkpoint() or b""):
+                    since = asked_at - 1 if asked_at and not saved else context.clock.now()  # a reset may come first
+                    await context.save_checkpoint(repr(since).encode())
+                if asked_at > float(await context.checkpoint() or 0):
+                    await timer.submit_tick(submit, max(asked_at, context.clock.now()))
+                await timer.run(submit)
+            except (DeliveryError, StoreError) as error:
+                context.health("down", f"{error.code} {error}", code=error.code)
+                with suppress(StoreError):  # after a restart the source is up, although no export has succeeded yet
+                    await context.problems.report(
+                        "export", "down", "has a failed export", f"{error.code}; it is repeated"
+                    )
+                await context.clock.sleep(max(self._delay_s, 60.0 if isinstance(error, Unauthorized) else 0.0))
+                self._delay_s = min(2 * self._delay_s, MAX_RETRY_DELAY_S)
+
+    async def _submit(self, accept: Accept, tick: Incoming) -> None:
+        """Raises DeliveryError for each failure, because the timer would skip or hastily repeat the run."""
+        about = {"scheduled": tick.about["scheduled"]}
+        try:
+            async with aclosing(self._pieces()) as body:
+                with replacing_guesses(), self._context.waiting(QUERY_TIMEOUT_S):
+                    await accept(replace(tick, body=body, about=about, media_type=self._csv.media_type))
+        except (MessageError, StoreError) as error:
+            raise Unavailable(f"nothing was exported: {error}", code=error.code) from error
+        with suppress(StoreError):  # the timer would repeat the run
+            await self._context.problems.end("export")
+        self._context.health("up", "")
+        self._delay_s = 1.0
+
+    async def _pieces(self) -> AsyncGenerator[bytes]:
+        query, count, size = without_end(str(self._options.query)), 0, 0
+        async with (
+            self.connections.fresh() as database,
+            aclosing(database.pages(query, self._options.page)) as pages,
+        ):
+            while (page := await in_time(anext(pages))).values or not count:
+                piece = await asyncio.to_thread(self._write, page, count)
+                if count < MANY_ROWS <= count + len(page.values) and (scheme := database.dialect.streaming_scheme):
+                    self._context.logger("sql").warning(_HELD_WHOLE, self._context.name, scheme)
+                count, size = count + len(page.values), size + len(piece)
+                if size > MAX_EXPORT_BYTES:
+                    raise Unavailable(f"the export has more than {MAX_EXPORT_BYTES // 10**9} GB; select less")
+                yield piece
+                if not count:
+                    return
+
+    def _write(self, page: Rows, count: int) -> bytes:
+        """The lines of the page that follows `count` rows. Only the first keeps its byte order mark and header."""
+        names = tuple(page.names)
+        if len(set(names)) < len(names):
+            raise Unavailable("two columns of the query have the same name: rename one with AS")
+        try:
+            data = self._csv.encode(self._rows(page, count) if page.values else [], names)
+        except MessageError as error:
+            place = _ROW_PLACE.sub(lambda row: f"row {count + int(row[1]) + 1} ", error.place)
+            raise Unavailable(f"nothing was exported: {place.strip()}: {error}", code=error.code) from error
+        return data.removeprefix(self._csv.encode([], names)) if count else data
+
+    def _rows(self, page: Rows, count: int) -> list[dict[str, Any]]:
+        """The rows with the values that `read = "json"` gives for the messages of single rows."""
+        values = self._zones.read(page.values)
+        rows: list[dict[str, Any]] = self._json.decode(b"[%b]" % b",".join(row_bodies(page.names, values))).tree
+        for name, column in zip(page.names, zip(*values, strict=True), strict=True):
+            for number, (row, value) in enumerate(zip(rows, column, strict=True), count + 1):
+                if isinstance(value, date):
+                    row[name] = TimeText(row[name])
+                elif name in self._types and value is not None:
+                    try:
+                        row[name] = typed_value(str(row[name]), self._types[name])
+                    except ValueError:
+                        raise Unavailable(f"{name} of row {number} is no {self._types[name]}") from None
+        return rows

@@ -1,0 +1,128 @@
+"""The rows that a source with `growing` has handed over, and the decision whether a row is one of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import islice
+from typing import Final
+
+from esb_plugins.adapters.sql.options import SqlSource, names_of
+from esb_plugins.adapters.sql.reading.pages import Row
+from msgspec import Struct
+
+MAX_KNOWN_ROWS: Final = 500_000
+"""Rows that are recognised in memory. The store recognises the others by their source message ids."""
+MAX_GONE_ROWS: Final = 20_000
+MAX_SAVED_VERSIONS: Final = 1000
+_UNKNOWN: Final = b""
+
+
+class NewRow(Struct, frozen=True, gc=False):
+    """`place` and `content` are digests. `is_certain`: the row is new even if the store knows its source message id,
+    because it has changed back, or because its key is used again."""
+
+    row: Row
+    place: bytes
+    content: bytes
+    is_certain: bool
+
+
+class KnownRows:
+    """Has the digest of each row's content by that of its place. `versions` is the part that outlasts a restart: the
+    rows that have changed while their growing column stayed the same."""
+
+    def __init__(self, options: SqlSource, versions: Mapping[str, str], *, is_restart: bool) -> None:
+        self.follows_changes = options.growing not in names_of(options.key)
+        self.is_filtered = options.table is None or options.where is not None
+        self.versions = dict(versions)
+        self._saved_versions = versions
+        self._above: dict[bytes, bytes] = {}
+        self._below: dict[bytes, bytes] = {}
+        self._gone: dict[bytes, bytes] = {}
+        self._met: set[bytes] = set()
+        self._is_restart = is_restart
+        self._has_all_above = self._had_all_above = True
+        self._has_all_below = False
+
+    def new_among(self, rows: Iterable[Row], *, is_below: bool = False) -> list[NewRow]:
+        """The rows that must be handed over. `is_below`: they are below the floor, and were not there before."""
+        new = []
+        for row in rows:
+            place = row.digest(with_content=False)
+            if place in self._below and not is_below:
+                self._above[place] = self._below.pop(place)
+            if (earlier := self._above.get(place)) is not None:
+                self._met.add(place)
+            if earlier is not None and not self.follows_changes:
+                continue
+            content = row.digest(with_content=True)
+            if content != earlier:
+                is_certain = bool(earlier) if earlier is not None else self._has_returned(place, content, is_below)
+                new.append(NewRow(row, place, content, is_certain))
+        return new
+
+    def add(self, new: NewRow, *, is_repeat: bool, is_below: bool) -> None:
+        """Notes a row that the store has. `is_repeat`: it had the row before."""
+        has_changed = new.is_certain or (self._is_restart and not is_repeat)
+        if self.follows_changes and has_changed and not is_below:
+            self.versions.pop(short(new.place), None)
+            self.versions[short(new.place)] = short(new.content)
+            if len(self.versions) > MAX_SAVED_VERSIONS:
+                del self.versions[next(iter(self.versions))]
+        self._gone.pop(new.place, None)
+        if is_below and len(self._below) < MAX_KNOWN_ROWS:
+            self._below[new.place] = new.content
+        elif is_below:
+            self._has_all_below = False
+        elif len(self._above) < MAX_KNOWN_ROWS or new.place in self._above:
+            self._above[new.place] = new.content
+            self._met.add(new.place)
+        else:
+            self._has_all_above = False
+
+    def begin_poll(self) -> None:
+        self._met.clear()
+
+    def end_poll(self) -> None:
+        """The rows that the poll has not met are below the floor now, or gone."""
+        for place in self._above.keys() - self._met:
+            self._below[place] = self._above.pop(place)
+        if len(self._below) > MAX_KNOWN_ROWS:
+            self._below, self._has_all_below = {}, False
+        self._has_all_below &= self._has_all_above and self._had_all_above
+        self._had_all_above, self._has_all_above = self._has_all_above, True
+        self._is_restart, self._saved_versions = False, {}
+        if self.versions:
+            present = set(map(short, self._above))
+            self.versions = {place: content for place, content in self.versions.items() if place in present}
+
+    def is_below(self, place: bytes) -> bool:
+        """Whether the row is known to be below the floor."""
+        return place in self._below
+
+    def trust(self, places: Iterable[bytes]) -> None:
+        """Notes rows below the floor that an earlier run has handed over."""
+        self._below = dict.fromkeys(places, _UNKNOWN) | self._below
+
+    def keep_below(self, places: Sequence[bytes]) -> None:
+        """Notes that these are all rows below the floor that are still watched."""
+        present = {place: self._below.pop(place, _UNKNOWN) for place in places}
+        gone = self._gone | self._below
+        self._gone = dict(islice(gone.items(), max(len(gone) - MAX_GONE_ROWS, 0), None))
+        self._below, self._has_all_below = present, True
+
+    def _has_returned(self, place: bytes, content: bytes, is_below: bool) -> bool:
+        """Whether a row that was absent is new for certain. A row may leave a filter and enter it again: that is a
+        change, but no new row."""
+        if self.is_filtered and not self.follows_changes:
+            return False
+        if place in self._gone:
+            return self.follows_changes or self._gone[place] != content
+        if is_below:
+            return self._has_all_below
+        return bool(self._saved_versions) and self._saved_versions.get(short(place), short(content)) != short(content)
+
+
+def short(digest: bytes) -> str:
+    """The part of a digest that is saved in a position."""
+    return digest[:6].hex()

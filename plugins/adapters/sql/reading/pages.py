@@ -1,0 +1,272 @@
+"""Reads the rows of a source page by page, in an order that has no ties."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Iterable, Mapping, Sequence
+from datetime import date
+from hashlib import blake2b
+from itertools import repeat
+from operator import eq, itemgetter
+from typing import Any, Final, TypeVar
+from zoneinfo import ZoneInfo
+
+from esb_plugins.adapters.sql.column_traits import Condition, OrderColumn, beyond, extra_columns, with_exact_values
+from esb_plugins.adapters.sql.database import Database, Rows, Trait, Values
+from esb_plugins.adapters.sql.options import SqlSource, named_zone, names_of
+from esb_plugins.adapters.sql.reading.position import Edge
+from esb_plugins.adapters.sql.row_bodies import JSON, payload_body, row_bodies, row_text
+from esb_plugins.adapters.sql.statements import split_query, where
+from esb_plugins.adapters.sql.zones import zones_of
+from msgspec import Raw, Struct
+
+from esb import Incoming, Unavailable
+
+T = TypeVar("T")
+
+QUERY_TIMEOUT_S: Final = 120.0
+KEY_PAGE_ROWS: Final = 10_000
+MAX_PAGE_ROWS: Final = 32_000
+"""A page is not made larger in search of a row at which the next one can begin."""
+_NESTED: Final = frozenset((Raw, list, dict))
+
+
+class QueryTimeout(Unavailable):
+    """The database has not answered in time. The connection can only be closed."""
+
+
+class Row(Struct, frozen=True, gc=False):
+    """`place` has the values of the columns by which the rows are ordered, `compared` the same as parameters."""
+
+    names: Sequence[str]
+    values: Values
+    place: Values
+    compared: Values
+
+    def digest(self, *, with_content: bool) -> bytes:
+        """A digest that identifies this row; `with_content` also its version."""
+        values = list(self.values if with_content else self.place)
+        if not _NESTED.isdisjoint(map(type, values)):
+            values = _without_raw(values)
+        return blake2b(repr(values).encode(), digest_size=16).digest()
+
+
+class Page(Struct, frozen=True):
+    """`following` is the place of the first row after the page, `after` the row before it. Each may be None."""
+
+    rows: Sequence[Row]
+    following: Values | None
+    after: Row | None
+
+    @property
+    def has_more(self) -> bool:
+        return self.following is not None
+
+
+class Pages:
+    """The table or query of a source on one connection. `order` is its growing column, if it has one, and then its
+    key. With `only_keys` the rows have just these columns."""
+
+    def __init__(self, options: SqlSource, database: Database, *, only_keys: bool = False) -> None:
+        self._options = options
+        self.database = database
+        self._dialect = dialect = database.dialect
+        self.order = list(dict.fromkeys(name for name in (options.growing, *names_of(options.key)) if name))
+        query = (options.query or "").strip().removesuffix(";")
+        self._with, query = ("", query) if dialect.nests_queries else split_query(query)
+        self.origin = f"({query}\n) esb_rows" if options.table is None else dialect.path(options.table)
+        self.conditions = [] if options.where is None else [options.where]
+        self.columns = [OrderColumn(dialect.name(name)) for name in self.order]
+        self._selected = dialect.names(self.order) if only_keys else "*"
+        self._size = KEY_PAGE_ROWS if only_keys else options.page
+        self._traits: Mapping[int, Trait] = {}
+        self._extras: dict[int, str] = {}
+
+    async def scan(
+        self, lower: Edge | None, upper: Edge | None = None, after: Row | None = None
+    ) -> AsyncIterator[Page]:
+        """All rows between two edges of the growing column, or from a row on.
+
+        A page is read again with twice the rows when the next one does not begin at its end. The cause is a change of
+        the table, or a key that sorts otherwise than it compares. Raises Unavailable when no size helps."""
+        page = await self.read(after, self._size, lower=lower, upper=upper)
+        while page.has_more:
+            yield page
+            following = await self.read(page.rows[-1], self._size, upper=upper)
+            is_next = bool(following.rows) and following.rows[0].place == page.following
+            if is_next and await self._is_whole(page, lower):
+                page = following
+            elif len(page.rows) < MAX_PAGE_ROWS:
+                page = await self.read(page.after, 2 * len(page.rows), lower=lower, upper=upper)
+            else:
+                raise Unavailable(
+                    f"the database sorts {', '.join(self.order)} otherwise than it compares them, and rows would be "
+                    "left out: use integer columns, or cast them in a view"
+                )
+        yield page
+
+    async def read(
+        self, after: Row | None, count: int, *, lower: Edge | None = None, upper: Edge | None = None, lock: bool = False
+    ) -> Page:
+        """The rows that follow a row, or begin at `lower`. Raises Unavailable when two rows have the same key: one of
+        them could be left out."""
+        ending, locking = self._dialect.names(self.order) + self._limit(count + 1), self._dialect.lock if lock else ""
+        last = None
+        if locking and not self._dialect.limits:  # without an end it would lock all rows that wait
+            last = next(reversed(await self._fetch(ending, count + 1, after, lower, upper)), None)
+        rows = await self._fetch(ending + locking, count + 1, after, lower, upper, last)
+        compared = [row.compared for row in rows]
+        if any(map(eq, compared, compared[1:])):
+            raise Unavailable(f"two rows have the same {', '.join(self.order)}: set key to columns that are unique")
+        return Page(rows[:count], rows[count].place if len(rows) > count else None, after)
+
+    async def last(self, count: int, upper: Edge | None = None) -> Sequence[Row]:
+        """The last rows, or those below an edge, beginning with the highest."""
+        ending = ", ".join(f"{column.name} DESC" for column in self.columns) + self._limit(count)
+        return await self._fetch(ending, count, None, None, upper)
+
+    async def count(self, lower: Edge | None, upper: Edge) -> int:
+        """The number of rows between two edges. Some rows must have been asked for before."""
+        return await self._count(self._between(None, lower, upper))
+
+    async def unordered(self) -> str:
+        """Describes the rows that cannot be read because they have no place in the order; "" if there are none."""
+        is_null = " OR ".join(self._dialect.is_null.format(column.name) for column in self.columns)
+        sql = f"SELECT {self._dialect.names(self.order)} FROM {self.origin}{where([*self.conditions, is_null])}"
+        found = await in_time(self.database.fetch(self._with + sql + self._limit(1), (), 1))
+        return f"rows without a value in {' or '.join(self.order)} are not read" if found.values else ""
+
+    def messages(self, rows: Sequence[Row], claims: Iterable[str], bus_zone: str) -> list[Incoming]:
+        """The messages for rows of one page. With `payload` the other columns are in `source.row`. A row may
+        change before it is read again."""
+        table, payload = self._options.table or "", self._options.payload
+        shown = zones_of(self._options, bus_zone).read([row.values for row in rows])
+        if payload is not None:
+            return [_payload_message(*three, table, payload) for three in zip(rows, shown, claims, strict=True)]
+        bodies = row_bodies(rows[0].names, shown) if rows else []
+        columns = zip(*shown, strict=True)
+        times = [
+            rows[0].names[at] for at, column in enumerate(columns) if isinstance(next(filter(None, column), 0), date)
+        ]
+        about: dict[str, Any] = {"table": table, "times": times} if times else {"table": table}
+        return [
+            Incoming(body=body, media_type=JSON, about=about, source_id=claim, can_reject=False, may_differ=True)
+            for body, claim in zip(bodies, claims, strict=True)
+        ]
+
+    async def _is_whole(self, page: Page, lower: Edge | None) -> bool:
+        """Whether the condition for the next page leaves out no other rows than those of this page."""
+        last = page.rows[-1].compared
+        if set(map(type, last)) == {int}:
+            return True
+        up_to_last = [*self._between(page.after, lower, None), beyond(self.columns, last, "<=")]
+        return await self._count(up_to_last) == len(page.rows)
+
+    async def _count(self, conditions: Sequence[Condition]) -> int:
+        clause, values = self._where(conditions)
+        sql = f"SELECT COUNT(*) AS {self.columns[-1].name} FROM {self.origin}{clause}"
+        return int((await in_time(self.database.fetch(self._with + sql, values, 1))).values[0][0])
+
+    async def _fetch(
+        self,
+        ending: str,
+        count: int,
+        after: Row | None,
+        lower: Edge | None,
+        upper: Edge | None,
+        last: Row | None = None,
+    ) -> Sequence[Row]:
+        """Asks a second time when the result shows traits that the query has not allowed for."""
+        while True:
+            up_to_last = [] if last is None else [beyond(self.columns, last.compared, "<=")]
+            clause, values = self._where([*self._between(after, lower, upper), *up_to_last])
+            extras = "".join(f", {text} AS esb_{index}" for index, text in self._extras.items())
+            sql = f"SELECT {self._selected}{extras} FROM {self.origin}{clause} ORDER BY {ending}"
+            found = await in_time(self.database.fetch(self._with + sql, values, count))
+            names = found.names[: len(found.names) - len(self._extras)]
+            traits = {index: trait for index, trait in found.traits.items() if index < len(names)}
+            if traits == self._traits:
+                return self._rows(names, found)
+            self._learn(names, traits, found.instants)
+
+    def _learn(self, names: Sequence[str], traits: Mapping[int, Trait], instants: Sequence[int]) -> None:
+        indexes = [_index(names, name) for name in self.order]
+        extras = extra_columns(traits, indexes)
+        self._traits = traits
+        self._extras = {index: text.format(self._dialect.name(names[index])) for index, text in extras.items()}
+        zone = named_zone(self._options)
+        self.columns = [
+            OrderColumn(column.name, traits.get(index), ZoneInfo(zone) if zone and index in instants else None)
+            for column, index in zip(self.columns, indexes, strict=True)
+        ]
+
+    def _rows(self, names: Sequence[str], found: Rows) -> Sequence[Row]:
+        if not found.values:
+            return []
+        if len(set(names)) < len(names):
+            raise Unavailable("two columns of the query have the same name: rename one with AS")
+        indexes = [_index(names, name) for name in self.order]
+        shown = compared = found.values
+        if extras := list(self._extras):
+            shown, compared = zip(*(with_exact_values(row, self._traits, extras) for row in shown), strict=True)
+        places = _columns(shown, indexes)
+        return list(map(Row, repeat(names), shown, places, _columns(compared, indexes) if extras else places))
+
+    def _between(self, after: Row | None, lower: Edge | None, upper: Edge | None) -> list[Condition]:
+        conditions = [] if after is None else [beyond(self.columns, after.compared, ">")]
+        if after is None and lower is not None:
+            conditions.append(self.columns[0].compare(">" if lower.is_closed else ">=", lower.mark.value))
+        if upper is not None:
+            conditions.append(self.columns[0].compare("<=" if upper.is_closed else "<", upper.mark.value))
+        return conditions
+
+    def _where(self, conditions: Sequence[Condition]) -> Condition:
+        is_ordered = " AND ".join(f"{column.name} IS NOT NULL" for column in self.columns)
+        clause = where([*self.conditions, is_ordered, *(text for text, _ in conditions)])
+        return clause, [value for _, values in conditions for value in values]
+
+    def _limit(self, count: int) -> str:
+        return f" LIMIT {count}" if self._dialect.limits else ""
+
+
+async def in_time(call: Awaitable[T]) -> T:
+    """Awaits a call of the database. Raises QueryTimeout when it takes too long, as it may behind a lock."""
+    try:
+        async with asyncio.timeout(QUERY_TIMEOUT_S):
+            return await call
+    except TimeoutError:
+        raise QueryTimeout(f"the database did not answer within {QUERY_TIMEOUT_S:g}s") from None
+
+
+def _without_raw(value: Any) -> Any:
+    """The `repr` of a Raw shows its address in place of its content."""
+    if isinstance(value, list):
+        return list(map(_without_raw, value))
+    if isinstance(value, dict):
+        return {name: _without_raw(field) for name, field in value.items()}
+    return bytes(value) if isinstance(value, Raw) else value
+
+
+def _columns(rows: Sequence[Values], indexes: Sequence[int]) -> list[Values]:
+    return list(zip(*(map(itemgetter(index), rows) for index in indexes), strict=True))
+
+
+def _payload_message(row: Row, shown: Values, claim: str, table: str, payload: str) -> Incoming:
+    index = _index(row.names, payload)
+    body = payload_body(row.values[index], payload)
+    others = {name: row_text(shown[place], name) for place, name in enumerate(row.names) if place != index}
+    return Incoming(
+        body=body,
+        media_type="",
+        about={"table": table, "row": others},
+        source_id=claim,
+        can_reject=False,
+        may_differ=True,
+    )
+
+
+def _index(names: Sequence[str], name: str) -> int:
+    found = [index for index, known in enumerate(names) if known.lower() == name.lower()]
+    if not found:
+        raise Unavailable(f"the rows have no column {name}; they have {', '.join(names)}")
+    return names.index(name) if name in names else found[0]
