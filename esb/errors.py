@@ -362,7 +362,8 @@ class Rejected(DeliveryError):
     def with_message(self, message: str) -> Rejected:
         """A refusal with the same code and effect, and without the frames of this one."""
         other = Rejected(message, code=self.code)
-        other.needs_consent, other.is_about_values = self.needs_consent, self.is_about_values
+        other.needs_consent = self.needs_consent
+        other.is_about_values = self.is_about_values
         other.is_not_found = self.is_not_found
         return other
 

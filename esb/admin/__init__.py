@@ -21,7 +21,8 @@ def esb_slots(setup: Setup) -> None:
 
     joined = TrafficMeter(setup.slots.counters, setup.clock)
     meter = setup.parts.add(TrafficMeter(setup.slots.counters, setup.clock, joined))
-    setup.slots.counters, setup.store.listeners.on_counted = meter, meter.count_made
+    setup.slots.counters = meter
+    setup.store.listeners.on_counted = meter.count_made
 
 
 @hook

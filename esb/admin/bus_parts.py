@@ -26,7 +26,9 @@ from esb.engine.bus import Bus
 @asynccontextmanager
 async def open_parts(bus: Bus) -> AsyncIterator[None]:
     """Measures the bus, journals refused callers, and follows the changes of its configuration."""
-    store, clock, workers = bus.store, bus.clock, bus.cluster.workers
+    store = bus.store
+    clock = bus.clock
+    workers = bus.cluster.workers
     bus.parts.add(ChangeState())
     bus.parts.add(ProbeResults())
     lags = bus.parts.add(SourceLags(bus.running, bus.inbound.sources, clock, bus.tasks, workers.number))

@@ -22,7 +22,8 @@ def parse_wall_time(text: str) -> datetime | None:
 
 def place_in_zone(wall: datetime, zone: tzinfo) -> datetime:
     """The moment at which the clocks of a zone show this time. Raises BadRequest when they skip or repeat it."""
-    first, second = wall.replace(tzinfo=zone), wall.replace(tzinfo=zone, fold=1)
+    first = wall.replace(tzinfo=zone)
+    second = wall.replace(tzinfo=zone, fold=1)
     if first.utcoffset() == second.utcoffset():
         return first
     fault = "occurs twice" if first.timestamp() < second.timestamp() else "does not exist"

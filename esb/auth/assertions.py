@@ -46,7 +46,8 @@ def sign_assertion(spec: AuthSpec, resolve: Resolve, now: float) -> str:
     from joserfc import jws
     from joserfc.errors import JoseError
 
-    request, texts = spec.token_request, SecretTexts(resolve)
+    request = spec.token_request
+    texts = SecretTexts(resolve)
     signing = _signing_key(spec, resolve)
     header = {"typ": "JWT", **signing.header}
     if request.algorithm is not None:
@@ -55,7 +56,8 @@ def sign_assertion(spec: AuthSpec, resolve: Resolve, now: float) -> str:
         header["kid"] = texts.text(request.key_id)
     if request.thumbprint is not None:
         header |= _thumbprint_field(bytes.fromhex(request.thumbprint.replace(":", "")))
-    issuer, issued = resolve(spec.id or signing.account, "id"), int(now) - BACKDATED_S
+    issuer = resolve(spec.id or signing.account, "id")
+    issued = int(now) - BACKDATED_S
     claims = {
         "iss": issuer,
         "aud": spec.value,

@@ -329,7 +329,8 @@ class ApiKeyFile(_Login):
                 self._keys = {key.id: key for key in parse_keys(self._path.read_text("utf-8-sig"), str(self._path))}
                 self._file_state = file_state
         except (OSError, UnicodeDecodeError) as error:
-            self._file_state, self._keys = None, {}
+            self._file_state = None
+            self._keys = {}
             log.error("the key file %s cannot be read: %s", self._path, error)
             raise Busy("keys cannot be checked now") from error
 

@@ -93,9 +93,11 @@ class _Browser(asyncio.Protocol):
         if b"\r\n\r\n" not in self._received and len(self._received) < MAX_HEAD_BYTES:
             return
         if self._consent.take(self._received.decode("latin-1").partition(" ")[2].partition(" ")[0]):
-            status, text = "200 OK", "You can close this window. The terminal shows the result."
+            status = "200 OK"
+            text = "You can close this window. The terminal shows the result."
         else:
-            status, text = "404 Not Found", "This is not the response that `esb consent` waits for."
+            status = "404 Not Found"
+            text = "This is not the response that `esb consent` waits for."
         headers = f"Content-Type: text/plain\r\nContent-Length: {len(text)}\r\nConnection: close"
         self._transport.write(f"HTTP/1.1 {status}\r\n{headers}\r\n\r\n{text}".encode())
         self._transport.close()

@@ -148,7 +148,8 @@ class Tickets:
             return await self._fetch_ticket(send, base)
 
     async def _fetch_ticket(self, send: SendCall, base: Mapping[str, str]) -> Ticket:
-        texts, requested_at = SecretTexts(self._resolve), self._clock.now()
+        texts = SecretTexts(self._resolve)
+        requested_at = self._clock.now()
         method, url, headers, body = _build_request(self.spec, texts, base)
         hidden = {*texts.values, *(value.split(" ", 1)[-1] for value in base.values())}
         name = f"the login call of [auth.{self.spec.name}]"
@@ -234,14 +235,18 @@ def _build_request(
     spec: AuthSpec, texts: SecretTexts, base: Mapping[str, str]
 ) -> tuple[str, str, dict[str, str], bytes]:
     """Method, URL, headers and body, with each secret escaped for its place. Raises Unauthorized."""
-    call, (method, url) = spec.call, spec.value.split()
-    given, defaults, body = texts.fields(call.headers), {"Accept": "application/json, */*;q=0.8", **base}, b""
+    call = spec.call
+    method, url = spec.value.split()
+    given = texts.fields(call.headers)
+    defaults = {"Accept": "application/json, */*;q=0.8", **base}
+    body = b""
     if spec.user is not None:
         login = b64encode(f"{texts.text(spec.user)}:{texts.text(spec.password or '')}".encode()).decode()
         texts.values.add(login)
         defaults["Authorization"] = f"Basic {login}"
     if call.json is not None:
-        defaults["Content-Type"], body = "application/json", msgspec.json.encode(texts.tree(call.json))
+        defaults["Content-Type"] = "application/json"
+        body = msgspec.json.encode(texts.tree(call.json))
     elif call.form is not None:
         defaults["Content-Type"] = "application/x-www-form-urlencoded"
         body = urlencode(texts.fields(call.form)).encode()

@@ -191,7 +191,8 @@ class Tokens:
 
     async def _refresh(self, post: PostForm, guard: LoginGuard) -> AccessToken:
         """Takes the token of another worker, or asks for one. A new refresh token is on disk before this returns."""
-        file, request = self._grant_file(), self.spec.token_request
+        file = self._grant_file()
+        request = self.spec.token_request
         more = "".join(f" {name}={value}" for name, value in {**request.api_fields, **request.form}.items())
         purpose = f"{self.spec.value} {self.spec.id} {self.spec.scope or ''}{more}"
         async with file.locked() as grant:
@@ -201,7 +202,8 @@ class Tokens:
             token = grant.access_tokens.get(purpose)
             if token is not None and self._is_valid(token):
                 return token
-            requested_at, tokens = self._clock.now(), dict(grant.access_tokens)
+            requested_at = self._clock.now()
+            tokens = dict(grant.access_tokens)
             async with guard():
                 fields = await self._ask(post, {"grant_type": "refresh_token", "refresh_token": grant.refresh_token})
             try:
@@ -258,8 +260,10 @@ class Tokens:
 
     def _build_request(self, grant: Mapping[str, str], texts: SecretTexts) -> tuple[dict[str, str], dict[str, str]]:
         """The form and the headers, with the client's login. An assertion is valid for one request."""
-        spec, request = self.spec, self.spec.token_request
-        form, headers = dict(grant), texts.fields(request.headers)
+        spec = self.spec
+        request = self.spec.token_request
+        form = dict(grant)
+        headers = texts.fields(request.headers)
         if spec.scope and "code" not in grant and not has_scope_in_assertion(spec, self._resolve):
             form["scope"] = spec.scope
         if request.private_key is not None:
@@ -267,7 +271,8 @@ class Tokens:
             of_client = {"client_assertion_type": JWT_CLIENT, "client_assertion": assertion}
             form |= of_client if request.grant is None else {"assertion": assertion}
         if spec.secret is not None:
-            identity, secret = self._resolve(spec.id, "id"), self._resolve(spec.secret, "secret")
+            identity = self._resolve(spec.id, "id")
+            secret = self._resolve(spec.secret, "secret")
             if len(secret) >= MIN_SECRET_CHARS:
                 texts.values.add(secret)
             if self._is_secret_in_form:
@@ -290,7 +295,8 @@ def _fields_of(body: bytes) -> Mapping[str, Any]:
 def _read_token(fields: Mapping[str, Any], requested_at: float) -> AccessToken:
     """Raises Unavailable."""
     try:
-        text, lifetime_s = fields["access_token"], float(fields.get("expires_in") or DEFAULT_LIFETIME_S)
+        text = fields["access_token"]
+        lifetime_s = float(fields.get("expires_in") or DEFAULT_LIFETIME_S)
     except (KeyError, TypeError, ValueError) as error:
         raise Unavailable("the response of the token endpoint has no token", code="D433") from error
     if not (isinstance(text, str) and text and text.isascii() and text.isprintable()):

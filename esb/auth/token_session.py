@@ -45,7 +45,8 @@ class TokenAttempt(Struct):
 
     def is_refused(self, status: int, headers: Mapping[str, str], read_body: Callable[[], Any], /) -> bool:
         """A late refusal of an earlier token does not end the present one."""
-        is_refused, tokens = self.session.responses.is_refusal(status, headers, read_body), self.session.tokens
+        is_refused = self.session.responses.is_refusal(status, headers, read_body)
+        tokens = self.session.tokens
         if is_refused and tokens.recent[-1:] == (self.token,):
             tokens.invalidate()
         return is_refused

@@ -56,11 +56,13 @@ def request_address(config: BusConfig, address: Address, method: str, path: str,
     """The response from one of the addresses of a bus. Raises ApiError, SecretMissing, NotConnected, and
     ConnectionError when the connection breaks."""
     filled_path, fields = _fill_path(path, request)
-    headers, body = {ACTOR_HEADER: quote(os.fsencode(current_user()))}, None
+    headers = {ACTOR_HEADER: quote(os.fsencode(current_user()))}
+    body = None
     if address == admin_addresses(config)[-1] and (login := _read_login(config)):
         headers["Authorization"] = login
     if method == "POST":
-        headers["Content-Type"], body = "application/json", json.dumps(fields).encode()
+        headers["Content-Type"] = "application/json"
+        body = json.dumps(fields).encode()
     elif fields:
         filled_path += f"?{urlencode(_query_pairs(fields))}"
     with closing(_connect(config, address, REQUEST_TIMEOUT_S.get(path, 300))) as connection:
@@ -68,7 +70,8 @@ def request_address(config: BusConfig, address: Address, method: str, path: str,
             with suppress(BrokenPipeError):  # the bus refuses a large body without reading it
                 connection.request(method, filled_path, body, {name: os.fsencode(headers[name]) for name in headers})
             with connection.getresponse() as response:
-                status, content = response.status, response.read()
+                status = response.status
+                content = response.read()
         except TimeoutError as error:
             raise ConnectionError("no response in time") from error
         except (OSError, HTTPException) as error:
@@ -79,7 +82,8 @@ def request_address(config: BusConfig, address: Address, method: str, path: str,
 
 def _read_login(config: BusConfig) -> str | None:
     """The header `Authorization`. Raises SecretMissing."""
-    name, key = config.bus.admin_key, os.environ.get("ESB_USER_KEY") or None
+    name = config.bus.admin_key
+    key = os.environ.get("ESB_USER_KEY") or None
     if key is None and (user := os.environ.get("ESB_USER")) and (password := os.environ.get("ESB_PASSWORD")):
         return f"Basic {b64encode(os.fsencode(f'{user}:{password}')).decode()}"
     key = Secrets(config.secrets, config.folder).read(name) if key is None and name is not None else key

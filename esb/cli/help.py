@@ -22,7 +22,8 @@ def show_help(context: click.Context, words: tuple[str, ...], as_json: bool) -> 
 
 
 def _list_all(context: click.Context) -> str:
-    formatter, width = context.make_formatter(), max(map(len, COMMANDS))
+    formatter = context.make_formatter()
+    width = max(map(len, COMMANDS))
     for title, names in GROUPS.items():
         with formatter.section(title):
             formatter.write_dl([(name.ljust(width), COMMANDS[name].about) for name in names])

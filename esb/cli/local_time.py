@@ -91,7 +91,9 @@ def format_age(moment: str) -> str:
 
 def format_span(seconds: int) -> str:
     """A duration in its two largest units: `2h 5m`."""
-    minutes, hours, days = seconds // 60, seconds // 3600, seconds // 86_400
+    minutes = seconds // 60
+    hours = seconds // 3600
+    days = seconds // 86_400
     if days:
         return f"{days}d {hours % 24}h"
     if hours:

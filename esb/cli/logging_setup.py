@@ -90,8 +90,13 @@ class SlimRecord(logging.LogRecord):
     def __init__(
         self, name: str, level: int, file: str, number: int, msg: object, args: Any, exc_info: Any, *rest: object
     ) -> None:
-        self.name, self.levelno, self.levelname = name, level, logging.getLevelName(level)
-        self.msg, self.exc_info, self.exc_text, self.stack_info = msg, exc_info, None, None
+        self.name = name
+        self.levelno = level
+        self.levelname = logging.getLevelName(level)
+        self.msg = msg
+        self.exc_info = exc_info
+        self.exc_text = None
+        self.stack_info = None
         self.args = args[0] if args and len(args) == 1 and args[0] and isinstance(args[0], Mapping) else args
         self.created = time.time()
         self.msecs = self.created % 1 * 1000

@@ -59,8 +59,9 @@ UNSIGNED_REASON = "the configuration on disk lacks signatures: esb plan, esb app
 SWITCH_INTERVAL_S = 0.0001
 """Seconds after which a busy thread gives way to a waiting one."""
 
-OPEN_WAIT_S, OPEN_POLL_S = 5.0, 0.02
-"""The longest wait for the sources before the bus says that it runs, and the pause between two checks."""
+OPEN_WAIT_S = 5.0
+"""The longest wait for the sources before the bus says that it runs."""
+OPEN_POLL_S = 0.02
 
 
 @click.command(epilog="Example: esb run -f routes.toml; esb run --workers 4")
@@ -109,7 +110,8 @@ def run(
     configure_logging("json" if as_json else config.bus.log, config.bus.name)
     group = None
     if worker is not None:
-        commands, (number, count) = require_workers(), map(int, worker.split("/"))
+        commands = require_workers()
+        number, count = map(int, worker.split("/"))
         group = commands.make_group(number, count, config.data_folder)
         changes.append(lambda loaded: commands.adapt_config(loaded, number, count))
 

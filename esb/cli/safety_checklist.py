@@ -65,7 +65,8 @@ class _OpenPort(NamedTuple):
 
 def find_gaps(config: Config, registry: Registry) -> dict[str, list[str] | None]:
     """The places that break each item of `RULES`. None for an item about ports, when other machines reach none."""
-    bus, ports = config.bus, list(_open_ports(config))
+    bus = config.bus
+    ports = list(_open_ports(config))
     has_admin_port = bus.admin not in ("", LOCAL_ADMIN) and not bus.admin.startswith("unix:")
     is_admin_plain = has_admin_port and _is_reachable(bus.admin) and bus.admin_tls is None
     has_alert = any(alert.spec.refused_logins and alert.spec.notify for alert in config.alerts.values())

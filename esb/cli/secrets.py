@@ -81,7 +81,8 @@ def check_secrets(file: Path | None, as_json: bool) -> None:
 
 def _print_secrets(file: Path | None, as_json: bool, *, must_be_there: bool) -> None:
     config, _ = load_config(file)
-    reader, keys = Secrets(config.secrets, config.folder), _key_references(config)
+    reader = Secrets(config.secrets, config.folder)
+    keys = _key_references(config)
     rows = [
         {"name": name, "from": str(reference), "state": _secret_state(reader, name, f"secret:{name}" in keys)}
         for name, reference in config.secrets.items()

@@ -78,7 +78,8 @@ class ConfigHead(Struct, frozen=True, kw_only=True):
 def read_config_head(file: Path, snapshot: Path | None = None) -> ConfigHead | None:
     """The head of the files on disk, or of their copy in `snapshot`. None when only the loader can say what is
     wrong with them."""
-    main, environment = file if snapshot is None else snapshot / file.name, current_environment(snapshot)
+    main = file if snapshot is None else snapshot / file.name
+    environment = current_environment(snapshot)
     files = [main, overlay_path(main, environment)] if environment else [main]
     heads = [read_head(path) for path in files]
     version = heads[0].get("esb")
@@ -116,7 +117,8 @@ def _read_secrets(files: list[Path], key: str) -> dict[str, str]:
 def _list_loaded_files(file: Path, environment: str) -> tuple[list[Path], list[Path]]:
     """The files that the loader reads: those of which a snapshot has a copy, and the plugins and the files beside
     included ones, with their folders."""
-    included, plugins = included_files(file), plugins_folder(file)
+    included = included_files(file)
+    plugins = plugins_folder(file)
     overlays = [overlay_path(file, environment)] if environment else []
     beside = sorted({path.parent for path in included} - {file.parent})
     others = [path for folder in beside for name in COMPANION_FOLDERS for path in folder.glob(name)]

@@ -39,7 +39,8 @@ def check_key_files(config: Config) -> Iterator[Problem]:
 
 def read_key_lines(text: str, file: str) -> tuple[list[ApiKey], list[Problem]]:
     """The keys in a file's text, and the faults of its lines."""
-    keys, problems = [], []
+    keys = []
+    problems = []
     line_of_id: dict[str, int] = {}
     for number, line in enumerate(text.splitlines(), 1):
         if not line.strip() or line.lstrip().startswith("#"):

@@ -269,7 +269,8 @@ class ConfigBuilder:
             **self._read_structs("listener", Listener, listener, default={"bind": bus.http}),
         }
         components = ComponentReader(self._registry, self._diagnostics, self._format)
-        steps, lookups = self._section("steps"), self._section("lookup")
+        steps = self._section("steps")
+        lookups = self._section("lookup")
         names = DefinedNames(
             steps, self._section("target"), self._section("route"), retry, auth, lookups, self._section("topic")
         )
@@ -279,7 +280,8 @@ class ConfigBuilder:
         routes = {name: read_route(context, name, value) for name, value in self._subsections("route")}
         routes = {name: with_dead_copy_routes(route, targets) for name, route in routes.items()}
         channels = read_channels(self._subsections("notify"), secrets, self._diagnostics)
-        files, stored = self._files, self._diagnostics.source_map.stored_tables
+        files = self._files
+        stored = self._diagnostics.source_map.stored_tables
         full_hash, stable_hash, contracts_hash, shared_hash = compute_hashes(
             self._file, files.folder, files.texts, self._registry, stored, self._merged
         )

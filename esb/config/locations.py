@@ -70,7 +70,8 @@ def library_folders(file: Path) -> list[Path]:
 def read_format_and_zone(file: Path) -> tuple[int, str]:
     """The format and `[bus] time_zone` of a configuration, which may have errors. The file of the environment may name
     another zone."""
-    environment, version = current_environment(), read_head(file).get("esb")
+    environment = current_environment()
+    version = read_head(file).get("esb")
     overlay = read_bus_section(overlay_path(file, environment)) if environment else {}
     zone = {**read_bus_section(file), **overlay}.get("time_zone", BusSettings().time_zone)
     return version if is_format(version) else LATEST_FORMAT, str(zone)
@@ -123,7 +124,8 @@ def read_replaced_tables(config: Config) -> dict[str, bytes]:
 
 def differs_from_disk(config: Config, registry: Registry) -> bool:
     """Whether the files on disk would give another configuration or other plugins than these. Nothing is loaded."""
-    folder, known = config.folder, {(config.folder / name).resolve() for name in config.file_texts}
+    folder = config.folder
+    known = {(config.folder / name).resolve() for name in config.file_texts}
     if config.environment != current_environment() or not is_unchanged(registry, plugins_folder(config.file)):
         return True
     try:
@@ -175,7 +177,8 @@ def copy_worker_snapshot(data: Path, worker_data: Path) -> None:
     if worker_data.name == "0":  # that is its own folder
         return
     for name in (LAST_GOOD_FOLDER, _REJECTED_FILE):
-        last_good, partial = data / name, data / f".{name}.part"
+        last_good = data / name
+        partial = data / f".{name}.part"
         shutil.rmtree(partial, ignore_errors=True)
         if (worker_data / name).is_dir():
             shutil.copytree(worker_data / name, partial)
@@ -207,7 +210,8 @@ class ConfigSnapshot(Struct, frozen=True):
 def save_last_good(config: Config) -> None:
     """Saves the running configuration with its companion files in data/last-good. The former copy is replaced only
     when the new one is complete."""
-    last_good, partial = config.data_folder / LAST_GOOD_FOLDER, config.data_folder / f".{LAST_GOOD_FOLDER}.part"
+    last_good = config.data_folder / LAST_GOOD_FOLDER
+    partial = config.data_folder / f".{LAST_GOOD_FOLDER}.part"
     shutil.rmtree(partial, ignore_errors=True)
     partial.mkdir(parents=True)
     (partial / ENVIRONMENT_FILE).write_text(config.environment)
@@ -308,7 +312,8 @@ def last_good_files(data: Path) -> list[str]:
     """The name of the main file of the configuration that ran last with this data folder. No name when none has run,
     several when the snapshot does not show which file it was."""
     folder = data / LAST_GOOD_FOLDER
-    files, environment = sorted(folder.glob("*.toml")), current_environment(folder)
+    files = sorted(folder.glob("*.toml"))
+    environment = current_environment(folder)
     parts = {part for file in files for part in included_files(file) if part != file}
     parts |= {overlay_path(file, environment) for file in files}
     return [file.name for file in files if file not in parts]

@@ -38,7 +38,9 @@ class Mark(Struct, frozen=True):
 
 def read_marks(text: str) -> list[Mark]:
     """The marks in the comments of a TOML text, which need not be valid. Words in a string are no mark."""
-    marks, line, counted_to = [], 1, 0
+    marks = []
+    line = 1
+    counted_to = 0
     for token in _STRING_OR_COMMENT.finditer(text):
         if found := _MARK.fullmatch(token[0]):
             line, counted_to = line + text.count("\n", counted_to, token.start()), token.start()

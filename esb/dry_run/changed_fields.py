@@ -35,7 +35,8 @@ class FieldNames:
 
     def list_changed(self, before: bytes, after: bytes, media: tuple[str, str]) -> list[str]:
         """Paths such as `lines[].plant`; none for a format without named fields."""
-        old, new = self._replanner.fields(before, media[0]), self._replanner.fields(after, media[1])
+        old = self._replanner.fields(before, media[0])
+        new = self._replanner.fields(after, media[1])
         if old is None or new is None:
             return []
         paths = dict.fromkeys(_POSITION.sub("[]", str(path)) for path, _, _ in changed_values(old, new))

@@ -111,7 +111,8 @@ class PlanComparison:
         """All differences, the gravest first, and the deliveries of each target."""
         if before.unread or after.unread:  # both plans are of the same bytes
             before, after = (replace(side, body=before.body or after.body) for side in (before, after))
-        old, new = _sent_by_target(before), _sent_by_target(after)
+        old = _sent_by_target(before)
+        new = _sent_by_target(after)
         ends = _Ends(not before.lacks_reply, not after.lacks_reply)
         targets = {name: ends.limit(_match(old[name], new[name])) for name in sorted({*old, *new})}
         shown = {self._names.shown("target", name): item for name, item in targets.items()}
@@ -144,7 +145,8 @@ class PlanComparison:
         self, before: ReplanResult, after: ReplanResult, ends: _Ends, failures: set[DifferenceKind]
     ) -> Iterator[Difference]:
         """Requests and replies. One more or fewer is not named where a failure, or its end, explains that."""
-        old, new = _outputs(before), _outputs(after)
+        old = _outputs(before)
+        new = _outputs(after)
         for kind, name in sorted({*old, *new}):
             shown = self._names.shown("route" if kind == "reply" else "target", name)
             noun, verb = (text.format(shown) for text in _OUTPUT_WORDS[kind])
@@ -269,7 +271,8 @@ def _match(old: Sequence[Sent], new: Sequence[Sent]) -> TargetChange:
     """Pairs equal deliveries first, so that one more or fewer does not make all later ones differ."""
     places: dict[int, int] = {}
     for identify in (_with_metadata, _by_body, _by_message, _by_nothing) if len(old) + len(new) > 2 else (_by_nothing,):
-        free, taken = defaultdict[object, deque[int]](deque), set(places.values())
+        free = defaultdict[object, deque[int]](deque)
+        taken = set(places.values())
         for at, item in enumerate(new):
             if at not in taken:
                 free[identify(item)].append(at)
@@ -310,7 +313,8 @@ def _compare_failures(before: ReplanResult, after: ReplanResult, names: Names) -
     for end, item in {_end_of(item): item for key, item in reversed(new) if key in fresh}.items():
         yield Difference("fails", str(end), f"fail and {end.describe()}", partial(_describe_failure, item))
     if mended := Counter(key[0] for key, _ in old) - Counter(key[0] for key, _ in new):
-        now, was = _destination(after, names), next(_end_of(item) for key, item in old if key[0] in mended)
+        now = _destination(after, names)
+        was = next(_end_of(item) for key, item in old if key[0] in mended)
         yield Difference("passes", f"{now}, was {was}", f"no longer fail, and {now.describe()}")
 
 

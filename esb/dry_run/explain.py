@@ -104,7 +104,8 @@ async def explain(
 def _explain(
     replanner: Replanner, row: OpenMessage, clear: bool, hide: Iterable[str], outputs: PlanListener, names: Names
 ) -> Explanation:
-    config, route = replanner.config, replanner.planners[row.route].route
+    config = replanner.config
+    route = replanner.planners[row.route].route
     mask = Mask() if clear else _build_mask(replanner, row, hide)
     writer = ExplainWriter(config, mask, names)
     outcomes = PartOutcomes(names)

@@ -112,9 +112,11 @@ class ExplainWriter(PlanListener):
         if step.kind != "fold":
             return
         try:
-            text, is_ok = self._mask.text(step.step.explain(message)), True
+            text = self._mask.text(step.step.explain(message))
+            is_ok = True
         except Exception as error:
-            text, is_ok = f"{_error_name(error)} {self._mask.text(describe(error))}", False
+            text = f"{_error_name(error)} {self._mask.text(describe(error))}"
+            is_ok = False
         self.lines.append(ExplainLine("step", step.name, text, is_ok))
 
     def _add_unset_fields(self, step: CompiledStep, message: Message) -> None:
@@ -179,7 +181,8 @@ class ExplainWriter(PlanListener):
         self, route: CompiledRoute, scope: MessageScope, index: int, *, taken: bool = False, failed: bool = False
     ) -> None:
         """Adds the lines of a case and of the parts of its condition."""
-        name, program = route.cases[index].spec.name, route.router.programs[index]
+        name = route.cases[index].spec.name
+        program = route.router.programs[index]
         if program is None:
             self.lines.append(ExplainLine("case", name, "otherwise", taken))
             return

@@ -39,7 +39,8 @@ class FieldFindings:
         """The name and the text of each finding at a point. An absent name is given only at its first point."""
         if key not in self._trees:
             return
-        point, trees = self._points[key], self._trees[key]
+        point = self._points[key]
+        trees = self._trees[key]
         for absence in point.body.absences(point.reads, trees, TreeRules.of(self._formats[key])):
             if (id(point.body), absence.path) not in self._named:
                 self._named.add((id(point.body), absence.path))

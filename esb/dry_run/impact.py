@@ -160,7 +160,8 @@ class ImpactComparison:
         if row.body is None and row.body_file is None:
             self.impact.bare += 1
             return None
-        began, seen = thread_time(), SeenMessages()
+        began = thread_time()
+        seen = SeenMessages()
         try:
             with previewing():
                 before, old_steps = plan_to_compare(self._before, row, seen)

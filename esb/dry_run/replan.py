@@ -201,7 +201,8 @@ class Replanner:
                     may_refuse=row.made == "source",
                     listener=listener,
                 )
-                new, key = plan.message, plan.key
+                new = plan.message
+                key = plan.key
         except Invalid as refusal:
             return ReplanResult(row.route, "refused", f"{refusal.status} {describe(refusal)}", refusal=refusal.code)
         recorded = {answer.about: answer for step in row.answers.values() for answer in step.values()}
@@ -256,7 +257,9 @@ class _Continuation(Struct, frozen=True):
         if Stage.parse(new.stage).kind == "remote":
             return self._continue_requests(new, key, data, row)
         inner = self._made_results(new.made_messages)
-        state, reason, more = new.state, new.reason, False
+        state = new.state
+        reason = new.reason
+        more = False
         if Stage.parse(new.stage).kind == "split":
             if whole := plan_unsplit(self.planners[new.route], as_stored(new, row), self.json, self.listener):
                 result = self.result(whole, key, data, row)
@@ -292,7 +295,8 @@ class _Continuation(Struct, frozen=True):
     ) -> ReplanResult:
         """Continues a message in front of a step with requests, with the recorded replies to the same requests."""
         inner: list[ReplanResult] = []
-        replies, staged = self._replies(inner), as_stored(new, row)
+        replies = self._replies(inner)
+        staged = as_stored(new, row)
         found = replay_requests(self.planners[new.route], staged, replies, self.json, self.listener)
         if found.new is None:
             reason = f"the reply of {' and '.join(found.unknown)}"
@@ -351,7 +355,8 @@ class _Continuation(Struct, frozen=True):
     def _split(self, new: NewMessage, row: OpenMessage | None) -> tuple[list[ReplanResult], MessageError | None, bool]:
         """The plans of the first chunk of parts, the error that ends the input, and whether there are more parts."""
         cut = PartReader(self.planners[new.route], as_stored(new, row), self.json, self.watchdog, self.listener)
-        error, finished = cut.start(0), False
+        error = cut.start(0)
+        finished = False
         staged: list[NewMessage] = []
         joins_whole = self.planners[new.route].route.joins_whole
         while error is None and not finished:

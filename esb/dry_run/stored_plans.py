@@ -102,7 +102,8 @@ class StoredPlans:
         found: list[list[NewDelivery]] = [[] for _ in plans]
         for item in (item for item in sent if not is_request(item.nr)):
             is_unread = item.is_shared and plans[0] is not None and plans[0].unread is not None
-            delivery, data = _delivery_of(item), b"" if is_unread else self._read_content(item)
+            delivery = _delivery_of(item)
+            data = b"" if is_unread else self._read_content(item)
             rows = DeliveryRows.of(delivery.values)
             bodies = [data] if rows is None or rows.layout is None else rows.layout.divide(data)
             for deliveries, body in zip(found, bodies, strict=False):
@@ -136,7 +137,8 @@ class StoredPlans:
         if new is None:
             return old, None
         new = replace(new, inner=tuple(item for _, item in inner if item), outputs=new_outputs, group=None)
-        has_failed, fails = old.state in FAILED_STATES, new.state in FAILED_STATES
+        has_failed = old.state in FAILED_STATES
+        fails = new.state in FAILED_STATES
         is_parked_alike = row.made == "call" or (old.state == "unmatched") == (new.state == "unmatched")
         ends_alike = is_parked_alike if fails else bool(old.deliveries) == bool(new.deliveries)
         if has_failed == fails and new.state != "unknown" and ends_alike:
@@ -284,7 +286,8 @@ def _distinct(requests: Iterable[Output], with_headers: Collection[str]) -> Iter
     headers if the store has them for its target."""
     found = {}
     for item in requests:
-        target, values = item.delivery.target, planned_values(item.delivery.values)
+        target = item.delivery.target
+        values = planned_values(item.delivery.values)
         headers = item.delivery.headers if target in with_headers else None
         request = NewDelivery(target=target, values=values, headers=headers)
         found[item.kind, target, frozenset(values.items()), item.body] = replace(item, delivery=request)

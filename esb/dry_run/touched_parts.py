@@ -85,7 +85,8 @@ class TouchedParts:
     """The parts that a change touches. `files` are the changed files beside the configuration."""
 
     def __init__(self, before: Config, after: Config, files: Collection[str] = ()) -> None:
-        self._before, self._after = before, after
+        self._before = before
+        self._after = after
         named = {name: _name_of_file(name) for name in files if not _is_table(name)}
         self._changed = _changed_names(before, after, named.values())
         found = [*self._of_routes(), *self._of_targets(), *_of_settings(before, after), *_of_files(after, named)]
@@ -104,7 +105,8 @@ class TouchedParts:
         return [f"{name}: {part.why}" for name, part in left.items() if part.within not in left]
 
     def _of_routes(self) -> Iterator[Part]:
-        before, after = self._before, self._after
+        before = self._before
+        after = self._after
         is_global = before.format != after.format or not _BUS_IN_PLANS.isdisjoint(_differing(before.bus, after.bus))
         for name, new in after.routes.items():
             label = f"route {after.names.shown('route', name)}"
@@ -137,7 +139,8 @@ class TouchedParts:
             label = f"target {written}"
             old = self._before.targets.get(name)
             steps = ([] if spec is None else list(with_inner_steps(spec.do)) for spec in (old, new))
-            parts, keys = list(self._of_steps(label, "", *steps)), set() if old is None else _target_keys(old, new)
+            parts = list(self._of_steps(label, "", *steps))
+            keys = set() if old is None else _target_keys(old, new)
             is_planned = (
                 parts or keys & {*_COMPARED, *_ORDER, "template"} or self._uses_changed((new.options, new.order_by))
             )
@@ -168,7 +171,8 @@ class TouchedParts:
         """The items of the new list that are new, have moved or use a changed name; and those that it lacks."""
         if old == new:
             return [item for item in new if self._uses_changed(item)], []
-        was, now = _numbered(old), _numbered(new)
+        was = _numbered(old)
+        now = _numbered(new)
         kept = zip((key for key in now if key in was), (key for key in was if key in now), strict=True)
         in_place = {key for key, other in kept if key == other}
         fresh = [item for key, item in now.items() if key not in in_place or self._uses_changed(item)]
@@ -185,7 +189,8 @@ def marks_of(result: ReplanResult, steps: Iterable[Place]) -> set[Place]:
     """The marks that a plan leaves. `steps` are the places of the steps that it has passed."""
     marks = set(steps)
     for plan in result.with_inner():
-        route, decision = ("route", plan.route), plan.decision
+        route = ("route", plan.route)
+        decision = plan.decision
         targets = [
             item.target
             for item in (*plan.deliveries, *(output.delivery for output in plan.outputs if output.reply is None))
@@ -233,7 +238,8 @@ def _target_keys(old: TargetSpec, new: TargetSpec) -> set[str]:
     if type(old.options) is not type(new.options):
         return keys | {new.component.name}
     for field in fields(new.options):
-        was, now = getattr(old.options, field.name), getattr(new.options, field.name)
+        was = getattr(old.options, field.name)
+        now = getattr(new.options, field.name)
         if was != now and field.name == new.component.main:
             keys.add(new.component.name)
         elif was != now:
@@ -244,7 +250,8 @@ def _target_keys(old: TargetSpec, new: TargetSpec) -> set[str]:
 def _of_settings(before: Config, after: Config) -> Iterator[Part]:
     yield from _setting("bus", set(_differing(before.bus, after.bus)) - _BUS_IN_PLANS - {*NO_RESTART})
     for section, word in _SETTING_SECTIONS.items():
-        old, new = getattr(before, section), getattr(after, section)
+        old = getattr(before, section)
+        new = getattr(after, section)
         for name in (name for name in new if name in old and _content(old[name]) != _content(new[name])):
             yield Part(f"{word} {name}", _SETTING)
 
@@ -274,7 +281,8 @@ def _changed_names(before: Config, after: Config, files: Iterable[str]) -> re.Pa
     """Matches the names whose meaning has changed, also those of maps, decisions and files that use such a name."""
     names = {re.escape(name) for name in files if name}
     for section in ("var", "maps", "lookups", "decisions", "namespaces", "secrets", "holiday_files"):
-        old, new = getattr(before, section), getattr(after, section)
+        old = getattr(before, section)
+        new = getattr(after, section)
         for name in (re.escape(name) for name in {*old, *new} if old.get(name) != new.get(name)):
             names.add(_USES.get(section, "{}").format(name))
     if not names:
@@ -316,7 +324,8 @@ def _numbered(items: Sequence[T]) -> dict[Hashable, T]:
 
 def _differing(old: Struct, new: Struct) -> Iterator[str]:
     for name in new.__struct_fields__:
-        was, now = getattr(old, name), getattr(new, name)
+        was = getattr(old, name)
+        now = getattr(new, name)
         if name not in _NO_EFFECT and was != now and _content(was) != _content(now):
             yield name
 

@@ -85,15 +85,22 @@ class Bus:
     """A bus with its parts, made by `open_bus`."""
 
     def __init__(self, setup: Setup) -> None:
-        running, store, clock, tasks, slots = setup.running, setup.store, setup.clock, setup.tasks, setup.slots
-        self.parts, self.slots, self.is_test = setup.parts, slots, setup.is_test
+        running = setup.running
+        store = setup.store
+        clock = setup.clock
+        tasks = setup.tasks
+        slots = setup.slots
+        self.parts = setup.parts
+        self.slots = slots
+        self.is_test = setup.is_test
         self.servers: list[AbstractAsyncContextManager[None]] = []
         """Entered just before the engine starts, and left after the drain."""
         self.on_start: list[Callable[[], Awaitable[object]]] = []
         """Awaited in their order when the engine runs."""
         self.background: dict[str, Callable[[], Coroutine[object, object, None]]] = {}
         """Tasks by name, which start after `on_start`."""
-        config, services = running.config, running.services
+        config = running.config
+        services = running.services
         self.running = running
         self.store = store
         self.clock = clock
@@ -113,7 +120,8 @@ class Bus:
         sources: list[SourceState] = []
         staged = asyncio.Event()
         relay = OutboxRelay({})
-        self.replies, self.policies = replies_of(config), policies_of(config)
+        self.replies = replies_of(config)
+        self.policies = policies_of(config)
         self.unrepeated = find_unrepeated(config)
         self.pending_replies = PendingReplies(clock)
         self.planners = setup.planners
@@ -285,7 +293,8 @@ class Bus:
         return self.running.services
 
     def _make_maintenance(self) -> Maintenance:
-        store, clock = self.store, self.clock
+        store = self.store
+        clock = self.clock
         jobs: dict[str, Job] = {
             "pruning": self._prune,
             "the check of secrets": self.services.logins.check_secrets,
@@ -400,14 +409,17 @@ class Bus:
 
     def _on_stall(self, stall: Stall) -> None:
         self.counters.stalled(stall.call, stall.seconds)
-        text, code = "%s: %s blocked the event loop for %.0f ms", stall.part or stall.call
+        text = "%s: %s blocked the event loop for %.0f ms"
+        code = stall.part or stall.call
         log.warning(text, stall.owner, code, stall.seconds * 1000, extra={"component": stall.owner})
 
     async def drain(self) -> bool:
         """Closes the sources, then waits for running deliveries, for `[bus] drain` at most. True when all have
         ended."""
-        self.accepting, self.store.is_draining = False, True
-        seconds, loop = float(self.config.bus.drain), asyncio.get_running_loop()
+        self.accepting = False
+        self.store.is_draining = True
+        seconds = float(self.config.bus.drain)
+        loop = asyncio.get_running_loop()
         until = loop.time() + seconds
         await stop_sources(self.inbound.sources)
         have_ended = await self.outbound.manager.drain(max(until - loop.time(), min(seconds, MIN_LANE_DRAIN_S)))
@@ -468,7 +480,8 @@ async def open_bus(
         planners = PlanRegistry(config, registry, store, clock, processes)
         slot_blocks = await stack.enter_async_context(AsyncExitStack())  # they end after the tasks that use them
         tasks = await stack.enter_async_context(watched_tasks())
-        services.checkpoint_writer, services.position_reader = store.sources.save_checkpoint, store.sources.positions
+        services.checkpoint_writer = store.sources.save_checkpoint
+        services.position_reader = store.sources.positions
         services.open_auths()
         if problems := find_unlisted_hosts(config, registry, services.context):
             raise ConfigError(problems)

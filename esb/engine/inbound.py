@@ -77,7 +77,8 @@ class Inbound:
     def local_sources(self, config: Config) -> dict[str, tuple[RouteSpec, SourceSpec]]:
         """The sources of a configuration that this node runs, by name. In a route with a home, the `node` of a
         listener only chooses that home."""
-        local, with_home = self._cluster.membership.local_name, find_home_groups(config)
+        local = self._cluster.membership.local_name
+        with_home = find_home_groups(config)
         names = (None, local, local.rpartition("/")[0])  # a worker has the name of its machine too
         return {
             name: (route, source)
@@ -126,7 +127,8 @@ class Inbound:
 
     async def _ordered_deliveries_ended(self, route: str) -> None:
         """The workers of one machine need no wait: the ordered deliveries of a target are all in one store."""
-        planner, store = self._planners.current(route), self._context.store
+        planner = self._planners.current(route)
+        store = self._context.store
         if self._running.config.bus.broker == "embedded" or planner is None or not planner.route.is_ordered:
             return
         now = self._context.clock.now()

@@ -27,7 +27,8 @@ class Maintenance:
         self._clock = clock
         self._jobs = list(jobs.items())
         self._wake = wake
-        self.due_at, self.is_idle = clock.now(), True
+        self.due_at = clock.now()
+        self.is_idle = True
 
     def add(self, name: str, job: Job, *, before: str = "") -> None:
         """Adds a job before the named one, or as the last."""
@@ -37,7 +38,8 @@ class Maintenance:
     async def run(self) -> None:
         """Runs until cancelled."""
         while True:
-            self.due_at, self.is_idle = self._clock.now() + self.interval_s, True
+            self.due_at = self._clock.now() + self.interval_s
+            self.is_idle = True
             await self._clock.sleep(self.interval_s)
             self.is_idle = False
             await self.run_once()

@@ -111,7 +111,9 @@ class Notices:
         after = self._running.config
         earlier, self._notices = self._notices, {}
         if earlier and before.format == after.format:
-            lines, affected, targets = list_lines(after), affected_routes(before, after), changed_targets(before, after)
+            lines = list_lines(after)
+            affected = affected_routes(before, after)
+            targets = changed_targets(before, after)
             affected_users = affected.union(*(routes_planning_for(before, name) for name in targets))
             for made, old in earlier.items():
                 new = locate_guess(made, after, lines)
@@ -154,7 +156,8 @@ def _routes_of(made: MadeGuess, config: Config) -> set[str]:
 
 def _has_section(made: MadeGuess, before: Config, after: Config) -> bool:
     """Whether the section of the step, target or source is as it was. A guess without one stays only while all are."""
-    kind, name, *_ = *made.within, "", ""
+    kind = made.within[0] if made.within else ""
+    name = made.within[1] if len(made.within) > 1 else ""
     old, new = (config.raw_section(str(kind), name) or config.raw_values for config in (before, after))
     return bool(old == new)
 

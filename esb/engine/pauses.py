@@ -162,7 +162,8 @@ class Pauses:
             lane.settings.expiry_suspended = bool(self.clock_problem)
         self.connections.apply_config(config, lanes)
         for name, lane in {**self._lanes, **lanes}.items():
-            known, spec = before.targets.get(name), config.targets.get(name)
+            known = before.targets.get(name)
+            spec = config.targets.get(name)
             reason = None if known is None else known.paused
             if spec is None or spec.paused == reason:
                 continue
@@ -175,7 +176,8 @@ class Pauses:
         """The pause of a source under the new configuration."""
         if before is None or state is None:
             return self.for_source(route)
-        old_reason, new_reason = before.off or before.paused, route.off or route.paused
+        old_reason = before.off or before.paused
+        new_reason = route.off or route.paused
         by_config = bool(before.off) or ("route", route.name) not in self._stored
         by_config = by_config and state.paused == old_reason
         if old_reason == new_reason or (state.paused and not by_config):

@@ -161,11 +161,14 @@ def _check_accepting(bus: Bus) -> None:
 
 def _swap(bus: Bus, ready: NewConfig, moved: Mapping[str, str]) -> Leftovers:
     """Replaces the parts of the bus. It does not wait, so that no message sees a mixture."""
-    before, config = bus.config, ready.config
+    before = bus.config
+    config = ready.config
     for step in ready.steps:
         step.before_swap()
     running = bus.running
-    running.config, running.registry, running.services = config, ready.registry, ready.services
+    running.config = config
+    running.registry = ready.registry
+    running.services = ready.services
     bus.notices.apply_config(before)
     sources = _swap_sources(bus, before, ready)
     bus.planners.activate(config, ready.services, ready.planners)
@@ -222,7 +225,8 @@ def _swap_sources(
 ) -> tuple[list[SourceState], list[tuple[str, RouteSpec, SourceSpec, PauseState]]]:
     """Returns the sources to close and the sources to open. Unchanged sources continue."""
     wanted = bus.inbound.local_sources(ready.config)
-    ended, stay = [], []
+    ended = []
+    stay = []
     states = {state.route.name: state for state in bus.inbound.sources}
     held = {
         name: bus.pauses.after_reload(new, before.routes.get(name), states.get(name))
@@ -244,7 +248,8 @@ def _swap_sources(
             continue
         del wanted[state.name]
         stay.append(state)
-        state.route, state.spec = route, source
+        state.route = route
+        state.spec = source
         if (state.paused, state.paused_until) != held[route.name]:
             state.set_pause(*held[route.name])
     bus.inbound.sources[:] = stay

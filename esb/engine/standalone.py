@@ -128,11 +128,13 @@ class NoPeers:
     other_ids: Collection[str] = ()
 
     def __init__(self, store: Store) -> None:
-        self.local_id, self.local_name = store.node, read_node_name()
+        self.local_id = store.node
+        self.local_name = read_node_name()
         self.handle_request: RequestHandler = refuse_request
         self.message_handlers: dict[str, Callable[[bytes], Awaitable[None]]] = {}
         self.notice_handlers: dict[str, Callable[[Notice], None]] = {}
-        self.set_pause, self.clear_pause = store.pauses.set_pause, store.pauses.clear_pause
+        self.set_pause = store.pauses.set_pause
+        self.clear_pause = store.pauses.clear_pause
         self._store = store
 
     def name_of(self, node: str) -> str:

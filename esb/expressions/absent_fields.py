@@ -88,7 +88,8 @@ class BodyUse:
         unread = [name for name in names if (*path[:-1], name) not in self._named]
         meant = next((name for name in (names if is_list else unread) if is_misspelling(path[-1], name)), "")
         if is_list and not meant and not rules.numbered:
-            fields, ordered = self.item_fields(path), dict.fromkeys((*unread, *names))
+            fields = self.item_fields(path)
+            ordered = dict.fromkeys((*unread, *names))
             lookalikes = (name for name in ordered if all(_has(beside[name], (field,)) for field in fields))
             holders = [name for name in unread if isinstance(beside[name], (list, Mapping))]
             only_list = (name for name in holders if len(holders) == 1 and type(beside[name]) is list)
@@ -107,7 +108,8 @@ def typed_reads(types: TreeTypes | None, below: Keys = ()) -> dict[str, Read]:
 
 def absent_types(typed: Mapping[str, Read], tree: Any, rules: TreeRules) -> dict[str, Absence]:
     """The absence of each path of `types`. A name that expressions read may be the meant one."""
-    use, unexplained = BodyUse(typed.values()), Absence((), "", False, False)
+    use = BodyUse(typed.values())
+    unexplained = Absence((), "", False, False)
     return {text: next(iter(use.absences([read], tree, rules)), unexplained) for text, read in typed.items()}
 
 

@@ -35,7 +35,8 @@ def index_findings(node: Macro, variables: Iterable[str]) -> Iterator[tuple[Any,
     uses_key = loop_use(node)["uses_key"]
     if not depends_on_variable_name(node, names) or (uses_key and is_list_of(*names[-2:])):
         return
-    key, path = node.variables[0], spelling(node.operand)
+    key = node.variables[0]
+    path = spelling(node.operand)
     message = f"if {path} comes once, {key} is the name of each of its fields, not the index 0"
     if INDEX_NAME.fullmatch(key) and not is_new(node.operand):
         yield node, "W752", message, loop_hint(path)
@@ -55,7 +56,8 @@ def with_meaning(node: Call, known: Mapping[str, Function]) -> Call:
     """A checked call, rewritten where its arguments show another meaning than the plain one."""
     if not node.arguments:
         return node
-    function, (first, *rest) = known[node.name], node.arguments
+    function = known[node.name]
+    first, *rest = node.arguments
     span: dict[str, Any] = {"start": first.start, "end": first.end, "rules": first.rules}
     if function.argument_types[:1] == ("optional_type",):
         first = as_optional(first)

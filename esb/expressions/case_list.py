@@ -186,7 +186,8 @@ class Cases:
 
     def decided(self, index: int, leaves: int, *, held: bool) -> tuple[LeafResult, ...]:
         """The leaves that made a case true or false (`held`). An `otherwise` has none."""
-        program, bit = self.programs[index], self._first_bits[index]
+        program = self.programs[index]
+        bit = self._first_bits[index]
         if program is None:
             return ()
         return (LeafResult(program.text, held),) if bit is None else program.deciding_leaves(leaves >> bit)
@@ -231,7 +232,8 @@ def _plan_steps(
         ):
             end += 1
         if end - start < _MIN_LOOKUP_CASES:
-            program, bit = programs[start], bits[start]
+            program = programs[start]
+            bit = bits[start]
             condition = None if program is None else program.as_condition(bit, is_strict=is_strict)
             plan.append(SingleCase((start,), condition, bit))
             start += 1

@@ -200,7 +200,8 @@ class Environment:
     def _compile_segments(self, text: str) -> tuple[str | Program, ...]:
         segments: list[str | Program] = []
         findings: list[Finding] = []
-        literal, place = "", 0
+        literal = ""
+        place = 0
         while place < len(text):
             letter = text[place]
             if letter not in "{}":
@@ -218,7 +219,8 @@ class Environment:
                 findings += new_findings
                 segments += [literal] if literal else []
                 segments.append(self._compile_placeholder(text, place + 1, end, typed))
-                literal, place = "", end + 1
+                literal = ""
+                place = end + 1
         _raise_errors(text, findings)
         return (*segments, literal) if literal or not segments else tuple(segments)
 

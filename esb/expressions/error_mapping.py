@@ -149,7 +149,8 @@ class ErrorMapper:
         if messages is None or re.search(rf"body\W{{1,3}}{re.escape(rules.messages)}\b", self._text):
             return error
         found = several_messages(f"body.{error.field:.40}", len(messages), rules)
-        found.text, found.offset = error.text, error.offset
+        found.text = error.text
+        found.offset = error.offset
         return found
 
     def _map(self, error: Exception, scope: Mapping[str, Any]) -> ExpressionError:
@@ -173,7 +174,8 @@ class ErrorMapper:
             return self._error(f"{self._source(node)}: {error}", node.start, error.code)
         offset = node.start if node is not None else 0
         if isinstance(error, ExpressionError):
-            error.text, error.offset = self._text, offset
+            error.text = self._text
+            error.offset = offset
             return error
         if isinstance(error, RecursionError):
             return self._error("the value is nested too deeply", offset)
@@ -245,7 +247,8 @@ class ErrorMapper:
             return self._missing_field(node, owner, node.field)
         if is_bare_element(owner, node.field):
             return self._missing_field(node, {}, node.field)
-        path, holder = self._source(node), self._source(node.operand)
+        path = self._source(node)
+        holder = self._source(node.operand)
         hint = "; a read step makes a tree of it" if isinstance(owner, bytes) else ""
         message = f"{holder} is {describe_value(owner)}: it has no field {node.field}{hint}"
         return self._type_error(message, self._field_offset(node), path, node.operand, owner)
@@ -274,7 +277,8 @@ class ErrorMapper:
     # -- types
 
     def _mismatch_error(self, error: TypeMismatch, node: Any) -> ExpressionError:
-        values, operator = error.values, error.operator
+        values = error.values
+        operator = error.operator
         parts = (node,) if operator in ("loop", "?") else _operands(node)
         if len(parts) == len(values) == 2:
             return self._operands_error(error, parts)
@@ -290,7 +294,8 @@ class ErrorMapper:
         return self._type_error(message, part.start, holder, part, values[0])
 
     def _operands_error(self, error: TypeMismatch, parts: Sequence[Any]) -> ExpressionError:
-        operator, values = error.operator, error.values
+        operator = error.operator
+        values = error.values
         holders = [self._source(part) for part in parts]
 
         def of_operand(at: int, finding: str, code: str = "M254") -> ExpressionError:

@@ -59,7 +59,8 @@ def placeholder_text(value: Any, quote: str | None, text: str, offset: int = 0) 
     try:
         return escape(str(to_string(value)), quote, text, offset)
     except ExpressionError as error:
-        error.text, error.offset = text, offset
+        error.text = text
+        error.offset = offset
         raise
 
 

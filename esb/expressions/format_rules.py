@@ -48,7 +48,8 @@ class Rule(Struct, frozen=True, eq=False):
         not silent."""
         if self.is_new:
             return new
-        is_noted, place = self.format.is_noted, self.place
+        is_noted = self.format.is_noted
+        place = self.place
 
         def watched(*arguments: Any) -> Any:
             result = old(*arguments)

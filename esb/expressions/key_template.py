@@ -219,12 +219,15 @@ class KeyTemplate:
         if self._is_single:
             value = values[0]
             return "" if value is None else key_text(value), spell_key(value, mark_of_scope(scope), self.text)
-        written, keys, given = [], [], iter(values)
+        written = []
+        keys = []
+        given = iter(values)
         for segment in self.segments:
             if isinstance(segment, str):
                 text = key = segment
             elif has_no_value(value := next(given)) and self.is_by_value:
-                text, key = value if isinstance(value, str) else "", ""
+                text = value if isinstance(value, str) else ""
+                key = ""
             else:
                 text = placeholder_text(value, None, segment.text, segment.offset)
                 key = text if type(value) is bytes else spell_key(value, mark_of_scope(scope), self.text)

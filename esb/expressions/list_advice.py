@@ -28,7 +28,8 @@ class ListAdvice:
 
     def __init__(self, text: str, tree: Any, functions: Mapping[str, Function], holder: Any, items: Any) -> None:
         """`items` is the value of the node `holder`."""
-        self._text, self._functions = text, functions
+        self._text = text
+        self._functions = functions
         self._parents = {id(child): node for node in walk(tree) for child in children(node)}
         path, lists = self._follow_fields(holder, items)
         part = path
@@ -74,7 +75,8 @@ class ListAdvice:
         """The part once for each item of the last list."""
         words = set(re.findall(r"\w+", self._text))
         name = next(name for name in ("x" * length for length in count(1)) if name not in words)
-        body, at = "", part.start
+        body = ""
+        at = part.start
         for use in (node for node in walk(part) if is_same_expression(node, lists[-1]) and node.start >= at):
             body, at = body + self._text[at : use.start] + name, use.end
         body += self._text[at : part.end]

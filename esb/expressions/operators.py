@@ -150,7 +150,8 @@ def calculate_decimal(left: Any, right: Any, operator: str) -> Decimal:
 
 def add(left: Any, right: Any) -> Any:
     """`left + right`."""
-    kind, other = type(left), type(right)
+    kind = type(left)
+    other = type(right)
     if kind is other:
         if kind is int:
             return checked_int(left + right)
@@ -180,7 +181,8 @@ def concatenate(left: Any, right: Any) -> Any:
 
 def subtract(left: Any, right: Any) -> Any:
     """`left - right`."""
-    kind, other = type(left), type(right)
+    kind = type(left)
+    other = type(right)
     if kind is other:
         if kind is int:
             return checked_int(left - right)
@@ -197,7 +199,8 @@ def subtract(left: Any, right: Any) -> Any:
 
 def multiply(left: Any, right: Any) -> Any:
     """`left * right`."""
-    kind, other = type(left), type(right)
+    kind = type(left)
+    other = type(right)
     if kind is other:
         if kind is int:
             return checked_int(left * right)
@@ -212,7 +215,8 @@ def multiply(left: Any, right: Any) -> Any:
 
 def divide(left: Any, right: Any) -> Any:
     """`left / right`: whole numbers round towards zero, decimals have 34 digits."""
-    kind, other = type(left), type(right)
+    kind = type(left)
+    other = type(right)
     if kind is other and (kind is int or kind is Uint):
         if right == 0:
             raise ExpressionError("/ by zero", code="M257")
@@ -235,7 +239,8 @@ def _float_divide(left: float, right: float) -> float:
 
 def modulo(left: Any, right: Any) -> Any:
     """`left % right`: the result has the sign of `left`."""
-    kind, other = type(left), type(right)
+    kind = type(left)
+    other = type(right)
     if kind is other and (kind is int or kind is Uint):
         if right == 0:
             raise ExpressionError("% by zero", code="M257")
@@ -262,11 +267,13 @@ def negate(value: Any) -> Any:
 
 def equal(left: Any, right: Any, meter: Meter) -> bool:
     """Compares numbers by value, whatever their types. Other values of different types are never equal (cel-spec)."""
-    kind, other = type(left), type(right)
+    kind = type(left)
+    other = type(right)
     if kind is dict or other is dict:
         text_of = element_text if isinstance(left, Mapping) and isinstance(right, Mapping) else operand_text
         left, right = text_of(left), text_of(right)
-        kind, other = type(left), type(right)
+        kind = type(left)
+        other = type(right)
         note_compared_children(*((left, right) if kind is dict else (right, left)))
     if isinstance(left, str) or isinstance(right, str):
         return bool(left == right)
@@ -326,7 +333,8 @@ ORDER_FUNCTIONS: Final[Mapping[str, Callable[[Any, Any], bool]]] = {"<": lt, "<=
 
 def compare(left: Any, right: Any, operator: str) -> bool:
     """`left < right`, or another operator of order. Raises TypeMismatch."""
-    kind, other = type(left), type(right)
+    kind = type(left)
+    other = type(right)
     if isinstance(left, str) and isinstance(right, str):
         return ORDER_FUNCTIONS[operator](left, right)
     if isinstance(left, NUMBERS) and isinstance(right, NUMBERS) and (kind is bool) is (other is bool):

@@ -258,7 +258,8 @@ class Program:
         compiler = ExpressionCompiler(self._functions)
         if self._is_condition:
             compiler.treat_as_condition(self.tree)
-        compiler.changing, compiler.is_strict = self._changing, self._is_strict
+        compiler.changing = self._changing
+        compiler.is_strict = self._is_strict
         source = compiler.program_source(self.tree, self._first_bit)
         self._error_mapper, self._run = build_function(source, compiler, self.text, self._budget, self.tree)
         return self._run

@@ -109,7 +109,8 @@ def as_list(scope: Any, value: Any, use: ListUse) -> Any:
 def _note_meaning(value: Any, use: ListUse, rules: TreeRules, names: tuple[str, ...], *, is_one: bool) -> None:
     """Records the meaning of a single value, if a name or a literal has decided it."""
     is_element = rules.xml and not is_attribute(names[-1]) and names[-1] != TEXT_KEY
-    has_fields, has_signs = type(operand_text(value)) is dict, use.fields or use.as_key or use.as_text or use.as_number
+    has_fields = type(operand_text(value)) is dict
+    has_signs = use.fields or use.as_key or use.as_text or use.as_number
     taken = "a list of one" if is_one else "its fields" if has_fields else "its characters"
     if use.kind == "size" and not has_fields and use.compared_with != 0:
         if is_element or (rules.numbered and _repetition(rules, names) in ("values", "texts")):
@@ -269,7 +270,8 @@ def _is_one_object(value: dict[Any, Any], use: ListUse) -> bool:
 def absent_list(scope: Any, error: ExpressionError, use: ListUse, offset: int) -> list[Any]:
     """Returns the list for a path whose last name, at `offset` or behind it, is missing. Raises the error for any other
     fault, and in a format that writes empty lists."""
-    rules, name = TREE_RULES[body_scope(scope).format], (full_names(scope, use.names) or use.names)[-1]
+    rules = TREE_RULES[body_scope(scope).format]
+    name = (full_names(scope, use.names) or use.names)[-1]
     if getattr(error, "field", None) != name or error.offset < offset:
         raise error
     owner = error.owner  # type: ignore[attr-defined]  # a missing field has both

@@ -29,11 +29,15 @@ MATCHES: Final = "matches"
 def split_path(node: Any) -> tuple[Any, list[Any]]:
     """The part of a path before its first selector, and the nodes from that selector on. A path without a selector has
     no such nodes."""
-    head, steps, count, part = node, list[Any](), 0, node
+    head = node
+    steps = list[Any]()
+    count = 0
+    part = node
     while isinstance(part, (Select, Index)) and not part.optional and not _takes_one_match(part):
         steps.append(part)
         if ends_with_selector(part):
-            head, count = part.operand, len(steps)
+            head = part.operand
+            count = len(steps)
         part = part.operand
     return head, steps[:count][::-1]
 

@@ -75,12 +75,14 @@ def calculate_times(operator: str, left: Any, right: Any, zone: tzinfo | None = 
         left, right = right, left
     if isinstance(right, timedelta):
         return _add_duration(left, right if operator == "+" else negate_duration(right), zone)
-    one, other = as_day_or_time(left), as_day_or_time(right)
+    one = as_day_or_time(left)
+    other = as_day_or_time(right)
     return None if operator == "+" or one is None or other is None else _distance(one, other, zone)
 
 
 def _add_duration(value: Any, span: timedelta, zone: tzinfo | None) -> date | timedelta | None:
-    nanoseconds, days = duration_ns(span), calendar_days_of(span)
+    nanoseconds = duration_ns(span)
+    days = calendar_days_of(span)
     if isinstance(value, timedelta):
         return checked_duration(duration_ns(value) + nanoseconds, calendar_days_of(value) + days)
     start = as_day_or_time(value)

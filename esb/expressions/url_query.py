@@ -25,7 +25,8 @@ _FIELD_WITH_LIST: Final = re.compile(r"([^=]+=)\[ ((?:\S* )*)\]")
 def is_parameter(segments: Sequence[object], index: int) -> bool:
     """Whether a placeholder of a URL's template is the whole value of a query parameter."""
     texts = [segment if isinstance(segment, str) else _PLACEHOLDER for segment in segments]
-    before, after = "".join(texts[:index]), "".join(texts[index + 1 :])
+    before = "".join(texts[:index])
+    after = "".join(texts[index + 1 :])
     return _ENDS_WITH_NAME.fullmatch(before) is not None and after[:1] in ("", "&", "#")
 
 

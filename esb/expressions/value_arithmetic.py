@@ -33,7 +33,8 @@ _OF_INTS: Final = {"+": add_ints, "-": sub, "*": mul}
 
 
 def _calculation(operator: str) -> Calculation:
-    of_ints, general = _OF_INTS.get(operator), CEL_FUNCTIONS[operator]
+    of_ints = _OF_INTS.get(operator)
+    general = CEL_FUNCTIONS[operator]
 
     def calculate(scope: Any, left: Any, right: Any) -> Any:
         if type(left) is not int and type(left) is not Decimal:

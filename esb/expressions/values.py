@@ -120,7 +120,8 @@ class NanoTimestamp(datetime):
         text = super().isoformat(sep, timespec)
         if timespec != "auto":
             return text
-        whole, zone = super().isoformat(sep, "microseconds")[:26], text[-6:]
+        whole = super().isoformat(sep, "microseconds")[:26]
+        zone = text[-6:]
         return f"{whole}{self.nanosecond:03}{zone}"
 
 
@@ -161,7 +162,8 @@ class CalendarDuration(NanoDuration):
     def of(cls, nanoseconds: int, calendar_days: int) -> CalendarDuration:
         """The duration of nanoseconds, which include the days."""
         made = cls(microseconds=nanoseconds // 1000)
-        made.nanosecond, made.calendar_days = nanoseconds % 1000, calendar_days
+        made.nanosecond = nanoseconds % 1000
+        made.calendar_days = calendar_days
         return made
 
 

@@ -104,7 +104,8 @@ def _list_phrases(cell: str) -> list[str]:
 def _list_entries(path: str, markdown: str, summary: str, keywords: Mapping[str, str]) -> Iterator[Entry]:
     sections = split_sections(markdown)
     page = sections[0].title
-    title_stems, summary_stems = join_stems(page), join_stems(summary)
+    title_stems = join_stems(page)
+    summary_stems = join_stems(summary)
     for section in sections:
         names = _find_names(path, section) if path.startswith("reference/") else {}
         yield Entry(

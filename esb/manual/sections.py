@@ -34,7 +34,8 @@ class Section(Struct, frozen=True):
 
 def split_sections(markdown: str) -> list[Section]:
     """The sections of a page. The first has its title."""
-    text, seen = "\n" + markdown, Counter[str]()
+    text = "\n" + markdown
+    seen = Counter[str]()
     headings = [found for found in _FENCE_OR_HEADING.finditer(text) if found[2]]
     ends = [*(found.start() for found in headings[1:]), len(text)]
     return [

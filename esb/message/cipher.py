@@ -119,12 +119,15 @@ class KeyedCipher(Cipher):
         self._all = [_KeyCipher(key) for key in keys.all]
         self._for_bytes = {item.bytes_prefix: item for item in self._all}
         self._for_texts = {item.text_prefix: item for item in self._all}
-        self._current, self.keys, self.key_id = self._all[0], keys, keys.current.id
+        self._current = self._all[0]
+        self.keys = keys
+        self.key_id = keys.current.id
 
     def seal(self, value: B, /) -> B:
         if not value:
             return value
-        key, nonce = self._current, next(_NONCES.numbers).to_bytes(NONCE_BYTES)
+        key = self._current
+        nonce = next(_NONCES.numbers).to_bytes(NONCE_BYTES)
         return b"".join((key.bytes_prefix, nonce, key.gcm.encrypt(nonce, value, None)))
 
     def open(self, value: B, /) -> B:
@@ -138,7 +141,8 @@ class KeyedCipher(Cipher):
     def seal_text(self, text: S, /) -> S:
         if not text:
             return text
-        key, nonce = self._current, next(_NONCES.numbers).to_bytes(NONCE_BYTES)
+        key = self._current
+        nonce = next(_NONCES.numbers).to_bytes(NONCE_BYTES)
         sealed = nonce + key.gcm.encrypt(nonce, text.encode(), None)
         return f"{key.text_prefix}:{b2a_base64(sealed, newline=False).decode()}"
 

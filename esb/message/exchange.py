@@ -58,7 +58,9 @@ class Exchange(Struct):
     ) -> None:
         """Records where the delivery goes. Call it before sending, so that a failed attempt has it too. Logins and
         secrets are removed before anything is stored."""
-        self.address, self.logins, self.has_body = str(address), tuple(logins), has_body
+        self.address = str(address)
+        self.logins = tuple(logins)
+        self.has_body = has_body
         self.headers = {str(name): str(value) for name, value in headers.items()}
         if self.secrets is not None:
             self.address = self.secrets.hide(self.address)
@@ -77,4 +79,5 @@ class Exchange(Struct):
 
     def response(self, status: int, body: bytes = b"") -> None:
         """Records the response. Without this call the reply of the receipt, or the evidence of the error, is kept."""
-        self.status, self.answer = int(status), bytes(body)
+        self.status = int(status)
+        self.answer = bytes(body)

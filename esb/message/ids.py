@@ -52,7 +52,8 @@ class NumberedUids:
 
     def __init__(self, *parts: str) -> None:
         start = derived_uid(*parts)
-        self._head, self._first = start[:24], int(start[24:], 16) // 2
+        self._head = start[:24]
+        self._first = int(start[24:], 16) // 2
 
     def uid(self, number: int) -> str:
         return f"{self._head}{self._first + number:012x}"

@@ -47,7 +47,8 @@ class CaselessHeaders(dict[str, str]):
         return _get(self, name.lower(), default) if found is None else found
 
 
-_has_key, _get = dict[str, str].__contains__, dict[str, str].get
+_has_key = dict[str, str].__contains__
+_get = dict[str, str].get
 
 
 class Headers(CaselessHeaders):
@@ -244,7 +245,8 @@ class Message(Struct, frozen=True, kw_only=True):
     def untyped_body(self) -> Any:
         """The body in which each value that no step has changed is as the codec has read it. In a format with numbers
         that holds only for an unchanged body: a step may have set the number 5 for the text "5"."""
-        origin, types = self.origin, self.types_of_body
+        origin = self.origin
+        types = self.types_of_body
         if types is None or origin is None or origin.untyped is None or (types.reading.has_numbers and self.changed):
             return self.body
         return without_types(self.body, origin.tree, origin.untyped)
@@ -263,7 +265,8 @@ class Message(Struct, frozen=True, kw_only=True):
         to be `plain` are checked. Raises MessageError, with the name of the step, when the body is bytes."""
         for at, (path, value) in enumerate(fields):
             if path.root == "local":
-                rest, message = [*fields[:at], *fields[at + 1 :]], replace(self, local=path.put(self.local, value))
+                rest = [*fields[:at], *fields[at + 1 :]]
+                message = replace(self, local=path.put(self.local, value))
                 return message.with_fields(rest, step, plain=plain) if rest else message
         body = self.body
         if type(body) is bytes:

@@ -248,7 +248,8 @@ def _restored(headers: Mapping[str, str], restores: bool) -> list[PassedHeader]:
         first, kind, native = forms.get(name, (name, "text", ""))
         first = names.get(name, name) if first == name else first
         if kind == "lost" or (kind in _FITS and not _FITS[kind](text)):
-            kind, native = "text", ""
+            kind = "text"
+            native = ""
         # Any sender can write the names, so they may change only the spelling of a header, and drop its number.
         own = _CONTROL.sub("?", first.lower())
         found.append(PassedHeader(first if name == own or name.startswith(f"{own}#") else name, text, kind, native))

@@ -51,7 +51,8 @@ def compile_proto(schema: Schema) -> Any:
 
     texts = {reference_file("PROTOBUF", name): other.text for name, other in schema.dependencies().items()}
     texts = {**_CONFLUENT_FILES, **texts, _ROOT: schema.text}
-    serialized, pool = descriptor_pb2.FileDescriptorSet(), descriptor_pool.DescriptorPool()
+    serialized = descriptor_pb2.FileDescriptorSet()
+    pool = descriptor_pool.DescriptorPool()
     try:
         for name in [name for name, text in texts.items() if _SERIALIZED.fullmatch(text)]:
             file = serialized.file.add()

@@ -12,7 +12,8 @@ from esb.redaction import quoted
 
 MAX_WORDS_CHARS: Final = 200
 
-_EXCERPT, _NAMED = "; it said ", "; its reason is "
+_EXCERPT = "; it said "
+_NAMED = "; its reason is "
 _WORDS: Final = re.compile(rf'(?:{_EXCERPT}|(?P<named>{_NAMED}))(?P<words>"[^"]*"?|\*\*\*)')
 _MARKUP: Final = re.compile(r"<(style|script)\b.*?(?:</\1>|\Z)|<!\[CDATA\[|\]\]>|<[^<>]*>", re.DOTALL | re.IGNORECASE)
 _JSON_SYNTAX: Final = re.compile(r'"((?:[^"\\]|\\.)*)"?|([:,])|[{}\[\]]')

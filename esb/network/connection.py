@@ -95,7 +95,8 @@ class Connection(asyncio.Protocol):
                 if (message := self._last_message()) is not None:
                     return message
                 raise self._end
-            is_begun, size = self._buffer.is_begun, len(self._buffer)
+            is_begun = self._buffer.is_begun
+            size = len(self._buffer)
             try:
                 await self._wait_for_bytes(self._frame_deadline() if is_begun else until)
             except TimeoutError:
@@ -278,7 +279,8 @@ class Connection(asyncio.Protocol):
 
     def _set_end(self, error: OSError, *, is_cut_off: bool) -> None:
         if self._end is None:
-            self._end, self._is_cut_off = error, is_cut_off
+            self._end = error
+            self._is_cut_off = is_cut_off
         self._time_pause()
         self._wake()
 

@@ -25,8 +25,9 @@ from esb.redaction import quoted
 
 RETRY_DELAY_S: Final = 1.0
 """Minimum wait before items that could not be stored are submitted again."""
-FIRST_RECONNECT_DELAY_S, MAX_RECONNECT_DELAY_S = 0.5, 30.0
-"""Pause between two attempts to connect: it doubles from the first to the second value."""
+FIRST_RECONNECT_DELAY_S = 0.5
+"""The pause between two attempts to connect begins with this value, and doubles."""
+MAX_RECONNECT_DELAY_S = 30.0
 STABLE_S: Final = 5.0
 """A session that has lasted this long, or has stored an item, sets the pause back to the first value."""
 FINAL_COMMIT_TIMEOUT_S: Final = 5.0
@@ -64,10 +65,12 @@ class Consumer(Generic[Item]):
 
     async def run(self, accept: Accept, /) -> None:
         """Runs until cancelled. Commits that have begun are finished and acknowledged before the session is closed."""
-        context, pause = self._context, FIRST_RECONNECT_DELAY_S
+        context = self._context
+        pause = FIRST_RECONNECT_DELAY_S
         health = ConsumerHealth(context, self._name)
         while True:
-            begun, self._flow = context.clock.now(), None
+            begun = context.clock.now()
+            self._flow = None
             try:
                 async with logged_in(self._connect, context) as session:
                     health.begin_session()
@@ -244,7 +247,8 @@ class _Flow(Generic[Item]):
             if (lost := self._session.lost) is not None:
                 raise lost
             if not reported:
-                self._is_paused, reported = True, f"the source takes no messages until there is room: {lack}"
+                self._is_paused = True
+                reported = f"the source takes no messages until there is room: {lack}"
                 self._session.report_wait(reported)
             await self._context.clock.sleep(RETRY_DELAY_S)
         if reported:
@@ -284,7 +288,8 @@ class _Flow(Generic[Item]):
     async def _store_until_refused(self, reader: asyncio.Future[None]) -> None:
         """Stores batch after batch, until some items must wait or the connection ends. Later batches are planned while
         the first is written, where `accept` can keep their order."""
-        commits, at_once = self._commits, 1 if self._pipelined is None else MAX_BATCHES
+        commits = self._commits
+        at_once = 1 if self._pipelined is None else MAX_BATCHES
         while (may_go_on := not (self._waiting or self._is_lost(reader))) or commits:
             is_worth_it = len(self._unread) > (self._batch // 2 if commits else 0)
             if commits and commits[0].done():
@@ -362,7 +367,8 @@ class _Flow(Generic[Item]):
         _check_message(message)
         if self._session.counts_returns and self._is_urgent(item):
             message = replace(message, urgent=True)
-        can_refuse, in_order = self._session.can_refuse, self._session.in_order
+        can_refuse = self._session.can_refuse
+        in_order = self._session.in_order
         if self._odd_item and not _may_pass(message, in_order):
             raise Unavailable(f"{self._odd_item}; later items wait, so that it is not lost")
         if can_refuse and not in_order:
@@ -453,7 +459,8 @@ class _Flow(Generic[Item]):
         elif items and self._session.lost is None:
             self._is_acknowledging = True
             await self._session.acknowledge(items)
-            self._is_acknowledging, self.has_stored = False, True
+            self._is_acknowledging = False
+            self.has_stored = True
             self._settled += len(items)
             self._health.note_progress()
 
@@ -479,7 +486,9 @@ class _Flow(Generic[Item]):
         has_gap = any(commit.cancelled() or commit.exception() for commit in self._commits)
         left = len(items)
         if items and session.lost is None and not (session.in_order and has_gap):
-            settled, self._waiting, self._unread = self._settled, [], deque()
+            settled = self._settled
+            self._waiting = []
+            self._unread = deque()
             await self._finish([asyncio.ensure_future(self._store_again([(item, False) for item in items], left))])
             left -= self._settled - settled
         if left:

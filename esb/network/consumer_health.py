@@ -33,7 +33,8 @@ class ConsumerHealth:
         self.unacknowledged = 0
 
     def begin_session(self) -> None:
-        self._odd_item, self.unacknowledged = "", 0
+        self._odd_item = ""
+        self.unacknowledged = 0
         self._report()
 
     def note_progress(self) -> None:
@@ -49,14 +50,17 @@ class ConsumerHealth:
 
     async def watch(self, ask: Callable[[], Awaitable[Lag]], waits_for_broker: Callable[[], bool]) -> None:
         """Asks for the lag while nothing comes. Raises Stalled."""
-        doubts, reason, before = 0, "", None
+        doubts = 0
+        reason = ""
+        before = None
         while doubts < MAX_DOUBTS:
             if (task := asyncio.current_task()) and task.cancelling():  # a library may swallow the cancellation
                 raise asyncio.CancelledError
             self._has_progress = False
             await self._context.clock.sleep(QUIET_S)
             if self._has_progress or not waits_for_broker():
-                doubts, before = 0, None
+                doubts = 0
+                before = None
                 self._end_stall()
                 continue
             try:

@@ -228,7 +228,8 @@ class FrameBuffer:
         return at >= 0
 
     def _next_delimited(self) -> bytes | None:
-        start, end = self._frames.start, self._frames.end
+        start = self._frames.start
+        end = self._frames.end
         at = self._bytes.find(end, self._searched)
         again = self._bytes.find(start, self._searched, len(self._bytes) if at < 0 else at) if start else -1
         if again >= 0 and (at >= 0 or again < len(self._bytes) - _partial_mark(self._bytes, end)):
@@ -251,7 +252,8 @@ class FrameBuffer:
 
     def _find_short_end(self, before: int) -> int:
         """The position of a short end that only blanks separate from this position; -1 when there is none."""
-        mark, begin = self._frames.short_end, max(0, before - _TAIL_BYTES)
+        mark = self._frames.short_end
+        begin = max(0, before - _TAIL_BYTES)
         tail = self._bytes[begin:before].rstrip(_BLANKS)
         return begin + len(tail) - len(mark) if mark and tail.endswith(mark) else -1
 
@@ -263,7 +265,9 @@ class FrameBuffer:
         return message
 
     def _next_counted(self) -> bytes | None:
-        skip, length, end = 0, self._frames.size, self._frames.end
+        skip = 0
+        length = self._frames.size
+        end = self._frames.end
         if self._prefix is not None:
             skip = self._prefix.size
             if len(self._bytes) < skip:
@@ -289,7 +293,8 @@ class FrameBuffer:
         """Removes and returns the first bytes, which end the frame."""
         found = bytes(self._bytes[:count] if count < _VIEW_BYTES else memoryview(self._bytes)[:count])
         del self._bytes[: count + behind]
-        self._is_inside, self._searched = False, 0
+        self._is_inside = False
+        self._searched = 0
         return found
 
     def _size_fault(self) -> str:

@@ -24,7 +24,8 @@ def open_ldap(url: str, context: ssl.SSLContext, timeout_s: float) -> Iterator[A
         from ldap3.core.exceptions import LDAPException
 
     address = urlsplit(url)
-    host, is_tls = address.hostname or "", address.scheme == "ldaps"
+    host = address.hostname or ""
+    is_tls = address.scheme == "ldaps"
     port = address.port or (636 if is_tls else 389)
     check_egress(host, port)
 
@@ -34,7 +35,8 @@ def open_ldap(url: str, context: ssl.SSLContext, timeout_s: float) -> Iterator[A
         def wrap_socket(self, connection: Any, do_handshake: bool = False) -> None:
             connection.socket = context.wrap_socket(connection.socket, server_hostname=host)
 
-    connection, seconds = None, max(int(timeout_s), 1)
+    connection = None
+    seconds = max(int(timeout_s), 1)
     try:
         tls = VerifiedTls(validate=ssl.CERT_REQUIRED)
         server = ldap3.Server(host, port, is_tls, get_info=ldap3.NONE, tls=tls, connect_timeout=seconds)

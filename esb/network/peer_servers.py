@@ -17,7 +17,8 @@ from esb.plugin.samples import PeerServer
 
 LOOPBACK: Final = "127.0.0.1"
 POLL_S: Final = 0.01
-START_S, STOP_S = 60.0, 10.0
+START_S = 60.0
+STOP_S = 10.0
 
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 

@@ -17,7 +17,8 @@ from esb.network.frames import BrokenFrame, Frames
 from esb.network.peer_servers import LOOPBACK, Serve, serve_stand_in
 from esb.plugin.samples import Move, Script, SourcePeer, Verdict
 
-CONNECT_ATTEMPTS, CONNECT_INTERVAL_S = 200, 0.025
+CONNECT_ATTEMPTS = 200
+CONNECT_INTERVAL_S = 0.025
 
 
 def framed_target_peer(

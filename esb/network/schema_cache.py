@@ -24,7 +24,8 @@ MAX_REQUESTS: Final = 16
 """Answers that are fetched at the same time."""
 REFUSAL_LIFE_S: Final = 5.0
 """Time for which the registry is not asked again for an id that it does not know."""
-FIRST_RETRY_DELAY_S, MAX_RETRY_DELAY_S = 0.1, 5.0
+FIRST_RETRY_DELAY_S = 0.1
+MAX_RETRY_DELAY_S = 5.0
 ABANDON_AFTER_S: Final = 60.0
 """A failing request ends when no message has needed its answer for this time."""
 T = TypeVar("T")

@@ -27,7 +27,9 @@ class ServerTls:
     def __init__(self, cert: Path, key: Path, client_ca: Path | None, clock: Clock, alpn: Sequence[str] = ()) -> None:
         self._alpn = list(alpn)
         self._files = [cert, key] if client_ca is None else [cert, key, client_ca]
-        self._cert, self._key, self._client_ca = cert, key, client_ca
+        self._cert = cert
+        self._key = key
+        self._client_ca = client_ca
         self._clock = clock
         self._checked_at = clock.now()
         self._loaded_times = self._read_times()
@@ -68,7 +70,9 @@ class ServerTls:
         try:
             times = self._read_times()
             if times != self._loaded_times:
-                self._current, self._loaded_times, self.reload_error = self._load(), times, ""
+                self._current = self._load()
+                self._loaded_times = times
+                self.reload_error = ""
                 log.info("the certificate %s was read again", self._cert)
         except OSError as error:
             self.reload_error = f"the changed certificate cannot be used, the old one goes on: {error}"
@@ -118,7 +122,8 @@ def _read_time(der: bytes) -> float:
 
 def _content_range(der: bytes, at: int) -> tuple[int, int]:
     """Returns the start and end offset of the content of the DER element at `at`."""
-    length, begin = der[at + 1], at + 2
+    length = der[at + 1]
+    begin = at + 2
     if length & 0x80:
         size = length & 0x7F
         length, begin = int.from_bytes(der[begin : begin + size], "big"), begin + size

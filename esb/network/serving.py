@@ -32,7 +32,8 @@ Serve = Callable[[Connection, Accept], Awaitable[None]]
 
 GRACE_S: Final = 2.0
 """Time in which messages that have arrived are accepted and answered, when the source ends."""
-MIN_REDIAL_S, MAX_REDIAL_S = 0.2, 10.0
+MIN_REDIAL_S = 0.2
+MAX_REDIAL_S = 10.0
 CERTIFICATE_CHECK_S: Final = 3600.0
 
 

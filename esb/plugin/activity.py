@@ -91,7 +91,8 @@ def step_through(coroutine: Coroutine[Any, Any, R], call: Callable[[Any, Any], A
             result: R = done.value
             return result
         try:
-            value, error = (yield waited), None
+            value = yield waited
+            error = None
         except BaseException as thrown:
             error = thrown
 

@@ -90,7 +90,8 @@ class ComponentThread:
 
     def _enter(self) -> None:
         manager = self._component.open(self._options, self._context)
-        self._opened, self._manager = _run_to_end(manager.__aenter__()), manager
+        self._opened = _run_to_end(manager.__aenter__())
+        self._manager = manager
 
     def _exit(self) -> None:
         manager, self._manager, self._opened = self._manager, None, None

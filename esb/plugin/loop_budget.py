@@ -55,17 +55,22 @@ class LoopBudget:
     def watch(self, thread: int) -> None:
         """Checks the calls of that thread until `close`. Only its processor time counts: a quick call that waits for a
         processor stays within the budget."""
-        clock, seen, since = time.pthread_getcpuclockid(thread), -1.0, 0.0
+        clock = time.pthread_getcpuclockid(thread)
+        seen = -1.0
+        since = 0.0
         while self._wakeup.wait() and not self._is_closed:
             time.sleep(BUDGET_S / 2 if seen == self._running() else BUDGET_S)
-            started, used = self.started, time.clock_gettime(clock)
+            started = self.started
+            used = time.clock_gettime(clock)
             if started != seen:
-                seen, since = started, used
+                seen = started
+                since = used
             elif started != self._running():
                 self._wakeup.clear()
                 self.is_awake = False
                 if self.started != seen or self._is_closed:
                     self.wake()
             elif used - since >= BUDGET_S:
-                self.overdue, since = started, used
+                self.overdue = started
+                since = used
                 self._on_overdue()

@@ -102,7 +102,8 @@ def _correct_rate(text: str) -> str:
 def _format_seconds(seconds: float) -> str:
     if seconds == 0:
         return "0s"
-    parts, remaining_ms = [], round(seconds * 1000)
+    parts = []
+    remaining_ms = round(seconds * 1000)
     for unit, size in (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)):
         count, remaining_ms = divmod(remaining_ms, size)
         if count:

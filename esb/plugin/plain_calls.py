@@ -43,7 +43,8 @@ class _Copies:
         if type(value) is str or type(value) in _WITHOUT_TEXTS:
             return value
         if isinstance(value, TypedText):
-            self.is_used, text = True, str(value)
+            self.is_used = True
+            text = str(value)
             if text:  # all empty texts are one object
                 self._texts[id(text)] = text, value
             return text
@@ -149,7 +150,8 @@ def _with_own_body(after: Any, message: Message, shown: Message) -> Any:
 def _call_esb(function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
     """A call of code of others to esb."""
     outer = _COPIES.get()
-    copies, token = outer or _Copies(), _COPIES.set(None)
+    copies = outer or _Copies()
+    token = _COPIES.set(None)
     try:
         result = function(*map(copies.typed, arguments), **options)
     finally:

@@ -49,7 +49,9 @@ class ProcessClock:
     def _read_usage(self) -> tuple[float, float]:
         """The processor time since the last reading, and the time in which threads have waited for a processor. That is
         infinite when one of them computes or waits now."""
-        computed_s, queued_s, pids = 0.0, 0.0, [self._pid]
+        computed_s = 0.0
+        queued_s = 0.0
+        pids = [self._pid]
         totals: dict[str, float] = {}
 
         def increase(name: str, total: float) -> float:

@@ -144,15 +144,15 @@ class Registry(Struct, frozen=True, kw_only=True):
             return plain_function(found)
         refused = next((plugin for plugin in self.plugins if plugin.refused and plugin.name == file), None)
         if refused is not None:
-            text, hint = f"the plugin {file} was not loaded: {refused.refused}", ""
+            text = f"the plugin {file} was not loaded: {refused.refused}"
+            hint = ""
         elif module is None:
-            text, hint = (
-                f'file not found: "{file}.py" in the folder of [bus] plugins',
-                did_you_mean(file, self.modules),
-            )
+            text = f'file not found: "{file}.py" in the folder of [bus] plugins'
+            hint = did_you_mean(file, self.modules)
         else:
             known = [name for name, item in vars(module).items() if callable(item) and not name.startswith("_")]
-            text, hint = f'{file}.py has no function "{name}"', did_you_mean(name, known)
+            text = f'{file}.py has no function "{name}"'
+            hint = did_you_mean(name, known)
         raise OptionError("", text, hint or 'write "module:function"', code="E387")
 
     def refused_plugin(self, name: str) -> PluginFile | None:

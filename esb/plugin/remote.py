@@ -26,9 +26,11 @@ class Remote(Struct, frozen=True):
         scheme = url.partition(":")[0].strip().lower()
         try:
             parts = urlsplit(url.strip())
-            host, port = parts.hostname or "", parts.port or _TLS_PORTS.get(scheme) or _PLAIN_PORTS.get(scheme, 0)
+            host = parts.hostname or ""
+            port = parts.port or _TLS_PORTS.get(scheme) or _PLAIN_PORTS.get(scheme, 0)
         except ValueError:
-            host, port = "", 0
+            host = ""
+            port = 0
         return cls("" if "{" in host else host, port, scheme in _TLS_PORTS, option)
 
     @classmethod

@@ -74,9 +74,12 @@ class CachedSecret:
             failure = f"{self._reference}: {reason}"
             if self._value is not None and failure != self._failure:
                 log.warning("E180 %s; its last value stays in use", failure, extra={"event": "secret.stale"})
-            self._failure, self._due = failure, self._now() + RETRY_AFTER_S
+            self._failure = failure
+            self._due = self._now() + RETRY_AFTER_S
         else:
-            self._value, self._failure, self._due = value, "", self._now() + RENEW_AFTER_S
+            self._value = value
+            self._failure = ""
+            self._due = self._now() + RENEW_AFTER_S
 
 
 @lru_cache(1024)

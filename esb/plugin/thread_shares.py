@@ -53,7 +53,8 @@ class SharedThreads(ThreadPoolExecutor):
         self._started: list[threading.Thread] = []
 
     def submit(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> Future[R]:
-        owner, future = _owner.get(), Future[R]()
+        owner = _owner.get()
+        future = Future[R]()
         with self._lock:
             if self._in_use[owner] < THREADS_OF_OWNER:
                 if self._in_use.total() == len(self._started):

@@ -199,7 +199,8 @@ class Watchdog:
         self._ignored_threads: set[int | None] = set()
         self._process_clock = ProcessClock(os.getpid(), self._ignored_threads)
         self._loop_clock = ThreadClock()
-        self._read_at, self._loop_times = 0.0, (0.0, 0.0)  # the last reading of that clock
+        self._read_at = 0.0
+        self._loop_times = (0.0, 0.0)  # the last reading of that clock
         self._stop = threading.Event()
         self._main = threading.main_thread().ident
         self._calls: dict[int, GuardedCall] = {}
@@ -254,7 +255,8 @@ class Watchdog:
         if now - self._read_at > BUDGET_S:
             self._loop_times = self._loop_clock.read()
             self._read_at = now = time.monotonic()
-        self._owner, self._started = owner, now
+        self._owner = owner
+        self._started = now
         return now
 
     def _finish(self, code: Any) -> None:
@@ -268,7 +270,8 @@ class Watchdog:
 
     def _check_stall(self, code: Any, started: float, elapsed_s: float) -> None:
         """Reports a call that has held the loop, without the time in which it has waited for a processor."""
-        part, _thread_state.slow_code = getattr(_thread_state, "slow_code", ""), ""
+        part = getattr(_thread_state, "slow_code", "")
+        _thread_state.slow_code = ""
         computed_s, queued_s = (new - old for new, old in zip(self._loop_clock.read(), self._loop_times, strict=True))
         computed_s -= started - self._read_at  # at most this belongs to earlier calls
         self.was_slow |= computed_s > STALL_S  # the budget does not see a library that keeps the interpreter lock
@@ -290,7 +293,8 @@ class Watchdog:
             finally:
                 self._finish(coroutine)
             try:
-                value, error = (yield waited), None
+                value = yield waited
+                error = None
             except BaseException as thrown:
                 error = thrown
 
@@ -417,7 +421,8 @@ class Watchdog:
     def _on_alarm(self, number: int, frame: types.FrameType | None) -> None:
         """Signal handler, runs in the main thread between two bytecodes. Stops the code only if it is still guarded."""
         if self._started and self._started == self._overdue:
-            self._overdue, self._budget.overdue = 0.0, -1.0
+            self._overdue = 0.0
+            self._budget.overdue = -1.0
             raise LIMIT.count(StepTimeout(f"computed for longer than {self._timeout:g} s and was stopped"))
         if self._started == self._budget.overdue and frame is not None:
             self._give_up(frame)

@@ -40,8 +40,11 @@ from esb.plugin.targets import Receipt, Reply, Target
 Answer = str | int | Exception | Reply | Receipt | Callable[[Delivery], Any]
 SETTLE_TIMEOUT_S = 30.0
 """The longest time that `settled` waits, in real seconds."""
-IDLE_TURNS, IDLE_POLLS = 16, 7
-"""`settled` returns when the bus is idle in so many turns of the event loop in a row, or at so many polls."""
+
+# `settled` returns when the bus is idle in so many turns of the event loop in a row, or at so many polls.
+IDLE_TURNS = 16
+IDLE_POLLS = 7
+
 RARE_MAINTENANCE_S = 3600.0
 """Seconds between two maintenance runs in tests where only the outcome of messages counts."""
 
@@ -112,12 +115,14 @@ class Double:
 
     def forget(self) -> None:
         """Removes the recorded deliveries and the script."""
-        self.received, self._script = [], Script(self._clock)
+        self.received = []
+        self._script = Script(self._clock)
 
     def copy(self) -> Double:
         """Gives a second double with the same recorded deliveries, which continues with the same script."""
         double = Double(self.name, self._clock)
-        double.received, double._script = list(self.received), self._script.copy()
+        double.received = list(self.received)
+        double._script = self._script.copy()
         return double
 
     @property
@@ -258,7 +263,8 @@ class Harness:
     async def settled(self) -> None:
         """Returns when the bus is idle: all deliveries that remain wait for a time or for an operator. Raises
         TimeoutError."""
-        idle_checks, until = 0, time.monotonic() + SETTLE_TIMEOUT_S
+        idle_checks = 0
+        until = time.monotonic() + SETTLE_TIMEOUT_S
         while idle_checks < (IDLE_POLLS if self._poll_s else IDLE_TURNS):
             await asyncio.sleep(self._poll_s if idle_checks else 0)
             if self.is_idle:
@@ -280,7 +286,8 @@ class Harness:
 
     async def advance(self, seconds: float) -> None:
         """Moves the clock to the due time of each sleeper in turn, and lets the bus work at each."""
-        began, until = self.clock.now(), self.clock.now() + seconds
+        began = self.clock.now()
+        until = self.clock.now() + seconds
         await self.settled()
         while await self._advance_to_next(began, until):
             pass
@@ -295,7 +302,8 @@ class Harness:
         times = [due for due in self.clock.due_times() if due <= until]
         if not times:
             return False
-        now, maintenance_at = self.clock.now(), self.bus.maintenance.due_at
+        now = self.clock.now()
+        maintenance_at = self.bus.maintenance.due_at
         if maintenance_at in times:
             times[times.index(maintenance_at)] = min(max(maintenance_at, now + (now - began)), until)
         self.clock.advance(max(min(times) - now, 0))
@@ -305,7 +313,8 @@ class Harness:
     async def run_until_done(self, seconds: float, sender: asyncio.Future[Any] | None = None) -> bool:
         """Moves the clock until every delivery has ended or waits for an operator, and `sender` has its reply. Returns
         False when that takes longer than `seconds`."""
-        began, until = self.clock.now(), self.clock.now() + seconds
+        began = self.clock.now()
+        until = self.clock.now() + seconds
         await self.settled()
         while (sender is not None and not sender.done()) or await self._has_pending_work():
             if not await self._advance_to_next(began, until):

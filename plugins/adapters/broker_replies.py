@@ -90,7 +90,8 @@ class ReplyingAccept:
 
     async def send(self, request: Incoming, reply: Reply) -> None:
         """Returns when the broker has the reply. Raises ReplyRefused, and Closing when the source stops first."""
-        self._obstacle, is_reported = "the broker does not confirm it, as during an alarm for memory or disk", False
+        self._obstacle = "the broker does not confirm it, as during an alarm for memory or disk"
+        is_reported = False
         sending = asyncio.ensure_future(self._send_until_taken(request, reply))
         try:
             while not (await asyncio.wait([sending], timeout=RETRY_DELAY_S))[0]:

@@ -137,7 +137,8 @@ def _warnings(options: TimerOptions) -> Iterable[OptionError]:
 def _zone_warnings(options: TimerOptions, bus: ZoneInfo) -> Iterable[OptionError]:
     """Warns of a tick that falls on another day in the zone of the bus, in winter or in summer."""
     if options.zone and options.cron:
-        cron, zone = CronSim(options.cron, datetime.now(UTC)), ZoneInfo(options.zone)
+        cron = CronSim(options.cron, datetime.now(UTC))
+        zone = ZoneInfo(options.zone)
         clocks = product((1, 7), cron.hours, cron.minutes)
         ticks = (datetime(2025, month, 15, hour, minute, tzinfo=zone) for month, hour, minute in clocks)
         if any(tick.astimezone(bus).day != tick.day for tick in ticks):

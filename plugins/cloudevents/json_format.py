@@ -25,7 +25,8 @@ _decode_text = msgspec.json.Decoder(str).decode
 def decode_event(body: bytes) -> Event:
     """Raises MessageError."""
     members = _members(body.removeprefix(_BOM))
-    data, encoded = members.pop("data", b""), members.pop("data_base64", _NULL)
+    data = members.pop("data", b"")
+    encoded = members.pop("data_base64", _NULL)
     attributes = checked_attributes((name, _text(name, raw)) for name, raw in members.items() if raw != _NULL)
     if encoded != _NULL:
         if data not in (b"", _NULL):
@@ -93,7 +94,8 @@ def _as_utf_8(media: ContentType) -> str:
 
 
 def _data_member(event: Event) -> dict[str, Any]:
-    data, media = event.data, ContentType.parse(event.media_type)
+    data = event.data
+    media = ContentType.parse(event.media_type)
     if not data:
         return {}
     if _is_utf_8(data, media):

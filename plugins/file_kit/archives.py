@@ -300,7 +300,8 @@ class _BoundedReader:
 def _write_counted(data: Readable, target: Path, count: Callable[[int], None]) -> tuple[int, str]:
     """Copies data into a new file; `count` sees each chunk's size before it is written. Returns the size and the
     SHA-256 in hex."""
-    size, digest = 0, hashlib.sha256()
+    size = 0
+    digest = hashlib.sha256()
     with target.open("xb") as file:
         while chunk := data.read(_CHUNK_BYTES):
             count(len(chunk))

@@ -141,7 +141,8 @@ def _join_parts(raws: Sequence[bytes], format: str) -> bytes:
 
 def _in_own_format(name: str, rejected: Sequence[tuple[int | None, bytes, str]], format: str) -> dict[str, bytes]:
     """Returns `NAME.bad.ENDING` with the parts, and `NAME.bad.ENDING.reason.txt` with their reasons."""
-    stem, ending = PurePosixPath(name).stem, PurePosixPath(name).suffix
+    stem = PurePosixPath(name).stem
+    ending = PurePosixPath(name).suffix
     if not is_json_lines(name) and (format == "json" or ending.lower() in ("", ".csv", ".gz")):
         ending = ".jsonl" if format == "json" else f".{format}"
     name = fit_name(stem, f".bad{ending}")

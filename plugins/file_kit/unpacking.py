@@ -46,8 +46,10 @@ def is_unpacked(name: str, option: bool | Unpack) -> bool:
 def member_message(archive: Incoming, member: Member) -> Incoming:
     """The message of a member. It has the values and headers of the archive's message, but its own name, size and
     digest. Its ids are those of the archive with the member's name, so they are the same after a crash."""
-    name, base_name = display_name(member.name), display_name(member.base_name)
-    archive_name, archive_sha256 = archive.about["name"], archive.about["sha256"]
+    name = display_name(member.name)
+    base_name = display_name(member.base_name)
+    archive_name = archive.about["name"]
+    archive_sha256 = archive.about["sha256"]
     about = {
         **archive.about,
         "name": base_name,

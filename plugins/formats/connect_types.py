@@ -136,7 +136,8 @@ def read_decimal(value: Any, parameters: Parameters) -> Any:
     """A number from its digits in two's complement. With `decimal.format = NUMERIC` JSON has the number itself."""
     if type(value) in (int, Decimal):
         return value
-    digits, scale = _as_bytes(value), int(parameters.get("scale", 0))
+    digits = _as_bytes(value)
+    scale = int(parameters.get("scale", 0))
     if len(digits) > _MAX_DECIMAL_BYTES or abs(scale) > _MAX_SCALE:
         raise ValueError("it has too many digits")
     return Decimal(f"{int.from_bytes(digits, 'big', signed=True)}e{-scale}")

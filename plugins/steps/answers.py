@@ -23,7 +23,8 @@ class AnswersOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def _open(options: AnswersOptions, context: Context) -> AbstractAsyncContextManager[Reply]:
-    value, key = context.template(options.value), context.template(options.key)
+    value = context.template(options.value)
+    key = context.template(options.key)
     return nullcontext(Reply(value, options.status, options.headers, context, key))
 
 

@@ -58,7 +58,8 @@ class Ask:
         self.timeout = None if options.timeout is None else float(options.timeout)
         self._min_answers = {"all": len(options.names), "first": 1}.get(str(options.need)) or int(options.need)
         self._missing = options.missing
-        self._key, self._arrays = key, options.arrays
+        self._key = key
+        self._arrays = options.arrays
         self._into = None if options.into is None else TreePath.field(options.into, "into")
         self._codec = cache(context.codec)
         self._json = context.codec("json")
@@ -94,7 +95,8 @@ class Ask:
         if self._missing in ("error", "park", "null"):
             value_for_missing(self._missing, error)
             return
-        error.outcome, error.is_unanswered = self._missing, False
+        error.outcome = self._missing
+        error.is_unanswered = False
         raise error
 
     def with_result(self, message: Message, result: Any) -> Sequence[Message]:

@@ -105,7 +105,8 @@ class WriteEvent:
         if message.codec is None:
             refuse_misread_numbers(message.body)
             return self._json.encode(message.body), self._json.media_type
-        declared, own = ContentType.parse(message.media_type), ContentType.parse(message.codec.media_type)
+        declared = ContentType.parse(message.media_type)
+        own = ContentType.parse(message.codec.media_type)
         if declared.format != own.format:  # clients often send JSON with the media type of a form
             return message.written(), message.codec.media_type
         is_rewritten = message.changed and not own.charset

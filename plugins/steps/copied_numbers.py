@@ -84,7 +84,8 @@ class CopiedNumbers:
     def _number(self, value: str, name: str, source: str) -> Decimal | str | None:
         """The number of a text, or an amount with the other mark; None for a text that stays as it is. Raises
         EncodeError for a text such as 100.200, which can be a code, and whose thousands would be a fraction."""
-        text, mark = value.strip(), decimal_mark_of(value) or "."
+        text = value.strip()
+        mark = decimal_mark_of(value) or "."
         if text.isdigit() or text[:1].isalpha() or ("." not in text and "," not in text):
             is_cell = self._mark is None and source in _WITHOUT_NUMBERS and _NUMBER.fullmatch(text)
             return Decimal(text) if is_cell and len(text.lstrip("-")) <= _MAX_WHOLE_DIGITS else None

@@ -112,7 +112,8 @@ class Debezium:
             return (message,)
         if type(message.body) is bytes:
             raise MessageError("debezium: the body has not been read; add a read before it", code="M280", place="body")
-        body, source = self._read_values(message), message.source
+        body = self._read_values(message)
+        source = message.source
         if wants_row:
             body, change = self._take_row(body)
             source = {**source, SOURCE_KEY: change}

@@ -97,7 +97,8 @@ class LookupEnrich:
         return (message.with_fields([(self._into, found)], "enrich"),)
 
     def _find(self, message: Message) -> Any:
-        keys, mark = self._key.lookup_keys(message), message.key_mark
+        keys = self._key.lookup_keys(message)
+        mark = message.key_mark
         try:
             return self._lookup.find(keys[0], decimal_mark=mark, typed_from=message.typed_from)
         except MissingField:
@@ -182,7 +183,8 @@ def _check(options: EnrichOptions) -> None:
 def _open(
     options: EnrichOptions, context: Context
 ) -> AbstractAsyncContextManager[LookupEnrich | RequestEnrich | PagedEnrich]:
-    key, into = context.template(options.key), TreePath.field(options.into, "into")
+    key = context.template(options.key)
+    into = TreePath.field(options.into, "into")
     try:
         lookup = context.lookup(options.source)
     except OptionError:

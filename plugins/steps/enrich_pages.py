@@ -81,14 +81,20 @@ class PagedEnrich:
 
     def __init__(self, target: str, key: Text, into: TreePath, paging: ListOptions, context: Context) -> None:
         self.targets = (target,)
-        self._target, self._key, self._into = target, key, into
-        self._paging, self._most, self._repeats = paging, paging.pages, paging.repeats
+        self._target = target
+        self._key = key
+        self._into = into
+        self._paging = paging
+        self._most = paging.pages
+        self._repeats = paging.repeats
         self._items = compile_option(context, "items", paging.items)
         self._pointer = compile_option(context, "next" if paging.next else "cursor", paging.next or paging.cursor)
         is_counted = paging.page is not None and paging.cursor is None
         self._numbers = page_numbers(paging.page or "", paging.first, paging.step) if is_counted else None
-        self._field, self._end = page_field(paging), end_statuses(paging)
-        self._codec, self._json = cache(context.codec), context.codec("json")
+        self._field = page_field(paging)
+        self._end = end_statuses(paging)
+        self._codec = cache(context.codec)
+        self._json = context.codec("json")
         self._documents = context.documents
         self._courses: dict[tuple[Any, ...], _Course] = {}  # each request would decode all pages before it again
 
@@ -106,7 +112,8 @@ class PagedEnrich:
         return Question(self._target, request.message, number=len(answers) + 1, page=page)
 
     def _page_request(self, position: Any, *, is_first: bool) -> PageRequest:
-        paging, end = self._paging, () if is_first else self._end
+        paging = self._paging
+        end = () if is_first else self._end
         if paging.next is not None and not is_first:
             return PageRequest(address=position, method=paging.next_method or "GET", end=end)
         if paging.page is None or self._field is not None:
@@ -160,7 +167,8 @@ class PagedEnrich:
 
     def _advance(self, course: _Course, answer: Answer) -> Sequence[Any]:
         """Takes the course through one response, and returns its new items."""
-        is_first, number = not course.count, course.count + 1
+        is_first = not course.count
+        number = course.count + 1
         if not is_first and answer.status in (204, *self._end):
             if course.further and answer.status != 204 and self._paging.end is None:
                 advice = f"if that is its end, write end = [{answer.status}]"
@@ -171,7 +179,8 @@ class PagedEnrich:
             raise _NoList(answer.missing) if is_first else self._cut(f"page {number}: {answer.missing}")
         scope, items = self._read(answer, is_first=is_first)
         if self._numbers is None:
-            is_new, following = True, self._point_further(scope, course.following)
+            is_new = True
+            following = self._point_further(scope, course.following)
         else:
             is_new, following = self._count_further(self._numbers, course, answer, items)
         if following is None and items and answer.further:
@@ -181,7 +190,9 @@ class PagedEnrich:
         if is_circle and is_new and items:  # some APIs repeat their last cursor when there is nothing more
             raise self._cut(f"page {number} leads back to an earlier one")
         course.seen.add(hash(repr(following)))
-        course.count, course.following, course.further = number, following, answer.further
+        course.count = number
+        course.following = following
+        course.further = answer.further
         course.is_over = following is None or is_circle
         course.size += len(answer.body)
         course.pages += is_new and bool(items)
@@ -192,7 +203,8 @@ class PagedEnrich:
     ) -> tuple[bool, int | None]:
         """Whether a counted page is new, and the number of the next one. A full page that comes twice may be the last
         one, but an API also answers so when it ignores the parameter or limits it."""
-        reported, digests = answer.headers.get(NUMBER_HEADER, ""), self._digests(items)
+        reported = answer.headers.get(NUMBER_HEADER, "")
+        digests = self._digests(items)
         number = int(reported) if course.following is None and reported.isdecimal() else course.following
         try:
             is_new, following = numbers.next_page(number, digests, course.digests)

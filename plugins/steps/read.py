@@ -79,7 +79,8 @@ class Read:
                 code="M281",
                 place="body",
             )
-        media, text = message.media_type, body
+        media = message.media_type
+        text = body
         if self.follows_charset and ";" in media:
             text = ContentType.parse(media).to_utf_8(body)
             # Later steps parse the bytes of an unchanged document again. A CSV tree lacks the lines that were skipped.
@@ -163,7 +164,9 @@ def _tree_types(options: ReadOptions, codec: Codec, context: Context) -> TreeTyp
         raise OptionError("shape", problem.message, problem.hint, code=problem.code) from error
     if contract is not None and not contract.shape.known:
         raise OptionError("shape", f'"{options.shape}" describes no fields', "name a schema or a field list")
-    rules, members, of_codec = TreeRules.of(options.format), CodecMembers.of(codec), options.codec_options.get("types")
+    rules = TreeRules.of(options.format)
+    members = CodecMembers.of(codec)
+    of_codec = options.codec_options.get("types")
     types = {_path_in_tree(path, rules): kind for path, kind in options.types.items()}
     return TreeTypes.of_read(
         options.format,

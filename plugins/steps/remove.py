@@ -56,7 +56,9 @@ class Remove:
 
     def _edit(self, message: Message) -> tuple[Any, list[TreePath]]:
         """The new body, and the paths that have reached nothing."""
-        rules, body, missed = message.tree_rules, message.body, []
+        rules = message.tree_rules
+        body = message.body
+        missed = []
         for path in self._body:
             before, body = body, rules.without(body, path)
             if body is before:

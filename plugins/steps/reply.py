@@ -49,7 +49,8 @@ class Reply:
 
     def apply(self, message: Message) -> Sequence[Message]:
         reply_to = None if self._key is None else self._key.key(message)
-        headers, media = self._headers.fill(message) if self._headers else {}, None
+        headers = self._headers.fill(message) if self._headers else {}
+        media = None
         for name in [name for name in headers if name.lower() == "content-type"]:
             media = headers.pop(name)
         reply = self._build_reply(message, ContentType.parse(media) if media else None)

@@ -63,7 +63,8 @@ class Resequence(Fold):
     def fold(self, state: Any, message: Message, now: float) -> Folded:
         state = {"next": self._options.first, "wait": [], "gaps": []} if state is None else state
         state = {**state, "last": now}
-        number, expected = self._parse_number(message), state["next"]
+        number = self._parse_number(message)
+        expected = state["next"]
         if number < expected:
             return self._handle_passed(state, number, now)
         if any(first <= number <= last for first, last, _ in state["wait"]):

@@ -13,7 +13,8 @@ def response_tree(
 ) -> Any:
     """The tree of a response. Makes a notice when an element of XML that `paths` do not name repeats, and goes into a
     body of another format. Empty `paths` say that the form does not matter."""
-    tree, is_xml = answer.tree(codec), ContentType.parse(answer.media_type).format == "xml"
+    tree = answer.tree(codec)
+    is_xml = ContentType.parse(answer.media_type).format == "xml"
     arrays = Arrays.of(paths or (), is_xml=is_xml)
     is_copied = is_xml and message.format != "xml" and into is not None and into.root == "body"
     lists = _lists_in(tree, ()) if is_copied and (paths is None or paths) else ()

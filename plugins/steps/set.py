@@ -91,10 +91,13 @@ class Set:
     def _edit(self, message: Message) -> tuple[Any, list[TreePath]]:
         """The new body, and the paths that have reached nothing. A path that is meant for one message is applied to
         each message of the body, with that message as `body`."""
-        rules, body, missed = message.tree_rules, message.body, []
+        rules = message.tree_rules
+        body = message.body
+        missed = []
         for path, program in self._body:
             name = "".join(path.keys[:1])
-            originals, messages = rules.messages_of(message.body, name), rules.messages_of(body, name)
+            originals = rules.messages_of(message.body, name)
+            messages = rules.messages_of(body, name)
             if originals is None or messages is None:
                 values = [_NewValue(path, program, message)]
                 body = rules.with_value(body, path, values[0])

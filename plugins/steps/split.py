@@ -88,7 +88,8 @@ class Split:
 def _items_at(tree: Any, keys: tuple[str, ...], rules: TreeRules) -> list[Any]:
     """The path may lead through lists. One of their items is enough to have its next name."""
     may_be_single = rules.xml or rules.numbered
-    values, place = [tree], "body"
+    values = [tree]
+    place = "body"
     for level, key in enumerate(keys, 1):
         owners = list(_without_lists(values))
         if may_be_single:

@@ -68,7 +68,8 @@ class Write:
         self._header_codec = codec if isinstance(codec, HeadedCodec) else None
         self._joining = _joining(options)
         members = CodecMembers.of(codec)
-        self._encode_plain, self._keeps = members.encode_plain, members.keeps
+        self._encode_plain = members.encode_plain
+        self._keeps = members.keeps
         self._memory_of = members.memory_of
         self._has_point = members.decimal_mark in ("", ".")
 
@@ -158,7 +159,8 @@ class Write:
         has_rules = self._options.omit_empty or self._numbers or self._spells_days or not self._has_point
         if has_rules or self._header_codec or self._memory_of or message.format == self.format:
             return None
-        codec, texts = self.codec, self._options.text_columns
+        codec = self.codec
+        texts = self._options.text_columns
 
         def encode(tree: Any) -> bytes:
             refuse_misread_numbers(tree, texts=texts)

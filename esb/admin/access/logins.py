@@ -137,7 +137,8 @@ class LoginCheck:
     async def authenticate(self, credentials: Credentials) -> Login | None:
         """None for wrong credentials. Raises ProviderDown and NoGroup; and Busy, without a check, after too many wrong
         ones. A password counts as wrong until it is proven right."""
-        address, is_password = credentials.address, credentials.basic is not None
+        address = credentials.address
+        is_password = credentials.basic is not None
         if (wait := self._slowdown.wait_of(address)) >= MAX_WAIT_S:
             self._count_refusal()
             raise Busy("too many wrong keys from this address; try again in a few seconds")
@@ -174,7 +175,9 @@ class LoginCheck:
             caller = await self._local.authenticate(credentials)
             return Login(caller.id, caller.claims["hash"])
         except Unauthorized as error:
-            reasons, accounts, login = [str(error)], self.accounts(), credentials.basic
+            reasons = [str(error)]
+            accounts = self.accounts()
+            login = credentials.basic
         if login is not None and login[0].lower() in ("", *accounts.users):
             raise Unauthorized(reasons[0])
         answers = {}

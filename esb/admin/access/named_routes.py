@@ -113,7 +113,8 @@ async def of_shown_target(limit: Limit, request: Fields) -> None:
 
 
 async def of_own_part(limit: Limit, request: Fields) -> Collection[str]:
-    scope, name = request["scope"], request.get("name", "")
+    scope = request["scope"]
+    name = request.get("name", "")
     if scope == "connection":
         found = await find_connection(limit.control, f"connection.{name}")
         if found is None or not _covers_connection(limit, found):

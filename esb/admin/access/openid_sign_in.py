@@ -51,7 +51,8 @@ class OpenIdSignIn:
             raise Unauthorized("there is no such provider")
         origin = self._logins.accounts().page_url or f"{'https' if is_secure(request) else 'http'}://{request.host}"
         state, nonce, verifier, browser = (secrets.token_urlsafe(32) for _ in range(4))
-        attempt, name = Attempt(state, nonce, verifier, origin + FORM_PATH), cookie_name(request, "login")
+        attempt = Attempt(state, nonce, verifier, origin + FORM_PATH)
+        name = cookie_name(request, "login")
         address = (await self._ask(Question(provider, attempt=attempt))).text
         browser = request.cookies[name] if _TOKEN.fullmatch(request.cookies.get(name, "")) else browser
         if len(self._begun) >= MAX_ATTEMPTS:
@@ -65,7 +66,8 @@ class OpenIdSignIn:
     async def finish(self, request: web.Request, address: str) -> tuple[Login, str]:
         """The login of a browser that returns, and the page that it wanted. Raises ProviderDown, NoGroup and
         Unauthorized."""
-        query, browser = request.query, hash_key(request.cookies.get(cookie_name(request, "login"), ""))
+        query = request.query
+        browser = hash_key(request.cookies.get(cookie_name(request, "login"), ""))
         begun = self._begun.pop(query["state"], None)
         if begun is None or begun.ends <= self._clock.now() or not hmac.compare_digest(begun.browser_hash, browser):
             raise Unauthorized("this sign-in is used or too old, or began in another browser or at another address")

@@ -64,7 +64,8 @@ _PLAN_FIELDS: Final = (
 
 def _shows_component(limit: Limit, component: str) -> bool:
     """The store and the bus are shown too, because they stop every route."""
-    kind, name, *_ = *component.split("."), ""
+    kind, _, rest = component.partition(".")
+    name = rest.partition(".")[0]
     if route_of(component):
         return name in limit.routes
     return limit.shows_target(name) if kind == "target" else component in ("bus", "store")

@@ -67,7 +67,8 @@ class PayloadAudit:
     async def _record(self, caller: Principal, endpoint: Endpoint, what: str, object: str) -> None:
         if not (caller.is_remote or caller.account):
             return
-        view, now = (caller.actor, what, object), self._clock.now()
+        view = (caller.actor, what, object)
+        now = self._clock.now()
         self._recorded = {known: at for known, at in self._recorded.items() if now - at < REPEAT_S}
         if view in self._recorded and endpoint.method == "GET":
             return

@@ -138,7 +138,8 @@ class Redactor:
 
     async def with_stored(self, access: StoreAccess, stored: Journey, body: bytes | None) -> Redactor:
         """Like `with_message`. It also knows the hidden values of the message that steps have made this one of."""
-        row, redactor = stored.message, self
+        row = stored.message
+        redactor = self
         is_made = may_have_renamed_values(row.made, self._config.routes.get(row.route))
         root = await access.query(read_journey, stored.root) if is_made and stored.root and self.hidden_fields else None
         if root is not None and not self.unmasked:

@@ -109,7 +109,8 @@ def require_payloads(principal: Principal) -> None:
 def require_access(principal: Principal, endpoint: Endpoint, route: str = "") -> None:
     """Raises Forbidden for a caller who has neither the role of an endpoint, nor its right for the route. Without
     `route` the right for any route is enough."""
-    role, rights = endpoint.needed_role, endpoint.scope.rights if endpoint.scope else ()
+    role = endpoint.needed_role
+    rights = endpoint.scope.rights if endpoint.scope else ()
     if principal.has_role(role) or not principal.rights:
         require_role(principal, role)
         return

@@ -34,7 +34,8 @@ class SignInLinks:
         """A new link for an account of the operating system. Raises BadRequest when there is no page."""
         if not self.page_url:
             raise BadRequest('the page is switched off; write admin = "local" under [bus], and restart esb')
-        now, token = self._clock.now(), secrets.token_hex(16)
+        now = self._clock.now()
+        token = secrets.token_hex(16)
         self._unused = {name: link for name, link in self._unused.items() if link[1] > now}
         self._unused[hash_key(token)] = (account, now + LINK_S)
         return f"{self.page_url}/login?{TOKEN_FIELD}={token}"

@@ -75,7 +75,8 @@ class SignIn:
     async def _guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         if _OPEN_PATH.fullmatch(request.path):
             return await handler(request)
-        token, key = session_token(request), request.headers.get("Authorization")
+        token = session_token(request)
+        key = request.headers.get("Authorization")
         if (principal := self._find_in_session(token)) is not None:
             request[FIND_PRINCIPAL] = lambda: self._find_in_session(token)
             await _refuse_forgery(request, principal)
@@ -174,7 +175,8 @@ class SignIn:
 
     def _refuse_at_form(self, request: web.Request, error: Busy | NoGroup, page: str, name: str = "") -> web.Response:
         if isinstance(error, NoGroup):
-            request[CLAIMED_USER], request[PAGE_REFUSAL] = error.user, str(error)
+            request[CLAIMED_USER] = error.user
+            request[PAGE_REFUSAL] = str(error)
             return self._form(request, 403, f"{error} ({error.code}).", page, name)
         return self._form(request, 503, _to_sentence(error), page, name)
 

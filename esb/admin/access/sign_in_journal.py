@@ -28,7 +28,9 @@ class SignInJournal:
 
     async def record(self, login: Login, way: str, address: str) -> None:
         """A record that cannot be written is logged: an operator must be able to sign in at a bus with a full disk."""
-        actor, place, now = login.user or login.account or "admin key", f"{way} from {address}", self._clock.now()
+        actor = login.user or login.account or "admin key"
+        place = f"{way} from {address}"
+        now = self._clock.now()
         own = {known: at for known, at in self._recorded.get(actor, {}).items() if now - at < PERIOD_S}
         if place in own or len(own) >= MAX_RECORDS:
             return

@@ -54,7 +54,8 @@ def open_local_port(config: Config) -> socket.socket:
 
 def admin_addresses(config: Config | ConfigHead) -> list[Address]:
     """The socket in the data folder, then `[bus] admin` if that is another fixed address."""
-    own, named = config.data_folder / SOCKET_NAME, config.bus.admin
+    own = config.data_folder / SOCKET_NAME
+    named = config.bus.admin
     if named in ("", LOCAL_ADMIN):
         return [own]
     if not named.startswith("unix:"):

@@ -320,7 +320,8 @@ async def serve_application(
     """Serves an application at each address, and yields the addresses as text. The key is for the last address, which
     is the configured one. A socket beside it is protected by its file mode."""
     addresses = [*addresses, LOCAL_ADMIN] if config.bus.admin == LOCAL_ADMIN else addresses
-    links, opened = SignInLinks(SystemClock()), list[Address]()
+    links = SignInLinks(SystemClock())
+    opened = list[Address]()
     async with AsyncExitStack() as stack:
         disk = DiskCheck(config.file, config.data_folder)
         stack.push_async_callback(disk.close)
@@ -357,7 +358,8 @@ async def _listen_on_tcp(runner: web.AppRunner, address: str, config: Config) ->
 
 def _load_tls(config: Config) -> ssl.SSLContext | None:
     """The context of `[bus] admin_tls`; it follows changes of the files. Raises ConfigError."""
-    tls, folder = config.bus.admin_tls, config.folder
+    tls = config.bus.admin_tls
+    folder = config.folder
     if tls is None:
         return None
     client_ca = None if tls.client_ca is None else folder / tls.client_ca

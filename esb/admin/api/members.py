@@ -59,7 +59,8 @@ class Members:
         """Sends a request to all other members."""
         if self._has_nodes:
             return await self._ask_nodes(endpoint, request, with_workers=True)
-        workers, (path, body) = self._cluster.workers, encode_request(endpoint, request)
+        workers = self._cluster.workers
+        path, body = encode_request(endpoint, request)
         timeout_s = READ_TIMEOUT_S if endpoint.method == "GET" else WORK_TIMEOUT_S
 
         async def ask_worker(number: int) -> MemberResponse:
@@ -99,7 +100,8 @@ class Members:
             self._cluster.membership.handle_request = self._answer_node
 
     async def _ask_nodes(self, endpoint: Endpoint, request: Mapping[str, object], *, with_workers: bool) -> Replies:
-        path, body = endpoint.path + (_LIMITED if WITHIN in request else ""), msgspec.json.encode(request, enc_hook=str)
+        path = endpoint.path + (_LIMITED if WITHIN in request else "")
+        body = msgspec.json.encode(request, enc_hook=str)
         nodes = await self._cluster.membership.request(endpoint.method, path, body, include_workers=with_workers)
         found = [_member_response(name, status, json.loads(text)) for name, (status, text) in nodes.replies.items()]
         return Replies(found, _absent_members(nodes), nodes.away)
@@ -122,7 +124,8 @@ class Members:
             status, response = error_response(error)
         except Exception:
             log.exception("a request of another node failed: %s", path)
-            status, response = 500, problem(500, "C500", "the admin API failed; see its log")
+            status = 500
+            response = problem(500, "C500", "the admin API failed; see its log")
         body = msgspec.json.encode(response, enc_hook=str)
         if len(body) > MAX_BODY_BYTES:
             reason = f"its reply has {len(body)} bytes, too many for the broker: run the command on that node"

@@ -67,7 +67,8 @@ class _Shape(Struct, frozen=True):
 
 @cache
 def _shape_of(kind: object) -> _Shape:
-    origin, inner = get_origin(kind), get_args(kind)
+    origin = get_origin(kind)
+    inner = get_args(kind)
     if origin is Annotated:
         return _Shape(mark=next((mark for mark in inner[1:] if not isinstance(mark, NameMark)), None))
     if origin in (Required, NotRequired):
@@ -82,7 +83,8 @@ def _shape_of(kind: object) -> _Shape:
 
 def merge_values(values: Sequence[Any], kind: object, limit: int | None = None) -> Any:
     """Merges values of one type. `limit` cuts its rows again: each member gave as many as the limit allows."""
-    shape, first = _shape_of(kind), next((item for item in values if item is not None), None)
+    shape = _shape_of(kind)
+    first = next((item for item in values if item is not None), None)
     if isinstance(shape.mark, SortedBy) and shape.mark.is_limited:
         return shape.mark(values)[:limit]
     if callable(shape.mark):

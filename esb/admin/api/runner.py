@@ -17,7 +17,9 @@ _log = logging.getLogger("esb.admin.server")
 def _without_request(record: logging.LogRecord) -> bool:
     """The error for an unreadable request quotes its header, which may be a token."""
     if record.exc_info and isinstance(error := record.exc_info[1], HttpProcessingError):
-        record.msg, record.args, record.exc_info = "a request was not readable: %s", (type(error).__name__,), None
+        record.msg = "a request was not readable: %s"
+        record.args = (type(error).__name__,)
+        record.exc_info = None
         record.levelno, record.levelname = min(record.levelno, logging.WARNING), "WARNING"
     return True
 

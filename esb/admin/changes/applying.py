@@ -72,10 +72,12 @@ RELOAD_BY_BUS = OperatorAction(what="reload", actor="bus", why="written to disk"
 
 async def list_risks(bus: Bus, config: Config, registry: Registry) -> list[str]:
     """The tables that lose more than half of their rows, or else the recent messages that would fail."""
-    running, definition = bus.config, await bus.store.read(engine_queries.definition, bus.config.hash)
+    running = bus.config
+    definition = await bus.store.read(engine_queries.definition, bus.config.hash)
     old = {} if definition is None else decode_companion_files(definition)
     new = await asyncio.to_thread(read_companion_files, config)
-    before, after = _count_rows(running, old), _count_rows(config, new)
+    before = _count_rows(running, old)
+    after = _count_rows(config, new)
     shrunk = [
         f"{name} would lose {rows - after[name]} of {rows} rows"
         for name, rows in before.items()
@@ -215,7 +217,8 @@ async def apply(
 def _reads_ahead(bus: Bus, config: Config, *, dry: bool) -> bool:
     """Whether a running lookup would lose its rows, and this process reads them now. The first worker does so in the
     dry run, so that all load the same rows."""
-    workers, unread = bus.cluster.workers, config.raw_values.get("lookup", {}).keys() - config.lookups.keys()
+    workers = bus.cluster.workers
+    unread = config.raw_values.get("lookup", {}).keys() - config.lookups.keys()
     is_reader = not dry if workers.own_folder is None else dry and workers.number == 1
     return is_reader and not unread.isdisjoint(bus.config.lookups)
 
@@ -244,7 +247,8 @@ async def reload(bus: Bus, act: OperatorAction = RELOAD_BY_BUS, *, dry: bool = F
 
 def _hold_back(bus: Bus, files_hash: str, reason: str) -> None:
     """Shows the reason in status, and keeps a start from applying the files, unless they have changed again."""
-    config, data = bus.config, bus.config.data_folder.absolute()
+    config = bus.config
+    data = bus.config.data_folder.absolute()
     bus.parts[ChangeState].files_notice = FilesNotice(files_hash, reason)
     for folder in {data, bus_data_folder(data)} if hash_files(config.file) == files_hash else ():
         reject_files(replace(config, bus=replace(config.bus, data=str(folder))), reason)
@@ -292,7 +296,8 @@ class Rollback(Struct, frozen=True):
 async def list_rollback_warnings(bus: Bus, config: Config, registry: Registry, kept: Collection[str]) -> list[str]:
     """The house rules that an earlier configuration breaks, the protection that ends with it, the homes that move,
     the memory that stays behind, and the `kept` keys that go to its hosts."""
-    running, verdict = bus.config, await asyncio.to_thread(check_rules, config, bus.clock.now())
+    running = bus.config
+    verdict = await asyncio.to_thread(check_rules, config, bus.clock.now())
     shown = sorted(running.field_classes.keys() - config.hidden_fields.keys())
     renamed = with_later_names(running, config)
     sides = (renamed, bus.registry), (config.written, registry)

@@ -92,7 +92,8 @@ async def _signatures(bus: Bus, plan: Plan) -> Collection[str]:
 async def check_approved(bus: Bus, plan: Plan, act: OperatorAction) -> None:
     """Raises NotApproved unless the plan has its signatures. An operator may apply it without them (`break-glass`),
     which raises an alarm."""
-    needed, signed = bus.config.bus.approve, await _signatures(bus, plan)
+    needed = bus.config.bus.approve
+    signed = await _signatures(bus, plan)
     if len(signed) >= needed or act.what == BREAK_GLASS:
         return
     by = f" (by {', '.join(signed)})" if signed else ""

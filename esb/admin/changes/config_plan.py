@@ -267,7 +267,8 @@ def _count_replayed_events(folders: Sequence[Path], config: Config) -> list[NewS
 def _count_unread_events(folders: Sequence[Path], before: Config, after: Config) -> Counter[str]:
     """The number of unread events of each removed subscription."""
     names = [{str(source.name) for _, source in local_subscriptions(config)} for config in (before, after)]
-    removed, counts = names[0] - names[1], Counter[str]()
+    removed = names[0] - names[1]
+    counts = Counter[str]()
     for folder in folders if removed else ():
         subscriptions = query_store(folder, topic_events.read_subscriptions)
         counts.update({item.name: item.lag for item in subscriptions if item.name in removed})

@@ -112,19 +112,22 @@ async def list_versions(control: ControlBus, request: Limited) -> History:
 
 async def apply_plan(control: ControlBus, request: ApplyRequest) -> Applied:
     """Applies the configuration on disk, if it is the planned one."""
-    bus, moved = control.require_bus(), dict(request.get("moved") or {})
+    bus = control.require_bus()
+    moved = dict(request.get("moved") or {})
     action = parse_action(request, BREAK_GLASS if request.get("break_glass") else "apply")
     if action.what == BREAK_GLASS and not action.why:
         raise BadRequest("--break-glass needs a reason")
     before = bus.config
-    dry, probe = bool(request.get("dry")), bool(request.get("probe"))
+    dry = bool(request.get("dry"))
+    probe = bool(request.get("probe"))
     plan = await config_versions.apply(bus, request["plan"], moved, action, dry=dry, probe=probe)
     return await _describe_change(bus, before, plan)
 
 
 async def approve_plan(control: ControlBus, request: ApproveRequest) -> Approved:
     """Signs a plan with a key."""
-    bus, moved = control.require_bus(), dict(request.get("moved") or {})
+    bus = control.require_bus()
+    moved = dict(request.get("moved") or {})
     plan = Plan(bus.config.stable_hash, request.get("wanted", ""), moved)
     if plan.hash != request["plan"]:
         plan = await config_versions.find_plan(bus, request["plan"], moved)
@@ -139,7 +142,8 @@ async def reload_config(control: ControlBus, request: ReloadRequest) -> Applied:
     """Applies the configuration on disk without a plan. Raises BadRequest unless `[bus] reload` is "watch", or only
     the rows of a lookup are asked for."""
     bus = control.require_bus()
-    before, dry = bus.config, bool(request.get("dry"))
+    before = bus.config
+    dry = bool(request.get("dry"))
     if lookup := request.get("lookup"):
         return await _describe_change(bus, before, await config_versions.apply_lookup_rows(bus, lookup, dry=dry))
     if bus.config.bus.reload != "watch":
@@ -153,8 +157,11 @@ async def reload_config(control: ControlBus, request: ReloadRequest) -> Applied:
 
 async def roll_back_config(control: ControlBus, request: RollbackRequest) -> RolledBack:
     """Applies an earlier configuration."""
-    bus, action = control.require_bus(), parse_action(request, "rollback")
-    before, dry, restore = bus.config, bool(request.get("dry")), request.get("restore") or ()
+    bus = control.require_bus()
+    action = parse_action(request, "rollback")
+    before = bus.config
+    dry = bool(request.get("dry"))
+    restore = request.get("restore") or ()
     done = await config_versions.roll_back(bus, request.get("table", ""), action, dry=dry, restore=restore)
     applied = await _describe_change(bus, before, done.plan)
     return {**applied, "earlier": done.plan.origin, "kept": done.kept, "warnings": done.warnings}
@@ -184,7 +191,8 @@ async def replan_deliveries(control: ControlBus, request: OutputsRequest) -> Res
     """Replaces the outputs of waiting deliveries, without a second delivery. The response has their current ids.
     Deliveries that are in progress, may have reached the target, were corrected by a person, or conflict with their
     outputs are left alone."""
-    bus, action = control.require_bus(), parse_action(request, "replan")
+    bus = control.require_bus()
+    action = parse_action(request, "replan")
     outputs = {name: parse_outputs(text) for name, text in request["deliveries"].items()}
     if not all(outputs.values()):
         raise BadRequest("replan needs the new output of each delivery")

@@ -172,7 +172,9 @@ async def show_config_text(control: ControlBus, request: ConfigTextRequest) -> C
     """The lines of `esb render` for the running configuration. `sections` counts the sections with `filter` in their
     name; `limit` of them are written, beginning at `offset`."""
     bus = control.require_bus()
-    config, registry, mask = _as_in_files(bus.config.written), bus.registry, mask_of(bus)
+    config = _as_in_files(bus.config.written)
+    registry = bus.registry
+    mask = mask_of(bus)
     wanted = request.get("filter", "").strip().strip("[]").casefold()
     sections = [place for place in list_sections(config) if wanted in ".".join(map(str, place)).casefold()]
     shown = sections[max(request.get("offset", 0), 0) :][: parse_limit(request, len(sections))]
@@ -213,7 +215,8 @@ async def _compare(bus: Bus, wanted: str, definition: bytes) -> RollbackChanges:
             merged, kept = await asyncio.to_thread(keep_access, bus.config, earlier, registry)
             earlier, warnings = await bus.adapt_config(merged, wanted) if kept else earlier, []
         except AccessConflict as error:
-            kept, warnings = error.names, [error.problems[0].message]
+            kept = error.names
+            warnings = [error.problems[0].message]
         warnings += await config_versions.list_rollback_warnings(bus, earlier, registry, kept)
     earlier = config_versions.with_open_admin(bus.config, earlier)
     files = compare_files(decode_companion_files(running or definition), decode_companion_files(definition))
@@ -254,7 +257,8 @@ async def show_route(control: ControlBus, request: Named) -> RouteConfig:
     """The sources, steps, cases, recipients and settings of a route."""
     bus = control.require_bus()
     config = bus.config.written
-    route, mask = config.routes[check_name("route", request["name"], config.routes)], mask_of(bus)
+    route = config.routes[check_name("route", request["name"], config.routes)]
+    mask = mask_of(bus)
     retain = retention_by_name(config)[route.name]
     return {
         "why": route.why,
@@ -287,7 +291,8 @@ async def show_target(control: ControlBus, request: Named) -> TargetConfig:
     it through other routes or by steps."""
     bus = control.require_bus()
     config = bus.config.written
-    target, mask = config.targets[check_name("target", request["name"], config.targets)], mask_of(bus)
+    target = config.targets[check_name("target", request["name"], config.targets)]
+    mask = mask_of(bus)
     groups = [name for name, other in config.targets.items() if target.name in other.members]
     names = {target.name, *groups}
     return {

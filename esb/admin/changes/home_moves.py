@@ -26,7 +26,8 @@ def describe_home_moves(before: Config, after: Config) -> list[str]:
     `node` chooses."""
     if not after.bus.homes or not (groups := find_remembering(after)):
         return []
-    claims, lines = _read_saved_claims(after), []
+    claims = _read_saved_claims(after)
+    lines = []
     if after.bus.has_homes and not before.bus.homes:
         routes = after.names.join_routes(sorted(groups))
         lines.append(

@@ -27,7 +27,8 @@ def describe_fields(group: DifferenceGroupJson) -> str:
 
 def _describe_targets(impact: ImpactJson) -> Iterator[str]:
     """The sums for each target, unless the groups have the same numbers."""
-    targets, groups = sorted(impact.get("targets", ()), key=lambda item: item["name"]), impact["groups"]
+    targets = sorted(impact.get("targets", ()), key=lambda item: item["name"])
+    groups = impact["groups"]
     numbers = {item[name] for item in targets for name in ("changed", "added", "removed")} - {0}
     for item in () if numbers <= {group["count"] for group in groups} else targets:
         counts = {"with different content": item["changed"], "more": item["added"], "fewer": item["removed"]}
@@ -41,7 +42,8 @@ def describe_impact(impact: ImpactJson) -> Iterator[str]:
     if not impact["looked"]:
         yield "no stored message to test the change with"
         return
-    changed, failed = impact.get("changed", sum(impact["counts"].values())), impact["counts"].get("fails", 0)
+    changed = impact.get("changed", sum(impact["counts"].values()))
+    failed = impact["counts"].get("fails", 0)
     if not changed and not is_complete(impact):
         yield f"not everything was compared; {_describe_same(impact['same'])}"
     elif not changed and impact["looked"] == 1:

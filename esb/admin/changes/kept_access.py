@@ -144,7 +144,8 @@ def _write_texts(config: Config, old: Values, new: Values) -> dict[str, str]:
     files = {name: syntax.parse(text, name) for name, text in config.file_texts.items()}
     unchanged = deepcopy(files)
     for kind in (kind for kind in new if new[kind] != old.get(kind, {})):
-        before, after = old.get(kind, {}), new[kind]
+        before = old.get(kind, {})
+        after = new[kind]
         for name in (name for name in before | after if before.get(name) != after.get(name)):
             holders = [file[kind] for file in files.values() if name in file.get(kind, ())]
             if name in after:
@@ -171,8 +172,11 @@ class _AccessMerge:
         restore: Collection[str],
         postponed: Collection[Place] = (),
     ) -> None:
-        self._now, self._earlier, self._postponed = deepcopy(now), earlier, postponed
-        self._components, self._restore = registry.components, restore
+        self._now = deepcopy(now)
+        self._earlier = earlier
+        self._postponed = postponed
+        self._components = registry.components
+        self._restore = restore
         self.values = deepcopy(dict(earlier))
         self.kept: list[str] = []
         self.restored: set[str] = set()
@@ -213,7 +217,8 @@ class _AccessMerge:
 
     def _keep(self, section: Values, place: Place, value: Any) -> None:
         """Sets one key, or removes it for None."""
-        key, name = str(place[-1]), ".".join(map(str, place))
+        key = str(place[-1])
+        name = ".".join(map(str, place))
         if section.get(key) == value:
             return
         if name in self._restore:
@@ -273,7 +278,8 @@ class _AccessMerge:
         def identify(table: Values) -> tuple[Any, ...]:
             return next((item for item in table.items() if (kind, item[0]) in self._components), ())
 
-        waiting, free = _list_tables(old), _list_tables(new)
+        waiting = _list_tables(old)
+        free = _list_tables(new)
         for length in (2, 1):
             unpaired = []
             for table in waiting:

@@ -41,7 +41,9 @@ Ways = dict[tuple[str, str], Counter[Protection]]
 def describe_lost_protection(before: tuple[Config, Registry], after: tuple[Config, Registry]) -> list[RouteNote]:
     """A warning for each protection that a route loses. A renamed route is known by its sources."""
     mask = Mask({**before[0].hidden_fields, **after[0].hidden_fields})
-    old, new, routes = _WayReader(*before, mask), _WayReader(*after, mask), before[0].routes
+    old = _WayReader(*before, mask)
+    new = _WayReader(*after, mask)
+    routes = before[0].routes
     by_sources = {_sources_of(route): route for route in routes.values() if route.sources}
     lost: dict[tuple[str, str], dict[str, None]] = {}
     for name, route in after[0].routes.items():
@@ -73,7 +75,8 @@ def _find_lost(old: Ways, new: Ways) -> Iterator[tuple[str, str]]:
 def _find_bypassed(ways: Ways, before: Config, after: Config) -> Iterator[tuple[str, str]]:
     """A target that begins to copy the originals of its dead letters bypasses all protection on the way to it."""
     for (name, _), found in ways.items():
-        old, new = before.targets.get(name), after.targets.get(name)
+        old = before.targets.get(name)
+        new = after.targets.get(name)
         if old is not None and new is not None and new.copies_original and not old.copies_original:
             for item in found:
                 yield f"route:{new.dead_letters}", item.what
@@ -83,7 +86,9 @@ class _WayReader:
     """Finds the protection in one configuration. `mask` knows the fields whose removal protects them."""
 
     def __init__(self, config: Config, registry: Registry, mask: Mask) -> None:
-        self._config, self._mask, self._files = config, mask, dict[str, bytes]()
+        self._config = config
+        self._mask = mask
+        self._files = dict[str, bytes]()
         with suppress(OSError):  # a rollback must not depend on the files on disk
             self._files = read_companion_files(config)
         self._functions = {name for name, item in Environment(registry.functions).functions.items() if item.protects}

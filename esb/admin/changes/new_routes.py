@@ -75,7 +75,8 @@ def list_folders_to_make(before: Config, after: Config) -> list[Path]:
 
 async def describe_new_routes(before: Config, after: Config, registry: Registry, *, is_draft: bool) -> list[RouteNote]:
     """The notes of a plan. The apply of a draft makes folders."""
-    sources, mask = list_new_sources(before, after), Mask(after.hidden_fields)
+    sources = list_new_sources(before, after)
+    mask = Mask(after.hidden_fields)
     if not sources:
         return []
     made = list_folders_to_make(before, after) if is_draft else []

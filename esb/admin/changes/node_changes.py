@@ -55,7 +55,8 @@ def _describe_absent(member: AbsentJson) -> NodeChange:
 
 def with_responses(nodes: Sequence[NodeChange], response: NodeChanges, silent: NodeState) -> list[NodeChange]:
     """The nodes after a request to those that were ready. A node without a response gets the state `silent`."""
-    found, missing = {node["name"]: node for node in response["nodes"]}, NodeChange(state=silent, reason="no reply")
+    found = {node["name"]: node for node in response["nodes"]}
+    missing = NodeChange(state=silent, reason="no reply")
     return [node | found.get(node["name"], missing) if node["state"] == "ready" else node for node in nodes]
 
 

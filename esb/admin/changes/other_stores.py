@@ -77,7 +77,8 @@ def _read_other_histories(
     folder: Path, running: Config, known: config_history.ChangeMark
 ) -> Sequence[config_history.ChangeRecords]:
     """The records of the store that knows the latest change, and the signatures of every store."""
-    later, signed = config_history.ChangeRecords(), []
+    later = config_history.ChangeRecords()
+    signed = []
     for store in [
         *find_stores(folder).values(),
         *(file.parent for file in (folder / RETIRED_FOLDER).glob(f"*/{DATABASE_NAME}")),

@@ -17,7 +17,8 @@ CHECK_S: Final = 5.0
 
 async def watch_outdated(control: ControlBus) -> None:
     """Runs until cancelled. Looks at the paused targets after the start and after each change."""
-    bus, seen = control.require_bus(), ""
+    bus = control.require_bus()
+    seen = ""
     while True:
         await bus.clock.sleep(CHECK_S)
         if bus.config.hash != seen:

@@ -18,7 +18,8 @@ from esb.errors import Problem
 
 async def require_no_new_breach(bus: Bus, config: Config) -> list[Problem]:
     """Returns the warnings that a change to `config` brings. Raises RulesBroken."""
-    running, now = bus.config, bus.clock.now()
+    running = bus.config
+    now = bus.clock.now()
     if not (await asyncio.to_thread(check_rules, config, now)).problems:
         return []
     definition = await bus.store.read(engine_queries.definition, running.hash)

@@ -54,7 +54,8 @@ async def describe_unapplied(bus: Bus, delay_s: float = WATCH_DELAY_S) -> str:
 
 async def _list_unapplied(bus: Bus, config: Config) -> list[str]:
     """Reads the files only after they have changed, because each health check asks."""
-    state, now = bus.parts[ChangeState], time()
+    state = bus.parts[ChangeState]
+    now = time()
     versions = await asyncio.to_thread(read_file_versions, config.file, current_environment())
     if state.unapplied[0] == (config.hash, versions):
         return state.unapplied[1]
@@ -116,10 +117,8 @@ def _list_changed(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> li
 async def log_start_changes(bus: Bus, last: str) -> str:
     """Logs how the files differ from those of the configuration with the hash `last`, and returns that text. It has
     line numbers but no content, which may be hidden."""
-    old, new = (
-        await bus.store.read(engine_queries.definition, last),
-        await bus.store.read(engine_queries.definition, bus.config.hash),
-    )
+    old = await bus.store.read(engine_queries.definition, last)
+    new = await bus.store.read(engine_queries.definition, bus.config.hash)
     if old is None or new is None:
         return ""
     if text := _describe_changes(bus.config.file, _decode(old), _decode(new)):
@@ -132,7 +131,8 @@ async def log_start_changes(bus: Bus, last: str) -> str:
 
 
 def _describe_changes(file: Path, old: StoredConfig, new: StoredConfig) -> str:
-    before, after = _join_files(old), _join_files(new)
+    before = _join_files(old)
+    after = _join_files(new)
     texts = {name: f"{name} {_compare(before.get(name), after.get(name))}" for name in _list_changed(before, after)}
     if old.environment != new.environment:
         texts.pop(overlay_path(file, old.environment).name, None)
@@ -151,9 +151,11 @@ def log_leftovers(before: Config, after: Config) -> None:
 def _compare(before: bytes | None, after: bytes | None) -> str:
     if before is None or after is None:
         return "is new" if before is None else "is removed"
-    old, new = before.splitlines(), after.splitlines()
+    old = before.splitlines()
+    new = after.splitlines()
     if b"\0" in after or old == new:
         return "has changed"
     first = next((n for n, (a, b) in enumerate(zip(old, new, strict=False)) if a != b), min(len(old), len(new)))
-    added, removed = (Counter(new) - Counter(old)).total(), (Counter(old) - Counter(new)).total()
+    added = (Counter(new) - Counter(old)).total()
+    removed = (Counter(old) - Counter(new)).total()
     return f"differs from line {first + 1} ({counted(added, 'line')} new, {removed} removed)"

@@ -80,7 +80,8 @@ class UpgradeComparison:
         return self._comparison.impact
 
     def _add(self, db: sqlite3.Connection, row: OpenMessage) -> None:
-        impact, seen = self._comparison.impact, SeenMessages()
+        impact = self._comparison.impact
+        seen = SeenMessages()
         impact.examined += 1
         if row.body is None and row.body_file is None:
             impact.bare += 1
@@ -106,8 +107,10 @@ class UpgradeComparison:
 
     def describe_notices(self) -> list[str]:
         """The notices that these messages would raise in a running bus, one for each line and guess."""
-        config, found = self._replanner.config, {}
-        today, lines = datetime.fromtimestamp(SystemClock().now(), bus_time_zone(config)).date(), list_lines(config)
+        config = self._replanner.config
+        found = {}
+        today = datetime.fromtimestamp(SystemClock().now(), bus_time_zone(config)).date()
+        lines = list_lines(config)
         for made in self._guesses.values():
             problems = locate_guess(made, config, lines).problems
             if problem := next((item for item in problems if not is_waived(item, config, today)), None):

@@ -97,8 +97,10 @@ async def update_all(
 async def _process(
     control: ControlBus, request: OutdatedRequest, action: OperatorAction | None, routes: Routes
 ) -> UpdateReport:
-    bus, target = control.require_bus(), check_name("target", request["target"], control.config.targets, control.names)
-    cursor, pause = parse_cursor(request, control.access.node), _find_pause(bus, target)
+    bus = control.require_bus()
+    target = check_name("target", request["target"], control.config.targets, control.names)
+    cursor = parse_cursor(request, control.access.node)
+    pause = _find_pause(bus, target)
     findings, last = ({}, None) if cursor is None else await _scan(control, target, cursor[0], action, routes)
     found = [(item, finding) for item, own in findings.items() for finding in _reported(bus, item, own, routes)]
     if action is not None:
@@ -133,7 +135,8 @@ async def _scan(
 ) -> tuple[Findings, int | None]:
     """The findings behind a row, and the row to continue from. The first findings are remembered, because an
     open page repeats it."""
-    bus, deadline = control.require_bus(), time.monotonic() + REQUEST_S
+    bus = control.require_bus()
+    deadline = time.monotonic() + REQUEST_S
     known = await control.remember(f"outdated {target}", _no_findings) if after == 0 else {}
     candidates, last = await control.query(
         outdated_deliveries.read_candidates, target, after, REQUEST_ROWS, current_hashes(bus), bus.started
@@ -178,7 +181,8 @@ def _in_batches(candidates: Iterable[Candidate]) -> Iterator[list[Candidate]]:
         size += item.size
         if len(batch) >= BATCH_ROWS or size >= BATCH_BYTES:
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
     if batch:
         yield batch
 

@@ -127,7 +127,8 @@ def _derive_parameters(request: Any, method: str, path: str) -> Iterator[Paramet
 
 def _schema_of(kind: Any) -> dict[str, Any]:
     """The JSON Schema of a field of a request."""
-    origin, inner = get_origin(kind), get_args(kind)
+    origin = get_origin(kind)
+    inner = get_args(kind)
     if origin in (Required, NotRequired):
         return _schema_of(inner[0])
     if origin is Annotated:

@@ -100,7 +100,9 @@ def apply_edit(body: bytes, media: str, edited: str, named: str = "") -> bytes:
     """The body with the changes of the edited text; all else keeps its bytes. Raises BadRequest."""
     before = decode_body(body, media, named)
     pieces = _LINE_END.split(before.text)
-    old, ends, new = pieces[::2], pieces[1::2], _LINE_END.split(edited)[::2]
+    old = pieces[::2]
+    ends = pieces[1::2]
+    new = _LINE_END.split(edited)[::2]
     old_ends = {position: ends[number] for number, position in _match_lines(old, new) if number < len(ends)}
     usual = max(dict.fromkeys(ends), key=ends.count, default="\n")
     text = "".join(line + old_ends.get(position, usual) for position, line in enumerate(new[:-1])) + new[-1]
@@ -119,7 +121,8 @@ def _match_lines(old: Sequence[str], new: Sequence[str]) -> Iterator[tuple[int, 
     tail = count_equal(old[head:][::-1], new[head:][::-1])
     yield from ((number, number) for number in range(head))
     yield from ((len(old) - back, len(new) - back) for back in range(1, tail + 1))
-    was, now = old[head : len(old) - tail], new[head : len(new) - tail]
+    was = old[head : len(old) - tail]
+    now = new[head : len(new) - tail]
     is_short = max(len(was), len(now)) <= MAX_COMPARED_LINES
     blocks = SequenceMatcher(None, was, now).get_opcodes() if is_short else [("", 0, len(was), 0, len(now))]
     for _, begin, end, new_begin, new_end in blocks:

@@ -26,7 +26,8 @@ def describe_difference(
     change: WriteChanged, sent: Iterable[StoredDelivery], received: bytes, read: TreeReader, mask: Mask
 ) -> list[str]:
     """One line for each difference. `received` is the body of the message, for a request that has no other."""
-    earlier, new = change.earlier, change.delivery
+    earlier = change.earlier
+    new = change.delivery
     old = next((item for item in sent if (item.target, item.nr) == (earlier.target, earlier.nr)), None)
     lines = [] if earlier.about else ["its undo has failed"]
     if new.target != earlier.target:

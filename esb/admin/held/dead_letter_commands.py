@@ -142,8 +142,10 @@ class Edited(WithNext):
 async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
     """Dead, parked or quarantined items: groups by reason with their counts, then one row for each item.
     `answers` adds the responses of the targets, the `hold`, and a `warning` where a newer value has passed an item."""
-    kind, selection = request["kind"], parse_selection(request)
-    groups, redactor = await _read_groups(control, kind, selection), masking_redactor(control.config, request)
+    kind = request["kind"]
+    selection = parse_selection(request)
+    groups = await _read_groups(control, kind, selection)
+    redactor = masking_redactor(control.config, request)
     rows = await control.query(dead_letter_queries.read_dead_letters, kind, selection, limit=parse_limit(request, 100))
     examples = [item.example for item in groups[: parse_limit(request, 100)]]
     names = {*examples, *(item.id for item in rows)} if request.get("answers") else set()
@@ -191,7 +193,9 @@ async def _read_groups(
 async def show_held(control: ControlBus, request: HeldDetailsRequest) -> HeldPage:
     """Items with all details, the oldest first, in pages: `after` of a response requests the next page, None is the
     end. Bodies are cut after PREVIEW_BYTES unless `body` is set."""
-    kind, selection, limit = request["kind"], parse_selection(request), parse_limit(request, 20)
+    kind = request["kind"]
+    selection = parse_selection(request)
+    limit = parse_limit(request, 20)
     node = control.access.node
     after = parse_cursor(request, node)
     if after is None:
@@ -234,10 +238,13 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
     `writes` the choice covers only those with these ids. An item stays held if it would overwrite a newer
     value, unless `keep_newer` is false. Without that field the kinds `dead` and `parked` send such a delivery, and
     warn, unless a selected route is `strict`; an outdated whole list stays held."""
-    kind, selection, action = request["kind"], parse_required_selection(request), parse_action(request, "release")
+    kind = request["kind"]
+    selection = parse_required_selection(request)
+    action = parse_action(request, "release")
     deliveries, messages = await _select_letters(control, kind, selection)
     delivered = await _select_delivered(control, selection) if request.get("delivered") else {}
-    named, name = request.get("writes"), request.get("choice")
+    named = request.get("writes")
+    name = request.get("choice")
     choice = Choice(name, None if named is None else frozenset(named)) if name else None
     release = await RunningRelease.begin(control, request, action)
     keeping: dict[str, list[WriteJson]] = {}
@@ -252,7 +259,8 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
     if keeping:
         response["kept"] = [item for writes in keeping.values() for item in writes]
     again, count = await release.find_held_again(keeping)
-    response["released"], response["warnings"] = release.count, release.list_warnings()
+    response["released"] = release.count
+    response["warnings"] = release.list_warnings()
     response["released"] -= await release.report_dropped(response)
     response["warnings"] += repeats
     if kind == "held":
@@ -268,7 +276,8 @@ async def _release_messages(
 ) -> dict[str, list[WriteJson]]:
     """Releases the messages that need no other choice, and adds the others to the response. Returns the writes whose
     answers are kept, by the ids of their messages."""
-    undecided, keeping = set(), {}
+    undecided = set()
+    keeping = {}
     for message, preview in await preview_releases(release.control, rows):
         changed = {item["id"] for item in preview["changed"]}
         if reason := find_objection(translate_names(preview, ReleasePreview, release.control.names), choice):
@@ -340,7 +349,9 @@ async def list_delivery_states(control: ControlBus, request: DeliveriesRequest) 
 async def waive_rule(control: ControlBus, request: WaiveRequest) -> Waived:
     """Releases quarantined messages past one rule of their contract, with the person and the reason; every other
     rule still applies. Messages that did not break that rule stay."""
-    selection, action, rule = parse_required_selection(request), parse_action(request, "waive"), request["rule"]
+    selection = parse_required_selection(request)
+    action = parse_action(request, "waive")
+    rule = request["rule"]
     if not action.why:
         raise BadRequest("a waiver needs a reason")
     _, messages = await _select_letters(control, "quarantine", selection)
@@ -359,7 +370,9 @@ async def waive_rule(control: ControlBus, request: WaiveRequest) -> Waived:
 
 async def discard_held(control: ControlBus, request: DiscardRequest) -> Discarded:
     """Discards items permanently, with the reason."""
-    kind, selection, action = request["kind"], parse_required_selection(request), parse_action(request, "discard")
+    kind = request["kind"]
+    selection = parse_required_selection(request)
+    action = parse_action(request, "discard")
     if not action.why:
         raise BadRequest("discarding needs a reason")
     deliveries, messages = await _select_rows(control, kind, selection)
@@ -376,7 +389,9 @@ async def edit_held(control: ControlBus, request: EditRequest) -> Edited:
 
 
 async def _replace_body(control: ControlBus, request: EditRequest | FixRequest, body: bytes) -> Edited:
-    kind, name, action = request["kind"], request["id"], parse_action(request, "edit")
+    kind = request["kind"]
+    name = request["id"]
+    action = parse_action(request, "edit")
     deliveries, messages = await _select_rows(control, kind, Selection(ids=(name,)))
     if not deliveries and not messages:
         raise NotFound(f"{name!r:.60} is not a held item")
@@ -398,7 +413,9 @@ async def _replace_body(control: ControlBus, request: EditRequest | FixRequest, 
 async def fix_held(control: ControlBus, request: FixRequest) -> Edited:
     """Puts the changes of an edited text into the body that a release sends. `base` is the SHA-256 of the bytes
     that the person saw: a text that was made of a masked or an outdated body is refused."""
-    kind, name, text = request["kind"], request["id"], request["text"]
+    kind = request["kind"]
+    name = request["id"]
+    text = request["text"]
     async with control.edit_lock:
         deliveries, messages = await _select_rows(control, kind, Selection(ids=(name,)))
         found = await details_reader(control).read_current(name) if len(deliveries) + len(messages) == 1 else None
@@ -461,7 +478,9 @@ def _add_contacts(config: Config, items: Iterable[GroupJson | HeldItemJson]) -> 
     for item in items:
         route = config.routes.get(item["route"])
         if route is not None and (route.contact or route.runbook):
-            item["owner"], item["contact"], item["runbook"] = route.owner, route.contact, route.runbook
+            item["owner"] = route.owner
+            item["contact"] = route.contact
+            item["runbook"] = route.runbook
 
 
 def _matches(selection: Selection, row: DeliveryRow) -> bool:

@@ -193,7 +193,8 @@ class DeadLetterDetails(Struct, frozen=True):
         return await self.access.query(message_queries.last_action, "edit", object)
 
     async def _read_versions(self, record: DeadLetterRecord, edit: message_queries.ActionRow | None) -> BodyVersions:
-        original, edited = await self._read_body(record.original), await self._read_body(record.edited)
+        original = await self._read_body(record.original)
+        edited = await self._read_body(record.edited)
         tried_again = edited if edit is not None and edit.at <= _last_failure_time(record) else None
         if record.letter.kind == "delivery":
             failing = tried_again if tried_again is not None else await self._read_body(record.sent)
@@ -209,7 +210,8 @@ class DeadLetterDetails(Struct, frozen=True):
         return None
 
     def _describe_failure(self, record: DeadLetterRecord, redactor: Redactor) -> FailureJson:
-        letter, journey = record.letter, record.journey
+        letter = record.letter
+        journey = record.journey
         values = planned_values(record.values)
         rules = [rule_name(error["message"], error.get("place", "")) for error in record.errors]
         return {

@@ -34,7 +34,8 @@ class FailureListener(PlanListener):
 
     def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
         if isinstance(after, BaseException):
-            self.message, self._failed = before, True
+            self.message = before
+            self._failed = True
         elif after and not self._failed:
             self.message = after[-1]
 

@@ -29,7 +29,8 @@ async def find_outdated(
 ) -> dict[str, Outdated]:
     """The outdated ones among these items, by their ids. The keys of a message are known only while the bus runs, and
     if it passes its route now. One that is not planned here is judged by its mark."""
-    own, trials = guard or NewerValues(control.config), list[DeliveryTrial]()
+    own = guard or NewerValues(control.config)
+    trials = list[DeliveryTrial]()
     messages = [Selected(it.row, True) for it in letters if it.kind == "message" and it.size <= MAX_TRIED_BYTES]
     if messages and own.targets and control.bus is not None:
         trials = await try_items(control, Planning(control.config, control.bus.registry), messages)
@@ -84,7 +85,8 @@ def _list_planned(trial: DeliveryTrial) -> list[Planned]:
 
 
 def list_warnings(outdated: Sequence[Outdated]) -> list[str]:
-    warnings, more = [item.warning for item in outdated[:MAX_NAMED]], len(outdated) - MAX_NAMED
+    warnings = [item.warning for item in outdated[:MAX_NAMED]]
+    more = len(outdated) - MAX_NAMED
     verb = "may overwrite" if any(item.doubt for item in outdated[MAX_NAMED:]) else "overwrite"
     return warnings if more <= 0 else [*warnings, f"{more} more {verb} a newer value of their key"]
 

@@ -64,7 +64,8 @@ class _Item(NamedTuple):
 
 async def watch_held(bus: Bus) -> None:
     """Runs until cancelled."""
-    watch, pause_s = None, CHECK_S
+    watch = None
+    pause_s = CHECK_S
     while True:
         await bus.clock.sleep(pause_s)
         try:
@@ -73,7 +74,8 @@ async def watch_held(bus: Bus) -> None:
             pause_s = min(CHECK_S + await watch.check() / ROWS_PER_PAUSE_S, MAX_PAUSE_S)
         except Exception as error:  # the items stay a problem, and the bus must go on
             log.warning("held items were not compared with newer values: %s", describe(error))
-            watch, pause_s = None, MAX_PAUSE_S
+            watch = None
+            pause_s = MAX_PAUSE_S
 
 
 class OutdatedWatch:
@@ -95,7 +97,8 @@ class OutdatedWatch:
 
     async def check(self) -> int:
         """Marks the items that are outdated by now. Returns roughly how many rows it has read."""
-        query, before = self._store.query, self._counts
+        query = self._store.query
+        before = self._counts
         if not self.places.keys:
             return 0
         for files in self._older_files:
@@ -138,7 +141,8 @@ class OutdatedWatch:
 
     async def _follow_held(self) -> None:
         """Forgets the items that are no longer held, and finds the writes of the new ones."""
-        query, known = self._store.query, self._writes
+        query = self._store.query
+        known = self._writes
         held = await query(self._read_held)
         self._writes = {item: known.get(item, ()) for item in held}
         new = [item for item in held if item not in known]
@@ -153,7 +157,8 @@ class OutdatedWatch:
             filling.rewind(oldest)
 
     def _read_writes(self, db: sqlite3.Connection, items: Sequence[_Item]) -> dict[_Item, Sequence[Write]]:
-        age_of, by_row = age_reader(db), {item.row: item for item in items}
+        age_of = age_reader(db)
+        by_row = {item.row: item for item in items}
         plain = [it for it in read_deliveries(db, list(by_row)) if RESPONSE_ROUTE_KEY not in it.values]
         found = {by_row[it.row]: self.places.of_delivery(db, it, age_of(it.message)) for it in plain}
         return {item: writes for item, writes in found.items() if are_known(writes)}
@@ -169,6 +174,7 @@ class OutdatedWatch:
 
 
 def _read_messages(db: sqlite3.Connection, items: Sequence[_Item]) -> list[HeldMessage]:
-    age_of, served = age_reader(db), "SELECT target, nr FROM delivery WHERE message = ?"
+    age_of = age_reader(db)
+    served = "SELECT target, nr FROM delivery WHERE message = ?"
     found = messages_with_answers(db, [item.row for item in items], partial(file_of, db))
     return [HeldMessage(it, age_of(it.row), db.execute(served, (it.row,)).fetchall()) for it in found]

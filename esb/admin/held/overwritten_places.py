@@ -87,7 +87,8 @@ class OverwrittenPlaces:
 
     async def of_messages(self, route: str, messages: Sequence[HeldMessage]) -> dict[int, set[Write]]:
         """The writes of held messages of one route, by their rows."""
-        bus, found = self._bus, dict[int, set[Write]]()
+        bus = self._bus
+        found = dict[int, set[Write]]()
         reached = self._graph.reached([route])
         if any(step.component.stateful for spec in reached for step in spec.do):  # any other would be one of a group
             messages = [item for item in messages if item.stored.made == "gathered"]
@@ -104,7 +105,8 @@ class OverwrittenPlaces:
 
     def _without_bodies(self, route: str, messages: Sequence[HeldMessage]) -> dict[int, set[Write]]:
         """The writes that are known of messages that cannot even be read: a whole table, or a file of a fixed name."""
-        planner, found = self._planners[route], dict[int, set[Write]]()
+        planner = self._planners[route]
+        found = dict[int, set[Write]]()
         targets = {to.name for spec in self._graph.reached([route]) for to in spec.recipients if to.route is None}
         placeholders = (item for name in targets & self.keys.keys() for item in self._list_placeholders(name))
         plain = [item for item in placeholders if not NEEDS_STEPS.search(item.program.text)]
@@ -121,7 +123,8 @@ class OverwrittenPlaces:
         return {item.stored.row: self._plan(replanner, item) for item in messages}
 
     def _plan(self, replanner: Replanner, message: HeldMessage) -> set[Write]:
-        writes, age = set[Write](), (*message.age, sys.maxsize)  # its own parts are not newer
+        writes = set[Write]()
+        age = (*message.age, sys.maxsize)  # its own parts are not newer
 
         def add(result: ReplanResult) -> bool:
             for plan in result.with_inner():

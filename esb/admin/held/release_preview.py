@@ -117,7 +117,8 @@ def preview_release(
     """Blocks. Without `replanner` only the writes are known."""
     preview: ReleasePreview = {"writes": list(_list_writes(stored, config)), "sends": [], "changed": []}
     if preview["writes"] and replanner is not None and not stored.is_poison:
-        walk, message = _Walk(replanner, show, preview), stored.message
+        walk = _Walk(replanner, show, preview)
+        message = stored.message
         with suppress(MessageError, PlanEnded, NotReady, BodyDamaged, OSError, KeyError):  # the release reports these
             replanner.watchdog.guard_in_thread(f"route {message.route}", message.size, walk.follow, stored)
     return preview
@@ -156,8 +157,10 @@ class _Walk(Struct, frozen=True):
     preview: ReleasePreview
 
     def follow(self, stored: StoredRequests) -> None:
-        row, json = stored.message, self.replanner.json
-        planner, data = self.replanner.planners[row.route], read_body(row)
+        row = stored.message
+        json = self.replanner.json
+        planner = self.replanner.planners[row.route]
+        data = read_body(row)
         progress = to_progress(row, plan_released(planner, row, data, json))
         progress = replace(progress, stage=progress.stage.removeprefix(TURN_PREFIX))
         unmatched = [item.with_choice(None) for item in stored.earlier]
@@ -204,7 +207,8 @@ class _Walk(Struct, frozen=True):
         return None
 
     def _note_change(self, change: WriteChanged, stored: StoredRequests) -> None:
-        earlier, lines = change.earlier, self.show(partial(self._describe_change, change, stored))
+        earlier = change.earlier
+        lines = self.show(partial(self._describe_change, change, stored))
         write: WriteJson = {"target": earlier.target, "id": earlier.id, "is_sure": not earlier.unsure}
         self.preview["changed"].append({**write, "reason": change.fact, "differences": lines})
 
@@ -252,7 +256,8 @@ async def preview_releases(
 ) -> list[tuple[OpenMessage, ReleasePreview]]:
     """The previews of those among the held messages that have made a write. Only with `redactors` for their rows they
     show how a write differs."""
-    config, file = control.config, control.access.bodies.file
+    config = control.config
+    file = control.access.bodies.file
     found = await control.query(lambda db: [item for row in rows if (item := read_requests(db, file, row))])
     previews: list[tuple[OpenMessage, ReleasePreview]] = []
 

@@ -102,10 +102,12 @@ def find_bad_row(text: str, form: CsvForm, reason: str) -> BadRow | None:
         first = _LINE_END.split(text, maxsplit=1)[0]
         is_clear = "," not in first and not form["above"]
         form = {**form, "delimiter": HeaderRule().find_in_text(first, by_width=is_clear).delimiter}
-    records, heads = list(_split_records(text, form)), 0 if form["columns"] else 1
+    records = list(_split_records(text, form))
+    heads = 0 if form["columns"] else 1
     if len(records) > heads + 1:
         records = [item for item in records if item.line > form["above"]]
-    rows, line = records[heads:], re.search(r"\bline (\d{1,9})\b", reason)
+    rows = records[heads:]
+    line = re.search(r"\bline (\d{1,9})\b", reason)
     record = next((item for item in rows if len(rows) == 1 or (line and item.line == int(line[1]))), None)
     if record is None or text.startswith("sep="):
         return None
@@ -127,7 +129,9 @@ def _split_records(text: str, form: CsvForm) -> Iterator[Record]:
     """The records that are not empty. A cell with wrong quotes ends at the next delimiter."""
     plain = f"[^{re.escape(form['delimiter'])}\r\n]"
     pattern = re.compile(f"(?P<cell>{_quoted_pattern(form)}(?!{plain})|{plain}*)(?P<end>\r\n|.|\\Z)", re.DOTALL)
-    cells, start, line = [], 0, 1
+    cells = []
+    start = 0
+    line = 1
     for found in pattern.finditer(text):
         cells.append(found["cell"])
         if found["end"] != form["delimiter"]:

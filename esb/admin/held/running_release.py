@@ -34,8 +34,10 @@ T = TypeVar("T")
 BATCH_ROWS = 200
 """Rows of one transaction, so that a hundred thousand dead letters do not delay live messages."""
 
-RELEASE_WAIT_S, RELEASE_CHECK_S = 3.0, 0.05
-"""How long a release waits to see whether an item is held again, and how often it looks."""
+RELEASE_WAIT_S = 3.0
+"""How long a release waits to see whether an item is held again."""
+RELEASE_CHECK_S = 0.05
+"""The pause between two checks of that."""
 
 
 class Undecided(TypedDict):
@@ -60,8 +62,12 @@ class RunningRelease:
     """One release or waiver, and what has become of its items."""
 
     def __init__(self, control: ControlBus, is_careful: bool, action: OperatorAction, watched: Watched) -> None:
-        self.control, self.count, self._passed = control, 0, list[Outdated]()
-        self._keeps_newer, self._action, self._watched = is_careful, action, watched
+        self.control = control
+        self.count = 0
+        self._passed = list[Outdated]()
+        self._keeps_newer = is_careful
+        self._action = action
+        self._watched = watched
         self._guard = NewerValues(control.config)
         self._unguarded = UnguardedWays(control, self._guard)
 
@@ -116,7 +122,8 @@ class RunningRelease:
     async def find_held_again(self, keeping: Mapping[str, Sequence[WriteJson]]) -> tuple[list[HeldAgain], int]:
         """Waits briefly for the first outcomes. Returns the items that are held again, and to how many released ones
         they belong. The reasons have no values, since a release needs no right to see payloads."""
-        control, deadline = self.control, asyncio.get_running_loop().time() + RELEASE_WAIT_S
+        control = self.control
+        deadline = asyncio.get_running_loop().time() + RELEASE_WAIT_S
         control.wake_lanes(None)
         halted = [name for name, halt in (await control.backlog.read_halts()).items() if halt_json(name, halt)]
         while control.bus is not None and asyncio.get_running_loop().time() < deadline:
@@ -124,7 +131,8 @@ class RunningRelease:
                 break
             await asyncio.sleep(RELEASE_CHECK_S)
         letters, count = await control.query(released_items.read_held_again, self._watched)
-        redactor, again = masking_redactor(control.config, {"withhold": "1"}), list[HeldAgain]()
+        redactor = masking_redactor(control.config, {"withhold": "1"})
+        again = list[HeldAgain]()
         for item in letters:
             reason = dead_letter_json(item, redactor)["reason"]
             reason = describe_held_again(reason, keeping[item.id]) if item.id in keeping else reason

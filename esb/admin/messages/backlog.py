@@ -104,8 +104,10 @@ class Backlog:
 
     async def list_waiting(self, request: WaitingRequest) -> WaitingList:
         """The backlog by target, then each item, the oldest first."""
-        target, limit = request.get("target"), parse_limit(request, 100)
-        halts, redactor = await self.read_halts(), masking_redactor(self._config, request)
+        target = request.get("target")
+        limit = parse_limit(request, 100)
+        halts = await self.read_halts()
+        redactor = masking_redactor(self._config, request)
         which = {"route": request.get("route"), "routes": parse_only_routes(request), "limit": limit}
         rows = await self._query(waiting_queries.open_deliveries, target=target, **which)
         unplanned = [] if target else await self._query(waiting_queries.unplanned_messages, **which)
@@ -185,7 +187,8 @@ class Backlog:
         """For each target, the messages that wait for their turn on a route that may lead to it.
 
         A turn does not wait for the targets behind a topic."""
-        found, config = Counter[str](), self._config
+        found = Counter[str]()
+        config = self._config
         for name, count in await self._query(waiting_queries.count_in_turn):
             routes = RouteGraph(config.routes, without=("topic",)).reached([name])
             found.update({target.name: count for target in targets_of(config, routes)})
@@ -193,7 +196,8 @@ class Backlog:
 
     def measure_pace(self, target: str, halt: Halt | None) -> PaceJson:
         """The basis of the estimate for a backlog."""
-        spec, now = self._config.targets.get(target), self._now
+        spec = self._config.targets.get(target)
+        now = self._now
         trend = None if self._bus is None else self._bus.parts[BacklogTrend]
         resumes = halt.until if halt is not None and halt.kind in ("person", "connection", BY_OPENING_HOURS) else None
         is_halted = spec is None or trend is None or (halt is not None and resumes is None)
@@ -228,7 +232,8 @@ class Backlog:
         self, row: DeliveryRow, halts: Mapping[str, Halt], redactor: Redactor
     ) -> WaitingDelivery:
         """A delivery with the reason why it waits."""
-        ahead, spec = None, self._config.targets.get(row.target)
+        ahead = None
+        spec = self._config.targets.get(row.target)
         if row.due is None and row.order_key is not None and row.state == "due":
             ahead = await self._query(waiting_queries.first_in_line, row.target, row.order_key)
             if not is_slip(row.order_key):
@@ -274,7 +279,8 @@ class Backlog:
         return {name: halt for name, halt in found.items() if halt is not None}
 
     async def _target_halt(self, name: str, stored: StoredPause | None) -> Halt | None:
-        spec, bus = self._config.targets.get(name), self._bus
+        spec = self._config.targets.get(name)
+        bus = self._bus
         if spec is None:
             return Halt("absent", self._config.absent_targets[name])
         if spec.off is not None:

@@ -44,7 +44,8 @@ async def run_test(control: ControlBus, request: TryRequest) -> TestResult:
             check_name("target", known, bus.config.targets, control.names)
         for problem, hint in stand_in_conflicts(name, to, stand_ins, bus.config.targets):
             raise InvalidStandIn(f"{problem}; {hint}")
-    given, expect = _parse_object(request["given"]), _parse_object(request["expect"])
+    given = _parse_object(request["given"])
+    expect = _parse_object(request["expect"])
     for key in expect.keys() & KEYS_BY_TARGET:
         expect[key] = translate_names(expect[key], dict[TargetName, object], control.names.inverse)
     test = ScenarioSpec(name=request["name"], place=(), route=route, given=given, expect=expect)
@@ -79,7 +80,8 @@ class Injected(WithNext):
 
 async def inject_message(control: ControlBus, request: InjectRequest) -> Injected:
     """Hands a message to a route as its source would. With an `actor` it is recorded, and the reply is masked."""
-    bus, route = control.require_bus(), check_name("route", request["route"], control.config.routes, control.names)
+    bus = control.require_bus()
+    route = check_name("route", request["route"], control.config.routes, control.names)
     bus.pauses.refuse_after_restore(route)
     headers = dict(request.get("headers", {}))
     body = base64.b64decode(request["body"])

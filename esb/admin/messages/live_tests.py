@@ -34,8 +34,9 @@ SELECT m.id, m.state, m.stage FROM family f CROSS JOIN message m ON m.id = f.id 
 
 MAX_TEST_S = 30.0
 """The longest duration of a test, and the default. The clock of a live bus is not moved."""
-FIRST_POLL_S, MAX_POLL_S = 0.02, 1.0
-"""Seconds between two reads of the outcome: at first, and at most."""
+FIRST_POLL_S = 0.02
+"""The first pause between two reads of the outcome."""
+MAX_POLL_S = 1.0
 
 
 class ProbeFamily(Struct, frozen=True, kw_only=True):
@@ -113,7 +114,8 @@ def _rejected_outcome(refusal: Invalid, seconds: float) -> MessageOutcome:
 async def _await_family(bus: Bus, uid: str, within: float) -> ProbeFamily:
     """Polls the store until everything has ended or the time is over. Only the pauses count as time, however long a
     read takes."""
-    waited, wait = 0.0, FIRST_POLL_S
+    waited = 0.0
+    wait = FIRST_POLL_S
     while True:
         messages = await bus.store.query(read_family, uid)
         if messages.is_finished or waited >= within:

@@ -28,7 +28,8 @@ async def list_names(control: ControlBus, request: NamesRequest) -> MessageNames
 async def name_messages(control: ControlBus, ids: Iterable[str]) -> dict[str, str]:
     """The name for each id of a message or a delivery. Hidden keys are no part of a name, and a message without
     another key is left out."""
-    wanted, redactor = list(ids), Redactor(control.config)
+    wanted = list(ids)
+    redactor = Redactor(control.config)
     names = {}
     for row in await control.query(message_keys.read_messages, [item[:36] for item in wanted]):
         shown = redactor.redact_keys(row.route, row.keys)

@@ -118,7 +118,8 @@ def _unescape(found: re.Match[str]) -> str:
 
 def cut_excerpt(text: str, at: int, length: int) -> str:
     """A part of a text with some characters on each side."""
-    start, end = max(at - _CONTEXT_CHARS, 0), at + length + _CONTEXT_CHARS
+    start = max(at - _CONTEXT_CHARS, 0)
+    end = at + length + _CONTEXT_CHARS
     return f"{'...' if start else ''}{text[start:end]}{'...' if end < len(text) else ''}"
 
 
@@ -153,7 +154,8 @@ async def search_messages(control: ControlBus, request: SearchRequest) -> Search
     parameter for the next page; `unsearched` counts the bodies that could not be read. A text that is no key is
     also looked for in the bodies of held messages; `held_incomplete` says that time ran out there. The
     messages whose whole `once` key is `q` are found beside all these."""
-    search, limit = await _parse_filters(control, request), parse_limit(request, PAGE_SIZE)
+    search = await _parse_filters(control, request)
+    limit = parse_limit(request, PAGE_SIZE)
     query = _parse_query(request)
     redactor = await control.redactor(request, "search")
     if request.get("bodies"):
@@ -202,12 +204,15 @@ def _with_held(result: SearchResult, held: SearchPage) -> SearchResult:
 
 
 async def _parse_filters(control: ControlBus, request: SearchRequest) -> Search:
-    route, target, state = request.get("route", ""), request.get("target", ""), request.get("state", "")
+    route = request.get("route", "")
+    target = request.get("target", "")
+    state = request.get("state", "")
     await control.check_known("route", route)
     await control.check_known("target", target)
     if state:
         check_name("state", state, SEARCH_STATES)
-    since, until = parse_past_time(request.get("since")), parse_past_time(request.get("until"))
+    since = parse_past_time(request.get("since"))
+    until = parse_past_time(request.get("until"))
     if since is not None and until is not None and since >= until:
         raise BadRequest("since must be before until; a date means the beginning of that day")
     before = _parse_position(request.get("before", ""))
@@ -338,17 +343,16 @@ def _shown_texts(hit: Match, texts: MessageTexts, redactor: Redactor) -> Iterato
 
 def merge_searches(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
     """Joins the pages of several members into one."""
-    pages, failed = (
-        [item.answer for item in responses if item.status == 200],
-        [item for item in responses if item.status != 200],
-    )
+    pages = [item.answer for item in responses if item.status == 200]
+    failed = [item for item in responses if item.status != 200]
     return [MemberResponse("", 200, _join_pages(pages)), *failed] if len(pages) > 1 else responses
 
 
 def _join_pages(responses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     """One page of a search. Where one member knows the key, the text matches of the others are left out."""
     by_key = any(item["by_key"] for item in responses)
-    pages, limit = [item for item in responses if item["by_key"] == by_key], responses[0]["limit"]
+    pages = [item for item in responses if item["by_key"] == by_key]
+    limit = responses[0]["limit"]
     # The page ends where the first member has stopped reading: the next one begins there for all.
     end = max((item["before"] for item in pages if item["before"]), key=_rank, default=None)
     hits = [row for item in responses for row in item["found"] if item["by_key"] == by_key or _is_by_once_key(row)]

@@ -211,7 +211,8 @@ async def _describe_step(step: StepOutput, redactor: Redactor) -> StepJson:
     view: StepFields = {"name": step.name, "count": step.count, "body": None, "lines": [], "headers": []}
     if step.after is None:
         return {**view, "change": "failed" if step.failed else "skipped"}
-    before, after = step.before, step.after
+    before = step.before
+    after = step.after
     if before.headers != after.headers and redactor.knows_hidden_values:
         lines = mark_lines(*(_header_text(redactor.redact_fields(side.headers)) for side in (before, after)))
         view["headers"] = [line for line in lines if line[0] != " "]

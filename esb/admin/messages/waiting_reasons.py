@@ -294,7 +294,9 @@ def _explain_not_due(row: DeliveryRow, now: float) -> WaitReason:
 
 def _explain_retry(row: DeliveryRow, now: float, *, stopped: bool) -> WaitReason:
     """The wait reason after a failed attempt."""
-    first, last, why = row.attempt_rows[0], row.attempt_rows[-1], _describe_failure(row)
+    first = row.attempt_rows[0]
+    last = row.attempt_rows[-1]
+    why = _describe_failure(row)
     if stopped:
         return WaitReason(f"{why}; the bus is not running", first.at, None, "esb run", "esb run")
     if row.due is None or row.due <= now:

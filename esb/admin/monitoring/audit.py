@@ -105,9 +105,12 @@ async def list_records(control: ControlBus, request: RecordsRequest) -> Records:
 
 
 async def _read_page(store: _Store, position: str, request: RecordsRequest, names: Names) -> StoreRecords:
-    limit, is_back, matches = parse_limit(request, 100), "newest" in request, _build_filter(request, names)
+    limit = parse_limit(request, 100)
+    is_back = "newest" in request
+    matches = _build_filter(request, names)
     is_filtered = any(request.get(name) for name in ("who", "what", "q", "since", "until"))
-    wanted, read = STEP_RECORDS if is_filtered else limit, list[Record]()
+    wanted = STEP_RECORDS if is_filtered else limit
+    read = list[Record]()
     if position != "end":
         condition = (f"rowid {'<' if is_back else '>'} ?", int(position)) if position else ("1",)
         read = list(await store.query(journal_chain.read_records, *condition, limit=wanted, newest_first=is_back))
@@ -122,8 +125,10 @@ async def _read_page(store: _Store, position: str, request: RecordsRequest, name
 
 
 def _build_filter(request: RecordsRequest, names: Names) -> Callable[[Record], bool]:
-    since, until = parse_past_time(request.get("since")), parse_past_time(request.get("until"))
-    who, what = request.get("who"), request.get("what")
+    since = parse_past_time(request.get("since"))
+    until = parse_past_time(request.get("until"))
+    who = request.get("who")
+    what = request.get("what")
     texts = [text.lower() for text in list_spellings(request.get("q", ""), names)]
     return lambda record: (
         (not who or who == record.actor or who in _NAME_SEPARATOR.split(record.actor))

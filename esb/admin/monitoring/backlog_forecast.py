@@ -52,18 +52,24 @@ def list_breaks(window: OpeningHours | None, start: float, now: float, zone: tzi
 
 def forecast_end(waiting: int, pace: PaceJson) -> Forecast:
     """The estimate for the sum of all workers and nodes."""
-    now, measured, limit, breaks = pace["at"], pace["shrinkage_per_s"], pace["limit_per_s"], pace["breaks"]
+    now = pace["at"]
+    measured = pace["shrinkage_per_s"]
+    limit = pace["limit_per_s"]
+    breaks = pace["breaks"]
     if pace["obstacle"]:
         return Forecast(None, pace["obstacle"])
     is_halted = bool(breaks) and breaks[0][0] <= now
     if measured > 0 and not is_halted:
-        rate, is_earliest = min(measured, limit or measured), False
+        rate = min(measured, limit or measured)
+        is_earliest = False
         basis = f"{_per_minute(rate)} fewer a minute"
     elif not is_halted and pace["watched_s"] >= max(MIN_WATCHED_S, 2 / limit if limit else 0):
         hint = f"; the limit is {_per_minute(limit)} a minute" if limit else ""
         return Forecast(None, f"the backlog does not shrink{hint}")
     elif limit:
-        rate, is_earliest, basis = limit, True, f"by the limit of {_per_minute(limit)} a minute"
+        rate = limit
+        is_earliest = True
+        basis = f"by the limit of {_per_minute(limit)} a minute"
     elif is_halted:
         return Forecast(_whole_seconds(_pass_breaks(now, 0, breaks) - now), "nothing is sent before then", True)
     else:

@@ -39,7 +39,8 @@ class BacklogTrend:
 
     async def sample(self) -> None:
         """Remembers the present backlog."""
-        now, counts = self._clock.now(), self._store.backlog.count_waiting()
+        now = self._clock.now()
+        counts = self._store.backlog.count_waiting()
         self._samples.append((now, counts))
         self._paused_at |= {name: now for name, lane in self._lanes().items() if lane.flow.current_pause is not None}
         peaks = self._peaks.setdefault(int(now // 60), {})

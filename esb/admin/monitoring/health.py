@@ -50,7 +50,8 @@ async def read_readiness(control: ControlBus, request: NoParameters) -> Readines
     """Whether this node should get messages; "degraded" with the reasons when one of its parts does not run. Problems
     of the broker and of other nodes are reported too, but leave this one ready. So do a paused connection and a
     doubt."""
-    bus, problems = control.bus, _component_problems(control)
+    bus = control.bus
+    problems = _component_problems(control)
     shared = () if bus is None else {name for part in call_hook(esb_status) for name in part.group_components(bus)}
     sources = () if bus is None else bus.inbound.sources
     excused = {*shared, *(source.name for source in sources if source.connection_pause and source.paused is None)}

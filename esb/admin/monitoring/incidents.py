@@ -238,10 +238,12 @@ def _root_cause(item: Incident) -> str:
 
 
 def _of_connection(connection: ConnectionStatus, failures: Sequence[Incident], status: BusStatus) -> Incident:
-    name, reason = connection["name"], failures[0].reason
+    name = connection["name"]
+    reason = failures[0].reason
     parts = tuple(dict.fromkeys(item.component for item in failures))
     is_down = len(parts) == len(connection["parts"]) or _is_unreachable(failures[0])
-    component, title = f"connection.{name}", f"Connection {name} {'is down' if is_down else 'fails'}"
+    component = f"connection.{name}"
+    title = f"Connection {name} {'is down' if is_down else 'fails'}"
     return Incident(
         "failing",
         component,
@@ -268,9 +270,12 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
             continue
         commands = tuple(problem.get("commands", ()))
         if "title" in problem:
-            title, reason, severity = problem["title"], problem["reason"], _severity_of(problem["state"])
+            title = problem["title"]
+            reason = problem["reason"]
+            severity = _severity_of(problem["state"])
             reason += _name_messages(problem)
-            line, cause = f"{title}: {reason}", problem.get("cause", "")
+            line = f"{title}: {reason}"
+            cause = problem.get("cause", "")
             yield Incident(
                 severity,
                 problem["component"],
@@ -282,8 +287,11 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
                 commands=commands,
             )
             continue
-        component, state, reason = problem["component"], problem.get("state", "down"), problem.get("reason", "")
-        name, what = component_name(component), f"is {state} {describe_members(problem)}".rstrip()
+        component = problem["component"]
+        state = problem.get("state", "down")
+        reason = problem.get("reason", "")
+        name = component_name(component)
+        what = f"is {state} {describe_members(problem)}".rstrip()
         title = f"{name[:1].upper()}{name[1:].replace('.', ' ', 1)} {what}"
         line = "" if component in paused or reason in restored else f"{name} {what}: {reason}"
         yield Incident(
@@ -308,7 +316,8 @@ def _of_alerts(status: BusStatus, shown: Collection[tuple[str, str]]) -> Iterato
     """The open incidents of `[alert.*]`. One whose cause is `shown` as a component with a severity is a repeat."""
     working = {(f"target.{item['name']}", "down") for item in status["targets"] if item.get("works")}
     for item in status.get("alerts", ()):
-        severity, summary = item["severity"], item["summary"]
+        severity = item["severity"]
+        summary = item["summary"]
         # An alert stays open for `resolve_after`, although messages flow again.
         if item.get("over") or (item["subject"], item["condition"]) in working:
             severity, summary = "attention", f"Recovered, but its alert is still open: {summary}"
@@ -372,13 +381,15 @@ def _of_targets_and_routes(status: BusStatus) -> list[Incident]:
 
 
 def _of_target(target: TargetStatus, problems: Sequence[ProblemJson]) -> Iterator[Incident]:
-    name, halt = target["name"], target.get("halt")
+    name = target["name"]
+    halt = target.get("halt")
     component = f"target.{name}"
     code = target.get("code", "")
     if halt is not None and halt["kind"] in _INTENDED_HALTS:
         yield Incident("paused", component, f"Target {name} is paused", halt["why"], halt["type"], halt["since"])
     elif halt is not None and halt["kind"] != "stopped":
-        title, line = f"Target {name} gets nothing", _halt_line(target, halt, problems)
+        title = f"Target {name} gets nothing"
+        line = _halt_line(target, halt, problems)
         yield Incident("failing", component, title, halt["why"], halt["type"], halt["since"], line, code=code)
     if error := target.get("failing"):
         retrying = f"; deliveries that wait for a retry: {target['retrying']}" if target.get("retrying") else ""
@@ -425,13 +436,15 @@ def _of_routes(status: BusStatus) -> Iterator[Incident]:
         yield from list_held_incidents("route", held)
     reported = {item["component"] for item in status["problems"]}
     for route in status["routes"]:
-        name, component = route["name"], f"route.{route['name']}"
+        name = route["name"]
+        component = f"route.{route['name']}"
         if route.get("stopped"):
             line = "" if component in reported else f"{component} is down: stopped: {route['stopped']}"
             yield Incident("failing", component, f"Route {name} is stopped", route["stopped"], "esb check", line=line)
         elif route.get("paused_by_bus"):
             line = "" if component in reported else f"{component} is down: paused: {route['paused']}"
-            title, command = f"Route {name} was paused by esb", f"esb resume route {name}"
+            title = f"Route {name} was paused by esb"
+            command = f"esb resume route {name}"
             yield Incident("failing", component, title, route["paused"], command, line=line)
         elif route.get("paused"):
             yield Incident("paused", component, f"Route {name} is paused", route["paused"])

@@ -62,7 +62,8 @@ class SourceLags:
 
     async def ask_due(self) -> None:
         """Starts the questions that are due. It does not wait: a silent broker must not hold up the maintenance."""
-        now, meters = self._clock.now(), {}
+        now = self._clock.now()
+        meters = {}
         for state in filter(self._is_asked_here, self._sources):
             meter = self._meters.get(state.name)
             if meter is None or meter.spec.options != state.spec.options:
@@ -87,7 +88,8 @@ class SourceLags:
         return is_wanted and state.connection_pause is None and (self._worker == 1 or is_pinned_to_worker)
 
     async def _ask(self, state: SourceState, meter: _Meter) -> None:
-        services, ask = self._running.services, state.spec.component.lag
+        services = self._running.services
+        ask = state.spec.component.lag
         assert ask is not None
         if state.login is not None and state.login.is_held:
             meter.reading = LagReading(error="not asked, because its login is refused")

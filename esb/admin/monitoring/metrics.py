@@ -30,7 +30,8 @@ class Metrics:
     def __init__(self) -> None:
         self.registry = registry = CollectorRegistry()
         counter = partial(Counter, registry=registry)
-        route, link = ["route"], ["route", "target"]
+        route = ["route"]
+        link = ["route", "target"]
         self._duplicates = counter("esb_duplicates", "Duplicates recognised by key or source message id", route)
         self._refused = counter("esb_refused", "Messages refused, by code", [*route, "code"])
         self._failed = counter("esb_failed", "Failed attempts, by class", [*link, "class"])
@@ -46,7 +47,8 @@ class Metrics:
         delivered = TimedCounter("esb_delivered", "Deliveries accepted by their target", link, times)
         registry.register(accepted)
         registry.register(delivered)
-        self._route_series, self._link_series = accepted.series, delivered.series
+        self._route_series = accepted.series
+        self._link_series = delivered.series
         self._stalls = Summary(
             "esb_loop_stall_seconds", "Code that blocked the event loop", ["what"], registry=registry
         )

@@ -68,7 +68,8 @@ class LastAnswer(TypedDict):
 async def show_last_answer(control: ControlBus, request: LastAnswerRequest) -> LastAnswer:
     """The beginning of the response to the newest failed attempt of each store, the newest first."""
     await control.check_known("target", request["target"])
-    redactor, details = masking_redactor(control.config, request), details_reader(control)
+    redactor = masking_redactor(control.config, request)
+    details = details_reader(control)
     attempts = await control.query(part_activity.read_failed_attempts, request["target"], 1, "retried" in request)
     return {
         "failed_attempts": [
@@ -80,7 +81,8 @@ async def show_last_answer(control: ControlBus, request: LastAnswerRequest) -> L
 
 async def show_activity(control: ControlBus, request: ActivityRequest) -> Activity | TargetActivity:
     """`hours` count by the hour in which each message was accepted, the oldest first."""
-    scope, name = request["scope"], request["name"]
+    scope = request["scope"]
+    name = request["name"]
     await control.check_known(scope, name)
     book, came, failed = _BOOKS[scope]
     first = hour_of(control.current_time) - HOURS + 1
@@ -115,7 +117,8 @@ async def _read_pause(control: ControlBus, scope: str, name: str) -> PauseJson |
 
 async def _target_activity(control: ControlBus, name: str, activity: Activity) -> TargetActivity:
     """`open_circuits` is the number of processes whose circuit for the target is open."""
-    bus, redactor = control.bus, await control.redactor({}, "")
+    bus = control.bus
+    redactor = await control.redactor({}, "")
     lane = None if bus is None else bus.outbound.lanes.get(name)
     attempts = await control.query(part_activity.read_failed_attempts, name, MAX_ATTEMPTS)
     return {

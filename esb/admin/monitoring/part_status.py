@@ -183,7 +183,9 @@ def _joined_states(entries: Mapping[str, int], has_open: bool) -> JoinedStates:
 
 async def list_routes(control: ControlBus, stored: StoredFigures) -> list[RouteStatus]:
     """The routes of the configuration."""
-    config, bus, totals = control.config, control.bus, stored.routes
+    config = control.config
+    bus = control.bus
+    totals = stored.routes
     recipients = await control.remember("recipients", lambda: asyncio.to_thread(list_route_recipients, config))
     repaired = await control.query(read_repair_counts)
     activity = await read_activity(config, control.query, bus, control.current_time)
@@ -240,7 +242,8 @@ def list_targets(control: ControlBus, stored: StoredFigures) -> list[TargetStatu
 
 
 def _target_figures(control: ControlBus, name: str, stored: StoredFigures) -> TargetCounts:
-    spec, figures = control.config.targets.get(name), stored.targets.get(name)
+    spec = control.config.targets.get(name)
+    figures = stored.targets.get(name)
     lane = control.bus.outbound.lanes.get(name) if control.bus is not None else None
     pause = None if lane is None else lane.flow.current_pause
     paused = stored.pauses.get(("target", name), "") if pause is None else pause.reason

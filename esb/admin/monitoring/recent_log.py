@@ -22,7 +22,8 @@ from esb.redaction import one_line
 LEVELS: Final = {"info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 MAX_LINES: Final = 300
 """Lines of each level that are kept, so that many harmless lines do not displace an error."""
-MAX_STORED_CHARS, MAX_SHOWN_CHARS = 4000, 1000
+MAX_STORED_CHARS = 4000
+MAX_SHOWN_CHARS = 1000
 """A line is masked before it is cut to its shown length: the beginning of a secret would not be recognised."""
 
 
@@ -71,7 +72,9 @@ class LogLines(TypedDict):
 
 async def list_log_lines(control: ControlBus, request: LogRequest) -> LogLines:
     """The newest lines of this process."""
-    bus, level, source = control.require_bus(), LEVELS[request.get("level", "info")], process_name(control)
+    bus = control.require_bus()
+    level = LEVELS[request.get("level", "info")]
+    source = process_name(control)
     handlers = [item for item in logging.getLogger().handlers if isinstance(item, RecentLog)]
     lines = [line for item in handlers[-1:] for line in item.read(level)][: parse_limit(request, 100)]
     mask = build_mask(bus.config, secrets=bus.services.secrets)

@@ -76,14 +76,16 @@ async def _run_probe(bus: Bus, probe: ProbeSpec) -> None:
     from esb.testing.config_tests.run_one import given_body
     from esb.testing.config_tests.wanted_files import with_wanted_files
 
-    previous, name = bus.parts[ProbeResults].get(probe.name), f"probe.{probe.name}"
+    previous = bus.parts[ProbeResults].get(probe.name)
+    name = f"probe.{probe.name}"
     try:
         test = await asyncio.to_thread(with_wanted_files, bus.config, probe)
         body = await asyncio.to_thread(given_body, bus.config, probe)
         failures = (await run_live_test(bus, test, body, probe.to)).failures
     except (EsbError, OSError, KeyError) as error:
         failures = (describe(error),)
-    now, text = bus.clock.now(), "; ".join(failures)
+    now = bus.clock.now()
+    text = "; ".join(failures)
     bus.parts[ProbeResults][probe.name] = ProbeResult(now, failures)
     bus.services.healths[name] = Health("down" if failures else "up", text, now)
     if failures and (previous is None or not previous.failures):

@@ -42,7 +42,8 @@ def list_source_lags(control: ControlBus, *, by_partition: bool = False) -> list
             "error": reading.error,
         }
         if by_partition and reading.lag is not None:
-            item["partitions"], item["offsets"] = dict(reading.lag.partitions), dict(reading.lag.offsets)
+            item["partitions"] = dict(reading.lag.partitions)
+            item["offsets"] = dict(reading.lag.offsets)
         lags.append(item)
     return lags
 

@@ -65,14 +65,16 @@ async def _read_entries(control: ControlBus, *, needs_person: bool) -> list[tupl
         return []
     sources = sources_of(control.config)
     routes = {(name, spec.component.name): route.name for name, route, spec in sources if not route.off}
-    bus, mask = control.bus, build_mask(control.config)
+    bus = control.bus
+    mask = build_mask(control.config)
     own = {item.source for item in stored} if bus is None else await _own_sources(bus, control.current_time)
     found = [
         item
         for item in stored
         if (item.source, item.adapter) in routes and (item.state != "up" and item.source in own) == needs_person
     ]
-    totals, shown = Counter(item.source for item in found), Counter[str]()
+    totals = Counter(item.source for item in found)
+    shown = Counter[str]()
     entries = []
     for item in found:
         shown[item.source] += 1

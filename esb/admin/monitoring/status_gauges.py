@@ -92,7 +92,8 @@ def _of_bus(status: BusStatus) -> Iterator[Metric]:
     ):
         yield gauge(name, about, [], [((), value)])
     yield problem_gauge(item.component for item in find_problems(status))
-    subscriptions, connections = status.get("subscriptions", ()), status.get("connections", ())
+    subscriptions = status.get("subscriptions", ())
+    connections = status.get("connections", ())
     yield _by_name("esb_subscription_lag", "Unread events of a subscription", "subscription", subscriptions, "lag")
     yield _by_name("esb_open_connections", "Open connections of a source or target", "component", connections, "open")
     about = "1 for another node that does not respond, 0 for others"

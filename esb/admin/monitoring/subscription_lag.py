@@ -31,7 +31,8 @@ async def list_lag(config: Config, query: Query, bus: Bus | None) -> list[Subscr
         item = positions.get(str(source.name))
         oldest = None if item is None or item.oldest is None else format_time(item.oldest)
         lag: int | None = 0 if item is None else item.lag
-        name, topic = show_subscription(config, source), source.options.topic
+        name = show_subscription(config, source)
+        topic = source.options.topic
         subscriptions.append({"name": name, "topic": topic, "route": route.name, "lag": lag, "oldest": oldest})
     backlogs = {} if bus is None or bus.cluster.remote_topics is None else bus.cluster.remote_topics.waiting
     for route, source in remote_subscriptions(config):

@@ -84,7 +84,8 @@ class SystemJson(TypedDict):
 
 def process_name(control: ControlBus) -> str:
     """The displayed name of this process: its node in a group, its number among workers, else the name of the bus."""
-    folder, bus = control.config.data_folder, control.bus
+    folder = control.config.data_folder
+    bus = control.bus
     node = [control.node_name("")] if bus is not None and bus.cluster.node.is_clustered else []
     worker = [f"worker {folder.name}"] if bus_data_folder(folder) != folder else []
     return ", ".join([*node, *worker]) or control.config.bus.name

@@ -47,7 +47,8 @@ class TimedCounter(Struct, frozen=True, eq=False):
         return found
 
     def collect(self) -> Iterator[Metric]:
-        series, has_created = list(self._series.items()), _has_creation_times()
+        series = list(self._series.items())
+        has_created = _has_creation_times()
         counter = CounterMetricFamily(self.name, self.description, labels=self.labels)
         for values, (first, *_) in series:
             counter.add_metric(values, sum(first.counts), first.created if has_created else None)

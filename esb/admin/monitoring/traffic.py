@@ -104,11 +104,14 @@ Figures = defaultdict[Any, RatesJson]
 
 async def read_traffic(control: ControlBus, request: NoParameters) -> Traffic:
     """Routes, targets and the links between them. A figure that is absent is 0."""
-    now, bus = control.current_time, control.bus
+    now = control.current_time
+    bus = control.bus
     midnight = datetime.fromtimestamp(now, bus_time_zone(control.config)).replace(
         hour=0, minute=0, second=0, microsecond=0
     )
-    routes, targets, links = _no_figures(), _no_figures(), _no_figures()
+    routes = _no_figures()
+    targets = _no_figures()
+    links = _no_figures()
     first_hour = math.ceil(midnight.timestamp() / HOUR_S)
     today = await control.query(control.accepted.count, first_hour)
     for name, count in today.items():

@@ -38,8 +38,10 @@ class TrafficMeter:
         self.failing_since: dict[str, float] = {}
         self.succeeded: set[str] = set()
         self.failed_attempts: Counter[str] = Counter()
-        self.duplicate, self.refused = counters.duplicate, counters.refused
-        self.ended, self.stalled = counters.ended, counters.stalled
+        self.duplicate = counters.duplicate
+        self.refused = counters.refused
+        self.ended = counters.ended
+        self.stalled = counters.stalled
 
     def accepted(self, route: str, seconds: float, /) -> None:
         self._present()["accepted", route, ""] += 1
@@ -101,12 +103,14 @@ class TrafficMeter:
         self._seconds[self._second] = self._current
         self._seconds = {second: counts for second, counts in self._seconds.items() if second > next_second - 60}
         self._minutes.setdefault(minute, Counter()).update(self._current)
-        self._second, self._current = next_second, Counter()
+        self._second = next_second
+        self._current = Counter()
         if next_second // 60 != minute:
             self._close_minute(minute, next_second // 60)
 
     def _close_minute(self, minute: int, next_minute: int) -> None:
-        name, first = str(minute), next_minute - HISTORY_MINUTES
+        name = str(minute)
+        first = next_minute - HISTORY_MINUTES
         for (event, route, target), count in self._minutes[minute].items():
             for component in {"accepted": (f"route.{route}", ""), "delivered": (f"target.{target}",)}.get(event, ()):
                 series = self._series.setdefault(component, {})

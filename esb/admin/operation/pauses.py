@@ -39,7 +39,8 @@ class Drained(WithNext):
 
 async def pause(control: ControlBus, request: PauseRequest) -> Paused:
     """Pauses a target, a route or a connection, with the reason."""
-    bus, (scope, name) = control.require_bus(), _parse_scope(control, request)
+    bus = control.require_bus()
+    scope, name = _parse_scope(control, request)
     shown = f"{scope} {show_scoped(control.names, name, scope)}"
     if not request.get("reason"):
         raise BadRequest("a pause needs a reason")
@@ -54,7 +55,8 @@ async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
     """Ends a pause. `outdated` has the deliveries of a target that are now sent with old content."""
     if request["scope"] == "notice":
         return await _acknowledge(control, request)
-    bus, (scope, name) = control.require_bus(), _parse_scope(control, request)
+    bus = control.require_bus()
+    scope, name = _parse_scope(control, request)
     shown = f"{scope} {show_scoped(control.names, name, scope)}"
     if scope in ("target", "route") and (off := _find_spec(control, scope, name).off):
         raise BadRequest(f"{shown} is off in the configuration ({off}): remove off, then esb plan")
@@ -112,7 +114,8 @@ def _find_spec(control: ControlBus, scope: str, name: str) -> RouteSpec | Target
 
 
 def _parse_scope(control: ControlBus, request: PauseRequest | ResumeRequest) -> tuple[str, str]:
-    scope, name = request["scope"], request.get("name", "")
+    scope = request["scope"]
+    name = request.get("name", "")
     known: Mapping[str, Iterable[str]] = {
         "target": control.config.targets,
         "route": control.config.routes,

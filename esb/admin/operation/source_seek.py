@@ -109,7 +109,9 @@ async def _release_everywhere(control: ControlBus, name: str, partitions: Sequen
 
 
 def _parse_seek(request: SeekSourceRequest) -> Seek:
-    offset, time, partition = request.get("offset"), parse_time(request.get("at")), request.get("partition")
+    offset = request.get("offset")
+    time = parse_time(request.get("at"))
+    partition = request.get("partition")
     if (offset is None) == (time is None):
         raise BadRequest("give either an offset or a time")
     if offset is None:

@@ -53,7 +53,8 @@ async def list_sources(control: ControlBus, request: Withholding) -> SourceList:
     running = () if control.bus is None else [state.name for state in control.bus.inbound.sources if state.is_local]
     sources: list[SourcePosition] = []
     for source, _, spec in sources_of(control.config):
-        name, component = source.removeprefix("route."), spec.component
+        name = source.removeprefix("route.")
+        component = spec.component
         offsets = await control.query(positions.read_positions, source)
         position = "" if component.position is None else await _read_position(control, name, spec)
         position = NO_RIGHT if position and request.get("withhold") else position
@@ -89,7 +90,8 @@ async def reset_source(control: ControlBus, request: ResetSourceRequest) -> Sour
             raise BadRequest(f"source {shown} needs an offset or a time, such as --offset earliest")
         raise _no_position(shown, component.name)
     check_name("source", name, known, control.names)
-    at, values = int(control.current_time * 1000), request.get("values") or {}
+    at = int(control.current_time * 1000)
+    values = request.get("values") or {}
     reset = msgspec.json.encode({"id": request.get("id") or uuid4().hex, "at": at, "values": values})
     position = await _describe(control, name, known[name], reset)
     if not position:

@@ -42,7 +42,9 @@ async def retry_now(control: ControlBus, request: TargetAction) -> Retried:
 
 async def probe_target(control: ControlBus, request: TargetRequest) -> Probed:
     """Connects to a target, or to the system of a connection, and logs in; sends no message."""
-    bus, name, config = control.require_bus(), request["target"], control.config
+    bus = control.require_bus()
+    name = request["target"]
+    config = control.config
     if connection := await find_connection(control, name):
         reachable, text = await probe_connection(bus, connection["parts"], list_adapters(config))
         if reachable:

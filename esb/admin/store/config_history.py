@@ -150,7 +150,8 @@ def read_changes_since(db: sqlite3.Connection, known: ChangeMark) -> ChangeRecor
 
 def read_signatures(db: sqlite3.Connection, before: str) -> ChangeRecords:
     """The signatures of the plans that begin with this configuration."""
-    actions, definitions = [], []
+    actions = []
+    definitions = []
     for *action, name, kind, body, at in db.execute(_SIGNATURES):
         if msgspec.msgpack.decode(body, type=Plan).before == before:
             actions.append(PlanAction(*action))

@@ -66,7 +66,8 @@ def forecast(samples: Sequence[DiskSample]) -> DiskForecast:
 def read_samples(db: sqlite3.Connection, folder: Path, now: float) -> list[DiskSample]:
     """The history and a sample of the present. Samples from a disk of another size are left out: it was enlarged, or
     the store was moved."""
-    disk, row = shutil.disk_usage(folder), cursor_table.read(db, *_SAMPLES)
+    disk = shutil.disk_usage(folder)
+    row = cursor_table.read(db, *_SAMPLES)
     saved = [] if row is None else msgspec.msgpack.decode(row, type=list[DiskSample])
     history = [
         item for item in saved if now - HISTORY_S <= item.at < now and abs(item.total - disk.total) <= disk.total / 20

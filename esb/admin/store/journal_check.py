@@ -57,7 +57,8 @@ def verify_step(db: sqlite3.Connection, progress: Progress, saved: Link | None, 
                 raise _Broken(0, "unproven", text)
             _Step(db, progress, saved, now).run()
     except _Broken as broken:
-        progress.fault, progress.is_done = broken.fault, True
+        progress.fault = broken.fault
+        progress.is_done = True
 
 
 class _Step:
@@ -111,7 +112,8 @@ class _Step:
         self._advance(gap.link)
 
     def _pass_record(self, record: Record) -> None:
-        progress, wanted = self._progress, self._progress.link.number + 1
+        progress = self._progress
+        wanted = self._progress.link.number + 1
         if not record.follows(progress.link):
             raise self._explain(record, wanted)
         if record.present_digest != record.digest:
@@ -146,7 +148,8 @@ class _Step:
             self._progress.passed_saved = True
 
     def _check_end(self) -> None:
-        link, head = self._progress.link, chain.read_head(self._db)
+        link = self._progress.link
+        head = chain.read_head(self._db)
         if (last := max(head.number, 0 if self._saved is None else self._saved.number)) > link.number:
             raise _Broken(link.number + 1, "cut", f"the end is cut off: {_were_removed(link.number + 1, last)}")
         if head.number < link.number:

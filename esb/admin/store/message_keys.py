@@ -47,10 +47,12 @@ def _sealed_spellings(db: sqlite3.Connection, text: str) -> Iterator[str]:
     """The encrypted keys that are this text in any capitals."""
     query = "SELECT value FROM keyed WHERE value >= ? AND value < ? ORDER BY value LIMIT 1"
     for group in cipher_of(db).index_forms(fold_key(text))[:-1]:
-        start, end = group, f"{group}{GROUP_END}~"
+        start = group
+        end = f"{group}{GROUP_END}~"
         while found := read_stored(db, query, (start, end)):
             [(stored,)] = found
-            value, start = cipher_of(db).open_text(stored), f"{stored} "
+            value = cipher_of(db).open_text(stored)
+            start = f"{stored} "
             if fold_text(value) == fold_text(text) or value == text.upper():
                 yield value
 

@@ -202,7 +202,8 @@ def find_delivery(db: sqlite3.Connection, name: str) -> int | None:
 def targets(db: sqlite3.Connection) -> list[TargetFigures]:
     """The waiting, parked and dead deliveries of each target that has any."""
     waiting = db.execute("SELECT target, rows, bytes FROM waiting").fetchall()
-    rows, sizes = {name: n for name, n, _ in waiting}, {name: size for name, _, size in waiting}
+    rows = {name: n for name, n, _ in waiting}
+    sizes = {name: size for name, _, size in waiting}
     held: dict[tuple[str, str], int] = {
         (state, name): n
         for state, name, n in db.execute(
@@ -251,7 +252,8 @@ def nest_counts(rows: Iterable[tuple[Outer, Inner, int]]) -> dict[Outer, dict[In
 
 
 def _route_figures(name: str, entries: Mapping[str, int]) -> RouteFigures:
-    received, closed = 0, {}
+    received = 0
+    closed = {}
     for entry, n in entries.items():
         if entry == "accepted" or entry.startswith("made "):
             received += n

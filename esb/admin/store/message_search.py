@@ -159,7 +159,8 @@ _ANY_HELD: Final = [
 
 def find_messages(db: sqlite3.Connection, search: Search, limit: int, seconds: float) -> Found:
     """The newest messages that meet the criteria, as far as they are found within the time."""
-    deadline, timed_out = time.monotonic() + seconds, False
+    deadline = time.monotonic() + seconds
+    timed_out = False
     numbers: list[int] = []
     steps = _SEALED_STEPS_PER_CHECK if cipher_of(db).is_on else _STEPS_PER_CHECK
     db.set_progress_handler(lambda: int(time.monotonic() >= deadline), steps)
@@ -184,7 +185,9 @@ def _select(db: sqlite3.Connection, search: Search, limit: int) -> Iterator[int]
     is_migrated = db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'message_time'").fetchone() is not None
     by_time = "INDEXED BY message_time" if is_migrated else ""
     terms = list(_filter_terms(search))
-    content, held, target = _content_criteria(search), _held_criteria(search), _target_criteria(search)
+    content = _content_criteria(search)
+    held = _held_criteria(search)
+    target = _target_criteria(search)
     groups = [group for group in ((held, content, target) if search.text else (content, held, target)) if group]
     groups += [_ANY_HELD] if search.is_held else []
     if groups and not search.is_by_name:

@@ -51,7 +51,9 @@ def check(named: Path | None, file: Path | None, as_json: bool, code: str | None
         path = find_config(file, os.environ)
         config, problems, waived = check_config(path, load_config_plugins(path))
     except ConfigError as error:
-        config, problems, waived = None, list(error.problems), []
+        config = None
+        problems = list(error.problems)
+        waived = []
     if as_json:
         shown = [*problems, *(replace(problem, severity="waived") for problem in waived)]
         print_json(problems_as_dicts(shown))

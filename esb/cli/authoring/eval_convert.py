@@ -48,7 +48,8 @@ def _create_services(file: Path | None) -> BusServices:
     if file is not None:
         config, registry = load_config(file)
         return BusServices(config, registry, SystemClock())
-    version, zone = LATEST_FORMAT, BusSettings().time_zone
+    version = LATEST_FORMAT
+    zone = BusSettings().time_zone
     try:
         found = find_config(None, os.environ)
         version, zone = read_format_and_zone(found)

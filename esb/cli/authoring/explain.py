@@ -84,7 +84,8 @@ def explain(
     from esb.cli.authoring.watching import repeat_on_save
     from esb.cli.config_files import load_config
 
-    sample, parsed = Path(getattr(body, "name", "")), parse_headers(headers)
+    sample = Path(getattr(body, "name", ""))
+    parsed = parse_headers(headers)
 
     def show(data: bytes) -> int:
         config, registry = load_config(file)

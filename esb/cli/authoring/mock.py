@@ -127,7 +127,8 @@ class Countdown:
 async def _serve_recording(
     config: Config, registry: Registry, recording: Recording, port: int, count: int | None
 ) -> None:
-    spec, requests = config.targets[recording.name], Countdown(count)
+    spec = config.targets[recording.name]
+    requests = Countdown(count)
 
     def find(body: bytes, path: str = "") -> Recorded:
         requests.count()
@@ -148,7 +149,8 @@ async def _serve_recording(
 
 
 async def _serve_script(port: int, script: tuple[str, ...], reply: str, count: int | None) -> None:
-    answers, requests = Script(SystemClock(), script), Countdown(count)
+    answers = Script(SystemClock(), script)
+    requests = Countdown(count)
 
     async def answer(request: web.Request) -> web.StreamResponse:
         body = (await request.read()).decode(errors="replace").rstrip()

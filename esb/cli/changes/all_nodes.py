@@ -37,7 +37,9 @@ class GroupChange:
     def __init__(
         self, command: Literal["apply", "rollback"], file: Path | None, without: Sequence[str], as_json: bool
     ) -> None:
-        self._command, self._without, self._as_json = command, without, as_json
+        self._command = command
+        self._without = without
+        self._as_json = as_json
         self._config = find_bus(file)[0]
         self._options = ["--all-nodes", *(f"--without={name}" for name in without)]
         self._nodes: list[NodeChange] = []

@@ -64,7 +64,8 @@ def apply(
     why, update = break_glass or why, bool(update) if yes else update
     request = {"reason": why, "break_glass": break_glass is not None, "probe": probe}
     if all_nodes:
-        group, moved = _open_group("apply", file, without, as_json), _parse_moves(moves)
+        group = _open_group("apply", file, without, as_json)
+        moved = _parse_moves(moves)
         _agree_on_plan(group, plan, moves, yes)
         if applied := group.carry_out({**request, "moved": moved}):
             _finish_change(file, applied, update, why)

@@ -36,7 +36,8 @@ def offer_update(
 ) -> list[UpdateReport]:
     """Updates the waiting deliveries of each target, or says how many are outdated. With None a person at a terminal
     is asked; a mere warning does not wait for the comparison of a whole backlog. Prints to standard error only."""
-    reports, asks = [], update is None and can_ask()
+    reports = []
+    asks = update is None and can_ask()
     for target in targets:
         file = find_bus(file)[0] if file is None or isinstance(file, Path) else file
         try:

@@ -28,7 +28,8 @@ from esb.keys import Key, Keys, parse_keys
 from esb.redaction import Secrets
 
 _LOG_AUDIT: Final = 13
-_WARNING, _INFORMATIONAL = 4, 6
+_WARNING = 4
+_INFORMATIONAL = 6
 _MAX_SEQUENCE: Final = 2**31 - 1
 
 MAX_HEAD_BYTES: Final = 1_000_000

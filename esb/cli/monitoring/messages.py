@@ -242,7 +242,8 @@ def tail(file: Path | None, as_json: bool, route: str | None, every: float, coun
 
     Exits with 3 when the bus stops."""
     seen: dict[str, str] = {}
-    remaining, with_headers = count, True
+    remaining = count
+    with_headers = True
     while remaining is None or remaining > 0:
         response: MessageList = call_api(file, "GET", "/messages", {"route": route, "limit": 200}, local=False)
         new = [item for item in reversed(response["messages"]) if seen.get(item["id"]) != item["state"]]

@@ -79,6 +79,7 @@ def next_command(response: BusStatus) -> str:
 
 def _halt_command(target: TargetStatus) -> str:
     """The first command for a halted target. An operator may have handled all its rejected deliveries already."""
-    command, name = target["halt"]["type"] if target["halt"] else "", target["name"]
+    command = target["halt"]["type"] if target["halt"] else ""
+    name = target["name"]
     is_handled = command.startswith("esb held list") and not (target["dead"] or target["parked"])
     return f"esb resume target {name}" if is_handled else command

@@ -300,7 +300,8 @@ def _print_dead_letter(item: HeldDetails) -> None:
     """All details of one item."""
     reason = _note_outdated(item) + with_place(item["reason"], item.get("rows", ""))
     print_line(f"{item['id']}  {item['route']}  {item['state']}  {reason}")
-    config_hash, group = item["table"][:12], printable(_quote_group(item))
+    config_hash = item["table"][:12]
+    group = printable(_quote_group(item))
     print_line(f"accepted {item['accepted']}, {item['size']} bytes, configuration {config_hash}, group {group}")
     place = f" at {item['place']}" if item["place"] else ""
     code = f", {item['code']}" if item["code"] else ""

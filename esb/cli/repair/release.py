@@ -64,7 +64,8 @@ def run_release(file: Path | None, as_json: bool, request: Mapping[str, Any], ov
         careful["writes"] = []  # none is named yet
     response: Released = call_api(file, "POST", "/held/{kind}/release", {**careful, **request})
     print_response(response, as_json, _print_released)
-    outdated, responses = response.get("outdated", []), [response]
+    outdated = response.get("outdated", [])
+    responses = [response]
     if outdated and not can_ask:
         check_setbacks(request["kind"], response.get("held_again", []), outdated)
     if outdated:

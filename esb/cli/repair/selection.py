@@ -33,8 +33,9 @@ selection_options = combine_options(
 _WHOLE_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _IDS_PER_REQUEST = 50
 """Ids in one request; more would make the URL too long."""
-_PAGE_SIZE, _PAGE_SIZE_WITH_BODIES = 100, 5
-"""Items in one response; fewer when each has its whole body."""
+_PAGE_SIZE = 100
+"""The number of items in one response."""
+_PAGE_SIZE_WITH_BODIES = 5
 
 
 def selection_fields(

@@ -184,7 +184,8 @@ class _Flow:
 
     def _add_step(self, step: StepSpec, scope: Origin) -> dict[str, Origin]:
         """Adds the names in a step. Returns the result of `_add_options`."""
-        effect, body = step.effect, scope.fields["body"]
+        effect = step.effect
+        body = scope.fields["body"]
         values = self._add_options(step.options, scope)
         if effect.map is None:
             self.columns.add_whole(*values.values())
@@ -230,7 +231,8 @@ class _Flow:
         return values
 
     def _add_map(self, name: str, scope: Origin) -> Origin:
-        spec, result = self._config.maps.get(name), NO_ROW
+        spec = self._config.maps.get(name)
+        result = NO_ROW
         if spec is None or spec.place in self._within:
             return result
         self._within.append(spec.place)

@@ -91,7 +91,8 @@ def compare_fields(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Change 
     """Compares the fields of two maps. A field that the old schema does not name counts as never sent."""
     if _can_be_map(old) and _can_be_map(new):
         yield from _compare_keywords(old, new, ["choice"])
-    old_fields, new_fields = old.get("properties", {}), new.get("properties", {})
+    old_fields = old.get("properties", {})
+    new_fields = new.get("properties", {})
     for name in new.get("required", ()):
         if name not in old.get("required", ()):
             yield Change("must be there", path=(name,))
@@ -163,11 +164,13 @@ def share_a_type(old: ExpandedSchema, new: ExpandedSchema) -> bool:
 
 def _compare_values(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Change]:
     """Compares the types and the lists of allowed values."""
-    old_types, new_types = _types(old), _types(new)
+    old_types = _types(old)
+    new_types = _types(new)
     if old_types - new_types:
         yield Change(f"is {_describe_value(new)}, not {_describe_value(old)}")
         return
-    allowed, old_allowed = allowed_values(new), allowed_values(old)
+    allowed = allowed_values(new)
+    old_allowed = allowed_values(old)
     if allowed is not None:
         missing = [str(value) for value in old_allowed or () if value not in allowed]
         if old_allowed is None:

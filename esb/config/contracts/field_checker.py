@@ -284,7 +284,8 @@ class FieldChecker:
         found = self._readings.get((typed, mark, is_changed))
         if found is None:
             dates = DateFunctions(self._zone, self._environment.format, f"contracts/{self._name}.toml")
-            reading, fields = Reading(typed, mark, dates, is_changed), self._field_list
+            reading = Reading(typed, mark, dates, is_changed)
+            fields = self._field_list
             is_valid = compile_check(fields.root, explain_invalid, reading=reading, closed=not fields.allows_others)
             found = self._readings[typed, mark, is_changed] = reading, is_valid
         return found
@@ -384,7 +385,8 @@ class FieldChecker:
         """The broken rules. A rule about one message holds for each message of the body."""
         names = self._environment.names
         scope = MessageScope(message, {}, self._zone, names=names)  # type: ignore[arg-type]  # a bus's zone, or UTC
-        scope["codes"], scope[KEEPS_MISSING] = self._field_list.codes, True
+        scope["codes"] = self._field_list.codes
+        scope[KEEPS_MISSING] = True
         for rule in self._field_list.rules:
             for above, body in _bodies_of(rule, message):
                 scope["body"] = body
@@ -414,7 +416,8 @@ _SEVERITY_ORDER: Final = ("reject", "quarantine", "error", "warn", "note")
 
 def _bodies_of(rule: Rule, message: Message) -> Sequence[tuple[FieldPath, Any]]:
     """The values of `body` for a rule, each with its place."""
-    rules, body = message.tree_rules, message.body
+    rules = message.tree_rules
+    body = message.body
     if not rules.numbered or type(body) is not dict or rules.messages not in body:
         return [((), body)]
     if not body.keys().isdisjoint(body_fields(rule.program.tree)):

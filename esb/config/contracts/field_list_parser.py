@@ -120,7 +120,8 @@ class FieldListParser:
         if not (fields or head.rule or "others" in self._content):
             message = "the contract is empty, so every message would keep it"
             self._diagnostics.add((), "E233", message, "write its fields under [field]")
-        lines, places = [], []
+        lines = []
+        places = []
         for place, steps, spec in self._flatten(fields, ("field",), ()):
             path = TreePath(f"body{spell_steps(steps)}", "body", ()).with_steps(steps)
             lines.append(FieldLine(path, self._build_field(spec, place, path.keys)))

@@ -133,7 +133,8 @@ class ContractFolder:
             case ".xsd":
                 from esb.config.contracts.xsd_checker import xsd_contract
 
-                kept, build = KEPT_SCHEMAS.get(), partial(xsd_contract, name, files[0])
+                kept = KEPT_SCHEMAS.get()
+                build = partial(xsd_contract, name, files[0])
                 return kept.load(files[0], build) if kept else build()
             case ".avsc":
                 from esb.config.contracts.json_checker import avro_contract

@@ -126,7 +126,8 @@ class JsonChecker:
                 place="body",
             )
         validator = self._format_validator() if formats else self._validator
-        rules, body = message.tree_rules, message.body
+        rules = message.tree_rules
+        body = message.body
         if self._has_limit_for_texts and has_cells(message):
             return self._check_tree(validator, body) or self._check_cells(message)
         is_of_one = rules.numbered and rules.messages not in self._names

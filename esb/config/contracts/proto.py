@@ -16,7 +16,8 @@ _INT32, _INT64, _UINT32, _UINT64 = (
     {"type": "integer", "minimum": lowest, "maximum": limit - 1}
     for lowest, limit in ((-(2**31), 2**31), (-(2**63), 2**63), (0, 2**32), (0, 2**64))
 )
-_NUMBER, _TEXT = {"type": "number"}, {"type": "string"}
+_NUMBER = {"type": "number"}
+_TEXT = {"type": "string"}
 _SCALARS: Final[Mapping[int, tuple[str, Mapping[str, Any]]]] = {
     1: ("double", _NUMBER), 2: ("float", _NUMBER), 3: ("int64", _INT64), 4: ("uint64", _UINT64), 5: ("int32", _INT32),
     6: ("fixed64", _UINT64), 7: ("fixed32", _UINT32), 8: ("bool", {"type": "boolean"}), 9: ("string", _TEXT),
@@ -123,7 +124,8 @@ def find_read_problems(
         return
     seen.add((writer.full_name, reader.full_name))
     for field in reader.fields:
-        here, written = (*path, field.name), writer.fields_by_number.get(field.number)
+        here = (*path, field.name)
+        written = writer.fields_by_number.get(field.number)
         namesake = writer.fields_by_name.get(field.name)
         if namesake is not None and namesake.number != field.number:
             yield here, f"has the number {field.number}, not {namesake.number}"
@@ -134,7 +136,8 @@ def find_read_problems(
 
 
 def _compare_fields(old: Any, new: Any, path: tuple[str, ...], seen: set[tuple[str, str]]) -> Iterator[ReadProblem]:
-    before, after = _type_name(old), _type_name(new)
+    before = _type_name(old)
+    after = _type_name(new)
     if old.name != new.name:
         yield path, f"has the number {new.number} of the field {old.name}"
     elif old.is_repeated != new.is_repeated:

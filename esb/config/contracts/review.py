@@ -96,7 +96,8 @@ def _file_problem(file: Path, code: str, message: str, hint: str) -> Problem:
 
 def _check_sample(contract: Contract, file: Path, codec: Callable[[str], Codec]) -> Sequence[Problem]:
     """The problems of a sample file. A file that cannot be decoded is invalid."""
-    data, format = file.read_bytes(), file.suffix.removeprefix(".")
+    data = file.read_bytes()
+    format = file.suffix.removeprefix(".")
     try:
         body = data if contract.checks_xml else codec(format).decode(data).tree
         message = Message(
@@ -161,7 +162,8 @@ def find_incompatibilities(
         for direction, types in (("backward", (older, newer)), ("forward", (newer, older))):
             yield from ((direction, Incompatibility(field_path(at), text)) for at, text in find_read_problems(*types))
     else:
-        before, after = _open_schema(folder, old, compiled), _open_schema(folder, new, compiled)
+        before = _open_schema(folder, old, compiled)
+        after = _open_schema(folder, new, compiled)
         for direction, one, other in (("backward", before, after), ("forward", after, before)):
             yield from ((direction, row) for row in find_restrictions(one.expand, other.expand, one.root, other.root))
 

@@ -96,7 +96,8 @@ def _resolve_includes(schema: Any, path: Path, files: XmlFiles) -> None:
         else:
             part = deepcopy(_by_id(schema, "rule", link.get("rule")))
         pending += [(inner, origin) for inner in part.iter(*links)]
-        parent, at = link.getparent(), link.getparent().index(link)
+        parent = link.getparent()
+        at = link.getparent().index(link)
         parent[at : at + 1] = [part] if link.tag == links[0] and part.tag != f"{SCH}schema" else list(part)
     raise ValueError(f"it has more than {MAX_INCLUDES} of include and extends, or one that refers to itself")
 

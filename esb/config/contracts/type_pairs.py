@@ -80,7 +80,8 @@ def find_restrictions(before: SchemaReader, after: SchemaReader, old: Any, new: 
     for change, places in _find_places(root).items():
         others = _note_other_places([path for _, path, _ in places]) if len(places) > MAX_PLACES else ""
         for position, path, case in places[: 1 if others else None]:
-            place, note = field_path((*path, *change.path)), "; ".join(filter(None, (case, others)))
+            place = field_path((*path, *change.path))
+            note = "; ".join(filter(None, (case, others)))
             rows.append((position, Incompatibility(place, change.message, change.is_certain, note)))
     return list(dict.fromkeys(row for _, row in sorted(rows, key=lambda row: row[0])))
 
@@ -94,7 +95,9 @@ def _note_other_places(paths: Sequence[Path]) -> str:
 
 def _count_again(root: _Pair) -> bool:
     """Returns whether further pairs have proved broken, or other alternatives may now fit better."""
-    pairs, seen, is_open = [root], {root}, False
+    pairs = [root]
+    seen = {root}
+    is_open = False
     for pair in pairs:
         for step in pair.steps():
             if isinstance(step, _Link) and step.pair not in seen:
@@ -144,7 +147,8 @@ class _Pairs:
         return self._pairs.get(key) or self._pairs.setdefault(key, _Pair(compare))
 
     def _compare(self, old: Any, new: Any) -> Iterator[Sequence[_Steps]]:
-        olds, news = compatibility.alternatives(self._before, old), compatibility.alternatives(self._after, new)
+        olds = compatibility.alternatives(self._before, old)
+        news = compatibility.alternatives(self._after, new)
         if len(olds) == len(news) == 1:
             yield [self._steps(olds[0], news[0], "")]
             return

@@ -53,12 +53,14 @@ class UnusedLines:
 
     def misspelled_columns(self, body: Any) -> list[Problem]:
         """The problems of a row or a table in which the column of an optional line or of a rule has nearly its name."""
-        field, row = self._root, body
+        field = self._root
+        row = body
         if "rows" in field.subfields and type(body) is dict and type(rows := body.get("rows")) is list and rows:
             field, row = field.subfields["rows"], rows[0]
         if type(row) is not dict or (field.subfields.keys() <= row.keys() and not self._only_in_rules):
             return []
-        header, last = (field.path, *row), self._last_header
+        header = (field.path, *row)
+        last = self._last_header
         if header != last[0]:
             in_rules = self._only_in_rules if field is self._root else {}
             last = self._last_header = header, list(_misspelled_columns(field, in_rules, list(map(str, row))))
@@ -70,7 +72,9 @@ class UnusedLines:
         if self._until_next > 0:
             return
         require_bus()
-        self._until_next, body, fields = COMPARE_EVERY, message.body, self._root.subfields
+        self._until_next = COMPARE_EVERY
+        body = message.body
+        fields = self._root.subfields
         findings = [f"{field_path(path)} is spelled otherwise in the message" for path in _misspelled(self._root, body)]
         if not findings and fields and body and type(body) is dict and body.keys().isdisjoint(fields):
             findings = ["the message has none of its fields"]

@@ -190,7 +190,8 @@ def _wrong_namespace(node: Any, path: Sequence[str | int], shape: Shape) -> str:
     if not isinstance(node, etree._Element):
         return ""
     *parents, name = (key for key in path if isinstance(key, str))
-    field, namespace = shape.at(parents).field(name), etree.QName(node).namespace or ""
+    field = shape.at(parents).field(name)
+    namespace = etree.QName(node).namespace or ""
     if field is None or field.namespace == namespace:
         return ""
     actual, wanted = (f"the namespace {uri}" if uri else "no namespace" for uri in (namespace, field.namespace))

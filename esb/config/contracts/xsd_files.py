@@ -20,7 +20,9 @@ from esb.redaction import one_line
 prepare_lxml()
 
 _XS: Final = "{http://www.w3.org/2001/XMLSchema}"
-_IMPORT, _INCLUDE, _REDEFINE = f"{_XS}import", f"{_XS}include", f"{_XS}redefine"
+_IMPORT = f"{_XS}import"
+_INCLUDE = f"{_XS}include"
+_REDEFINE = f"{_XS}redefine"
 _XML: Final = "http://www.w3.org/XML/1998/namespace"
 """The namespace of `xml:lang`. It needs no file."""
 _ALL: Final = "urn:esb:all"
@@ -43,7 +45,8 @@ class XsdFiles:
         for path, link, reason in self._missing:
             if link.tag != _IMPORT or link.get("namespace") not in given:
                 raise self._error(path, link.sourceline, reason)
-        self.files, self.shadowed = self._folder.files, self._folder.shadowed
+        self.files = self._folder.files
+        self.shadowed = self._folder.shadowed
         self.schemas = list(self.by_file.values())
         """All `xs:schema` elements."""
         main = self.by_file[file]

@@ -67,7 +67,8 @@ class CaseReachability(Struct, frozen=True):
 
     def _check_covered(self, route: RouteSpec) -> None:
         """Warns of a case whose messages all match earlier cases."""
-        earlier, before = EarlierCases(), list[CaseSpec]()
+        earlier = EarlierCases()
+        before = list[CaseSpec]()
         for case in route.cases:
             program = None if case.when is None else self.expressions.parse_expression(case.when)
             if program is None or is_never_true(program.tree):

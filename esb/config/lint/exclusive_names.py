@@ -70,7 +70,8 @@ class ExclusiveNames:
     def check_ports(self) -> None:
         """Reports a port that is opened twice: by listeners that sources use, by sources with a port of their own, or
         by one of these and the admin API."""
-        config, known = self._config, dict[str, str]()
+        config = self._config
+        known = dict[str, str]()
         used = {source.option("listener") for source in config.sources if not isinstance(source.options, PortOptions)}
         for name, listener in config.listeners.items():
             if name in used:

@@ -93,7 +93,8 @@ class Readers:
         return []
 
     def _respell(self, spec: ComponentSpec, location: Location) -> _Address:
-        name, count = location.name, 1
+        name = location.name
+        count = 1
         while count:
             name, count = _PLACEHOLDER.subn("*", name)
         if not location.server:

@@ -26,7 +26,8 @@ def warn_of_kept_addresses(
 ) -> None:
     """Compares the values without and with the environment in `file`. An address that this file repeats is meant."""
     new = list(_list_addresses(after, components))
-    by_place, replaced = dict(new), dict[Address, Place]()
+    by_place = dict(new)
+    replaced = dict[Address, Place]()
     for place, old in _list_addresses(before, components):
         now = by_place.get(place, () if old[-1] == "" else old)  # a folder's neighbours need not become a server too
         if (place, old) not in new:  # the address counts up to its first part that has changed

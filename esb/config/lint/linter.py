@@ -141,7 +141,8 @@ def _constant_value(text: Any, expressions: ExpressionChecker) -> Any:
 def check_callers(config: Config, source: SourceSpec, diagnostics: Diagnostics) -> None:
     """A source of another author may use `auth` without declaring that. API keys at a source that ignores them are
     only a warning, because such configurations are in use."""
-    prefix, auth = message_prefix(source.place), config.auth.get(source.auth or "")
+    prefix = message_prefix(source.place)
+    auth = config.auth.get(source.auth or "")
     if "callers" not in source.traits:
         is_inbound = {"http", "login"}.isdisjoint(source.traits)
         if auth is not None and auth.checks_callers and is_inbound and source.component.trusted:
@@ -149,7 +150,8 @@ def check_callers(config: Config, source: SourceSpec, diagnostics: Diagnostics) 
             code = "W611" if auth.kind == "api-key" else "E610"
             diagnostics.report((*source.place, "auth"), code, message, "remove auth")
         return
-    scopes, place = source.option("scopes") or (), (*source.place, "scopes")
+    scopes = source.option("scopes") or ()
+    place = (*source.place, "scopes")
     if scopes and source.auth is None:
         diagnostics.add(place, "E610", f"{prefix}only a caller that logs in has scopes", 'add auth = "NAME"')
     for scope in (scope for scope in scopes if not _SCOPE.fullmatch(scope)):
@@ -393,7 +395,8 @@ class Linter:
 
     def _check_sections(self, step: StepSpec) -> None:
         """Checks that the sections exist that a step uses. An invalid section counts, since it is reported itself."""
-        config, effect = self._config, step.effect
+        config = self._config
+        effect = step.effect
         if effect.map is not None:
             self._check_map_name(effect.map, option_place(step, effect.map))
         if effect.decision is not None:

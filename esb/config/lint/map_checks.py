@@ -52,7 +52,8 @@ class MapChecker:
                 self._check_map(name, "item", item_variables(is_grouped=True))
 
     def _check_map(self, name: str, scope: Scope, named: Named) -> None:
-        spec, key = self._config.maps.get(name), (name, scope, frozenset(named.items()))
+        spec = self._config.maps.get(name)
+        key = (name, scope, frozenset(named.items()))
         if spec is None or key in self._checked:
             return
         self._checked.add(key)
@@ -104,7 +105,8 @@ class MapChecker:
             message = f"{message_prefix(place)}{name} has a meaning in every expression"
             self._diagnostics.add(place, "E174", message, "choose another name", key=True)
             return
-        maps, own = self._config.maps, expressions_of(entry.value)
+        maps = self._config.maps
+        own = expressions_of(entry.value)
         reached = (maps[str(found[1])] for found in used_maps(spec.name, maps, set()))
         word = re.compile(rf"(?<![\w.]){name}\b")
         if not any(word.search(one.text) for inner in reached for one in inner.expressions if one not in own):

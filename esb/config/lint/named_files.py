@@ -36,7 +36,8 @@ def warn_of_environment_path(spec: ComponentSpec, config: Config, diagnostics: D
     """Reports a path in the file of the environment that starts at an included file, and does not show it."""
     if spec.folder is None or not config.environment or spec.component.reach is None:
         return
-    place, overlay = (*spec.place, spec.component.name), overlay_path(config.file, config.environment)
+    place = (*spec.place, spec.component.name)
+    overlay = overlay_path(config.file, config.environment)
     path = next(iter(spec.component.reach(spec.options).writes), None)
     is_replaced = diagnostics.source_map.require_location(place).file.name == str(overlay)
     if is_replaced and path and not path.startswith(("/", "..")):

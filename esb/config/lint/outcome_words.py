@@ -37,7 +37,8 @@ def step_outcomes(step: StepSpec, config: Config) -> dict[str, Any]:
 
 def check_outcome_words(step: StepSpec, config: Config, diagnostics: Diagnostics) -> None:
     """Reports each invalid outcome of the step, and a `miss` that is a value but may be meant as an outcome."""
-    outcomes, miss = step_outcomes(step, config), step.option("miss")
+    outcomes = step_outcomes(step, config)
+    miss = step.option("miss")
     for key, value in outcomes.items():
         if value not in (further := step.component.outcomes.get(key, ())):
             parse = partial(parse_outcome, value, (*OUTCOME_WORDS, *further))

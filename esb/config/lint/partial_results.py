@@ -22,10 +22,12 @@ _READS_FAILURES: Final = re.compile(r"""\bsource\W+gathered\b(?![.?\[\]"']+(?:co
 
 def check_joined_parts(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
     """Warns of a step that joins parts, if a part can fail and the route neither waits for it nor looks for it."""
-    split, join = find_split(route), next(filter(joins_parts, route.do), None)
+    split = find_split(route)
+    join = next(filter(joins_parts, route.do), None)
     if split is None or join is None or not hasattr(join.options, "whole"):
         return
-    prefix, has_keys = f'route "{route.name}": ', split.options.once is not None
+    prefix = f'route "{route.name}": '
+    has_keys = split.options.once is not None
     if join.options.whole and has_keys:
         message = f"{prefix}once of the parts leaves out those that came before, so the message would not be whole"
         diagnostics.add((*join.place, "whole"), "E343", message, "use a key of the whole message, or remove whole")
@@ -38,7 +40,8 @@ def check_joined_parts(config: Config, route: RouteSpec, diagnostics: Diagnostic
 def _can_fail(route: RouteSpec, split: StepSpec, join: StepSpec) -> bool:
     """Whether a part can be held. A streamed part may be unreadable, except in plain JSON."""
     steps = route.do
-    start, end = steps.index(split), steps.index(join)
+    start = steps.index(split)
+    end = steps.index(join)
     is_json = all(step.main_value == "json" and not step.option("codec_options") for step in steps[:start])
     outcomes = [(step.bad or route.bad).kind for step in steps[start + 1 : end]]
     return (is_streamed(route) and not is_json) or not {"drop", "note"}.issuperset(outcomes)

@@ -45,7 +45,8 @@ def find_unlisted_hosts(config: Config, registry: Registry, context_of: ContextO
     """An error for each host that the configuration names and `[bus] egress` does not allow."""
     if config.bus.egress is None:
         return []
-    egress, problems = Egress(config.bus.egress), []
+    egress = Egress(config.bus.egress)
+    problems = []
     named = [
         ((*spec.place, remote.option or spec.component.name), remote)
         for spec in (*config.adapters, *_steps_and_codecs(config, registry))

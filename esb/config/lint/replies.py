@@ -31,7 +31,8 @@ _OF_OTHER_ROUTES: Final = "senders of messages from other routes already have th
 
 def check_reply_headers(source: SourceSpec, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
     """A source writes the headers of its `reply` itself, from what it knows without the route."""
-    place, prefix = (*source.place, "reply", "headers"), message_prefix(source.place)
+    place = (*source.place, "reply", "headers")
+    prefix = message_prefix(source.place)
     if source.reply.headers and source.component.answers and "reply headers" not in source.traits:
         message = f"{prefix}the reply of a {source.component.name} source has no headers"
         diagnostics.add(place, "E177", message, "remove headers", key=True)
@@ -93,7 +94,8 @@ class ReplyRules:
         if route.call_reply.kind == "from":
             self._check_reply_origin(route.call_reply, (*route.place, "from"))
         for source in route.sources:
-            reply, place = source.reply, (*source.place, "reply")
+            reply = source.reply
+            place = (*source.place, "reply")
             # The nodes look only at the targets of `to` before they ask each other.
             ordered = has_order(route) or any(
                 it.order_by is not None for it in targets_of(self._config, [route], without=OUTSIDE_TO)
@@ -215,7 +217,8 @@ class ReplyRules:
     def _refusals(self, do: Sequence[StepSpec]) -> Iterator[tuple[Place, bool]]:
         """The places that refuse the sender, among these steps and everything after them, and whether each is within
         another step."""
-        route, steps = self._route, self._with_later_steps(do)
+        route = self._route
+        steps = self._with_later_steps(do)
         for step in with_inner_steps(steps):
             if step.bad is not None and step.bad.kind == "reply":
                 yield (*step.place, "bad"), step not in steps

@@ -26,12 +26,11 @@ def check_review_days(config: Config, today: date) -> Iterator[Problem]:
     """A warning for each day that has passed, and for each text that is no date."""
     for name, route in config.routes.items():
         if is_review_overdue(route, today):
-            message, hint = (
-                f'the review of route "{name}" was due on {route.review_by}',
-                "review it, then set a new date",
-            )
+            message = f'the review of route "{name}" was due on {route.review_by}'
+            hint = "review it, then set a new date"
         elif route.review_by and review_day(route) is None:
-            message, hint = f'"{route.review_by}" is not a date, so that it is never due', "write it as YYYY-MM-DD"
+            message = f'"{route.review_by}" is not a date, so that it is never due'
+            hint = "write it as YYYY-MM-DD"
         else:
             continue
         yield config.locate((*route.place, "review_by"), Problem("W331", message, hint, severity="warning"))
@@ -44,12 +43,12 @@ def check_source_sunsets(config: Config, today: date) -> Iterator[Problem]:
             if source.sunset is None or source.sunset > today + SUNSET_NOTICE:
                 continue
             if source.sunset >= today:
-                code, text, hint = (
-                    "W356",
-                    f"accepts messages until {source.sunset} only",
-                    "esb report names its callers",
-                )
+                code = "W356"
+                text = f"accepts messages until {source.sunset} only"
+                hint = "esb report names its callers"
             else:
-                code, text, hint = "W357", f"ended on {source.sunset}", "remove it, or set a later date"
+                code = "W357"
+                text = f"ended on {source.sunset}"
+                hint = "remove it, or set a later date"
             problem = Problem(code, f'a source of route "{name}" {text}', hint, severity="warning")
             yield config.locate((*source.place, "sunset"), problem)

@@ -80,7 +80,8 @@ def _holds_messages(step: StepSpec) -> bool:
 
 def _check_turns(graph: RouteGraph, route: RouteSpec, diagnostics: Diagnostics) -> None:
     """A message that waits for a later one of its key would wait for ever."""
-    prefix, place = f'route "{route.name}": ', _order_place(route)
+    prefix = f'route "{route.name}": '
+    place = _order_place(route)
     if circle := graph.paths(graph.following(route.name)).get(route.name):
         message = f"{prefix}its messages come back ({' -> '.join([route.name, *circle])}) and would wait for themselves"
         diagnostics.add(place, "E784", message, "write order_by in a route before the circle")
@@ -140,12 +141,15 @@ def _check_ways(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> N
         if way.wait is not None and (target.keeps_order or (asked and not way.is_aside)):
             whose = f"of target {target.name}" if target.keeps_order else "of its source"
             fault = f"a later message can overtake one that waits at {way.wait.component.name}, in spite of the order"
-            message, key = f"{fault} {whose}", _key_at_arrival(target, way) or asked
+            message = f"{fault} {whose}"
+            key = _key_at_arrival(target, way) or asked
         elif target.overwrites is not None and not way.is_aside and _waits_for_nodes(config, route, ways):
             fault = "a later message can overtake one that waits for the other nodes at once, in spite of the order"
-            message, key = f"{fault} of target {target.name}", _key_at_arrival(target, way)
+            message = f"{fault} of target {target.name}"
+            key = _key_at_arrival(target, way)
         elif asked and not (target.keeps_order or way.is_aside or "ordered" in target.traits):
-            message, key = f"the order of its source ends at target {target.name}, which has no order_by", asked
+            message = f"the order of its source ends at target {target.name}, which has no order_by"
+            key = asked
         else:
             continue
         hint = _hint(route, way, key, asked)
@@ -171,7 +175,8 @@ def _check_shared_places(config: Config, diagnostics: Diagnostics) -> None:
     ways = [found for route in starts for found in _ways(config, route, Way(), set())]
     for targets in shared:
         guards = {target.name: {way.guard for name, way in ways if name == target.name} for target in targets}
-        used, routes = [target for target in targets if guards[target.name]], set[str]().union(*guards.values())
+        used = [target for target in targets if guards[target.name]]
+        routes = set[str]().union(*guards.values())
         is_waived = all(name and config.routes[name].is_unordered for name in routes)
         is_sent = any(name in guards and not way.is_aside for name, way in ways)  # not only a saga and its undo
         if len(used) > 1 and is_sent and not is_waived and (len(routes) > 1 or "" in routes):

@@ -26,7 +26,8 @@ def check_row_parts(config: Config, diagnostics: Diagnostics) -> None:
         if part_size(route) == 1:
             _check_single_writes(config, route, split, diagnostics)
             continue
-        place, prefix = (*split.place, "size"), f'route "{route.name}": '
+        place = (*split.place, "size")
+        prefix = f'route "{route.name}": '
         for thing, remedy in dict.fromkeys((*obstacles_of_route(config, route, split), *_of_recipients(config, route))):
             hint = f"{remedy}, or remove size" if remedy else "remove size"
             diagnostics.add(place, "E993", f"{prefix}size cannot be combined with {thing}", hint)

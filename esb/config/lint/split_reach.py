@@ -14,7 +14,8 @@ def check_split_reach(config: Config, route: RouteSpec, diagnostics: Diagnostics
     """Warns of a condition that is meant for parts, and of a carried value that contains all parts."""
     if (split := find_split(route)) is None:
         return
-    prefix, path = message_prefix(split.place), "body.rows" if split.main_value == "rows" else split.main_value
+    prefix = message_prefix(split.place)
+    path = "body.rows" if split.main_value == "rows" else split.main_value
     if _asks_for_column(route, split):
         message = f"{prefix}the if of a split sees the whole file, which has only body.rows"
         diagnostics.warn((*split.place, "if"), "W952", message, "to choose rows, put the condition in a case")

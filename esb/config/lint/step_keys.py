@@ -22,7 +22,8 @@ def check_step_keys(route: RouteSpec, diagnostics: Diagnostics) -> None:
 
 def _idle_keys(route: RouteSpec) -> Iterator[tuple[StepSpec, str, str, str]]:
     """Each step with its key, the reason and the advice."""
-    split, first = find_split(route), first_stored_step(route)
+    split = find_split(route)
+    first = first_stored_step(route)
     step = None if first is None or can_refuse_late(route) else route.do[first]
     if step is not None and step is not split and step.bad and step.bad.kind == "reply":
         yield step, "bad", "the message is stored before this step, and is quarantined", "remove bad"

@@ -82,7 +82,8 @@ def check_send_times(config: Config, diagnostics: Diagnostics) -> None:
             if step.effect.timing:
                 name = step.component.name
                 message = f'route "{route.name}": {name} before a split has no effect on the parts'
-                place, hint = (*step.place, name), "move it after the split"
+                place = (*step.place, name)
+                hint = "move it after the split"
                 diagnostics.add_for_step(place, "E366", message, hint, is_inner=step not in before, key=True)
     _check_each_way(config, diagnostics, _check_times_of_way)
 
@@ -280,7 +281,8 @@ def check_accepted_outages(config: Config, diagnostics: Diagnostics, expressions
     """Warns of an `ok` that reads the status, and is true for a refused login or an outage without any field."""
     for target in config.targets.values():
         options = dict(leaves(target.options))
-        ok, unclassified = options.get(("ok",)), [one for one in _OUTAGES if ("classes", str(one)) not in options]
+        ok = options.get(("ok",))
+        unclassified = [one for one in _OUTAGES if ("classes", str(one)) not in options]
         program = expressions.parse_expression(ok, "answer") if isinstance(ok, Expression) else None
         if program is None or not program.reads("status"):
             continue

@@ -24,7 +24,8 @@ def zone_warnings(config: Config, spec: ComponentSpec, expressions: ExpressionCh
     gets none of them. A timer matters only to a route that asks for the day."""
     if spec.component.zone_warnings is None:
         return
-    zone, named = bus_time_zone(config), getattr(spec.options, "time_zone", None)
+    zone = bus_time_zone(config)
+    named = getattr(spec.options, "time_zone", None)
     is_timer = "scheduled" in (spec.source_fields or ())
     if is_timer and is_utc(zone) and hasattr(spec.options, "time_zone"):
         return  # a scheduled query would ask whether its database is in UTC or in UTC

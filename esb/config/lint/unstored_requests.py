@@ -24,7 +24,8 @@ def check_unstored_requests(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def _check_source(config: Config, route: RouteSpec, source: SourceSpec, diagnostics: Diagnostics) -> None:
-    is_unstored, name = "unstored" in source.traits, f'route "{route.name}"'
+    is_unstored = "unstored" in source.traits
+    name = f'route "{route.name}"'
     if is_unstored and (need := next(_needs_of_store(config, route), "")):
         diagnostics.add((*source.place, "keep"), "E790", f"{name} needs the store: {need}", "remove keep")
     elif is_unstored and (shared := next(_shared_limits(config, route), "")):

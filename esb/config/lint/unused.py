@@ -61,7 +61,8 @@ def _check_lenders(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def _find_unused(config: Config) -> Iterator[Place]:
-    routes, targets = config.routes.values(), config.targets
+    routes = config.routes.values()
+    targets = config.targets
     used = used_targets(config) | config.lending_targets
     yield from (target.place for name, target in targets.items() if name not in used and target.off is None)
     steps = steps_of_config(config)
@@ -86,7 +87,8 @@ def _find_unused(config: Config) -> Iterator[Place]:
 
 def _find_unused_tables(config: Config, steps: Sequence[StepSpec]) -> Iterator[Place]:
     """Lookups and decision tables that neither a step nor an expression names: `lookup("plants", ...)`."""
-    lookups, decisions = {step.effect.lookup for step in steps}, {step.effect.decision for step in steps}
+    lookups = {step.effect.lookup for step in steps}
+    decisions = {step.effect.decision for step in steps}
     texts = "\n".join(config.file_texts.values())
     for name in config.lookups:
         if name not in lookups and not re.search(rf"""lookup\(\s*["']{name}["']""", texts):

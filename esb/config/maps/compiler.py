@@ -77,7 +77,8 @@ class MapCompiler:
         self, entry: MapEntry, prefix: str, types: Mapping[str, str], makers: Mapping[str, InnerMap | None]
     ) -> Field:
         field = Field(entry.role, entry.path, f"{prefix}.{entry.label}")
-        value, compiled = entry.value, self._environment.compile
+        value = entry.value
+        compiled = self._environment.compile
         if isinstance(value, Fixed):
             return replace(field, value=value.value)
         if isinstance(value, Computed):

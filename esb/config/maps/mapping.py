@@ -442,5 +442,6 @@ def _with_place(error: ExpressionError, place: str) -> ExpressionError:
     placed = error.place.startswith("map.")
     text = str(error) if placed else f"{place}: {error}"
     found = kind(text, code=error.code, text=error.text, offset=error.offset, place=error.place if placed else place)
-    found.items, found.for_all_items = error.items, error.for_all_items
+    found.items = error.items
+    found.for_all_items = error.for_all_items
     return found

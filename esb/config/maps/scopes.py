@@ -162,14 +162,18 @@ def _grouped(scopes: Sequence[ItemScope], by: Sequence[Program], origins: Mappin
         groups.setdefault(tuple(keys), []).append(scope)
     for index, members in enumerate(groups.values()):
         first = members[0]
-        first["index"], first["group"], first.origins = index, [member["item"] for member in members], origins
+        first["index"] = index
+        first["group"] = [member["item"] for member in members]
+        first.origins = origins
     return [members[0] for members in groups.values()]
 
 
 def _keys(program: Program, scopes: Sequence[ItemScope], *, is_only: bool) -> list[str]:
     """The key of each item. An absent field has the key of an empty one. A field that all items lack is probably
     misspelt, and would make one group of them."""
-    keys, values, missing = list[str](), list[Any](), 0
+    keys = list[str]()
+    values = list[Any]()
+    missing = 0
     for scope in scopes:
         try:
             value = unwrap_optional(program.evaluate(scope))

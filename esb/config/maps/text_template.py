@@ -118,10 +118,13 @@ class TextTemplate:
     def _compile_block(self, tag: Token, depth: int, has_item: bool) -> Block:
         if depth > MAX_DEPTH:
             raise _fault(tag, f"more than {MAX_DEPTH} blocks within each other", "")
-        program, place = self._program(tag, has_item), self._format.place
-        first, otherwise = len(self.programs), list[Node]()
+        program = self._program(tag, has_item)
+        place = self._format.place
+        first = len(self.programs)
+        otherwise = list[Node]()
         nodes, end = self._compile(depth, has_item=has_item or tag.kind == "each")
-        users, places = self.programs[first:], {place, self._format.place}
+        users = self.programs[first:]
+        places = {place, self._format.place}
         if end is not None and end.kind == "else":
             otherwise, end = self._compile(depth, has_item=has_item)
         if end is None or end.kind != "end":
@@ -157,7 +160,8 @@ def template_tokens(text: str) -> Iterator[Token]:
     """Yields the tokens. A tag that stands alone in its line takes the line with it."""
     place = 0
     while (brace := _BRACE.search(text, place)) is not None:
-        start, literal_end = brace.end(), brace.start()
+        start = brace.end()
+        literal_end = brace.start()
         if len(brace[0]) == 2:
             yield Token("text", text[place : start - 1], place)
             place = start
@@ -225,7 +229,8 @@ def _fill_node(node: Placeholder | Block, scope: Mapping[str, Any]) -> str:
 
 
 def _joined(texts: Iterator[str], separator: str) -> str:
-    parts, size = [], 0
+    parts = []
+    size = 0
     for text in texts:
         parts.append(text)
         size += len(text)

@@ -108,7 +108,8 @@ def _check_limit(limit: CanaryLimit, evidence: Evidence) -> str:
 
 def _compare_rates(limit: CanaryLimit, evidence: Evidence, outcome: Literal["failed", "parked"]) -> str:
     """Compares the rate with the rate of the running configuration: failures that both have do not count."""
-    bad, usual = getattr(evidence.own, outcome), getattr(evidence.others, outcome) / max(evidence.others.sent, 1)
+    bad = getattr(evidence.own, outcome)
+    usual = getattr(evidence.others, outcome) / max(evidence.others.sent, 1)
     return _report_if_over(
         limit, _share_of(bad, evidence.own.sent) - usual, f"{bad} of the {evidence.own.sent} messages it sent {outcome}"
     )

@@ -10,8 +10,8 @@ from typing import Final
 from msgspec import Struct
 
 WEEKDAYS: Final = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
-DAY_MINUTES, WEEK_MINUTES = 1440, 7 * 1440
-"""Minutes of a day and of a week."""
+DAY_MINUTES = 1440
+WEEK_MINUTES = 7 * 1440
 MAX_DAYS_AHEAD: Final = 400
 """Days in which the next change is searched. Without a change in them the state counts as permanent."""
 RECHECK_S: Final = 366 * 86_400.0
@@ -76,7 +76,8 @@ def parse_hours(text: str) -> OpeningHours:
     time without days to the days of the time before it. A time that ends before it begins lasts past midnight. Raises
     ValueError, with a hint after a semicolon."""
     minutes: list[tuple[int, int]] = []
-    days, listed = list(range(7)), list[int]()
+    days = list(range(7))
+    listed = list[int]()
     for part in text.split(","):
         match = _SPAN.fullmatch(part.strip())
         if match is None or not part.strip():
@@ -86,7 +87,8 @@ def parse_hours(text: str) -> OpeningHours:
         if match["from"] is None:
             continue
         days, listed = listed or days, []
-        start, end = _parse_minute(match["from"]), _parse_minute(match["to"])
+        start = _parse_minute(match["from"])
+        end = _parse_minute(match["to"])
         if start == end:
             raise ValueError(f'"{part.strip()}" begins and ends at the same time; leave the time out for the whole day')
         minutes += _week_spans(days, start, end)
@@ -144,7 +146,8 @@ def _parse_days(first: str, last: str | None) -> list[int]:
     for name in (first, last or first):
         if name not in WEEKDAYS:
             raise ValueError(f'"{name}" is not a day; days are {" ".join(WEEKDAYS)}')
-    start, end = WEEKDAYS.index(first), WEEKDAYS.index(last or first)
+    start = WEEKDAYS.index(first)
+    end = WEEKDAYS.index(last or first)
     return [(start + count) % 7 for count in range((end - start) % 7 + 1)]
 
 

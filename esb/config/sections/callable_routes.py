@@ -57,25 +57,29 @@ def check_calls(config: Config, diagnostics: Diagnostics) -> None:
         for name, place in _route_calls(route):
             called = config.routes[name]
             if not called.from_route:
-                code, message = "E183", f'route "{name}" does not accept messages from other routes'
+                code = "E183"
+                message = f'route "{name}" does not accept messages from other routes'
                 hint = f"write from = {{ route = true }} in [route.{name}]"
             elif called.once is not None:
-                code, message = "E622", f'route "{name}" has once, which cannot be used for requests'
+                code = "E622"
+                message = f'route "{name}" has once, which cannot be used for requests'
                 hint = f"call a route without once, which sends the message to {name}"
             elif stateful := _first_stateful_route(config, name):
-                code, message = (
-                    "E740",
-                    f'with a broker, route "{stateful}" may continue on another node, where the caller does not wait',
+                code = "E740"
+                message = (
+                    f'with a broker, route "{stateful}" may continue on another node, where the caller does not wait'
                 )
                 hint = "call a route without gather and resequence, also in the routes that it sends to"
             elif called.call_reply.kind != "from" and not any(
                 has_reply_step(steps_of(entered, config.targets, without=BY_STEPS))  # a copy or request cannot reply
                 for entered in handovers.reached([name])
             ):
-                code, message = "E620", f'route "{name}" has no reply'
+                code = "E620"
+                message = f'route "{name}" has no reply'
                 hint = f'write {{ reply = "{{body}}" }} in [route.{name}] do'
             elif cycle := _call_cycle(config, route.name, name):
-                code, message = "E621", f"it calls itself: {' -> '.join(cycle)}"
+                code = "E621"
+                message = f"it calls itself: {' -> '.join(cycle)}"
                 hint = "call a route that does not lead back to this one"
             else:
                 _warn_of_group(config, route, called, place, diagnostics)

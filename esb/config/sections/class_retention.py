@@ -38,7 +38,8 @@ def with_class_retention(config: Config, contracts: Path, diagnostics: Diagnosti
             hint = f"add a check with a contract that has the class, or give the route retain with the times of {name}"
             diagnostics.warn(route.place, "W810", message, hint, key=True)
     for name in sorted(by_class.keys() - used):
-        message, hint = f"no route has data of the class {name}", "add a check with a contract that has the class"
+        message = f"no route has data of the class {name}"
+        hint = "add a check with a contract that has the class"
         diagnostics.warn(("defaults", "retain_by_class", name), "W810", message, hint, key=True)
     limits = {name: tuple(by_class[kind] for kind in sorted(own & by_class.keys())) for name, own in classes.items()}
     return replace(config, class_limits={name: found for name, found in limits.items() if found})

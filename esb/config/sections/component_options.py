@@ -200,7 +200,8 @@ class ComponentReader:
         name = options[component.main]
         codec = self._registry.get("codec", name) if isinstance(name, str) else None
         if codec is None:
-            message, here = f'{message_prefix(place)}no format named "{name}"', (*place, component.name)
+            message = f'{message_prefix(place)}no format named "{name}"'
+            here = (*place, component.name)
             left_out = self._registry.refused_plugin(name) if isinstance(name, str) else None
             if left_out is not None:
                 self._report_left_out(left_out, here, "E205", message)

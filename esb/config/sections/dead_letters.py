@@ -34,7 +34,8 @@ def route_of_dead_letters(name: str, target: Any) -> str | None:
 
 def add_dead_letter_routes(merged: Mapping[str, Any], diagnostics: Diagnostics) -> Mapping[str, Any]:
     """Returns the values with a route for each target whose dead letters go to another target."""
-    targets, routes = merged.get("target"), merged.get("route", {})
+    targets = merged.get("target")
+    routes = merged.get("route", {})
     if not isinstance(targets, Mapping) or not isinstance(routes, Mapping):
         return merged
     added: dict[str, Any] = {}

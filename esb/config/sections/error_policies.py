@@ -40,7 +40,8 @@ def _apply_policy(value: Any, place: Place, known: Mapping[str, Any], diagnostic
     if not isinstance(value, Mapping) or "policy" not in value:
         return value
     own = {key: item for key, item in value.items() if key != "policy"}
-    wanted, here = value["policy"], (*place, "policy")
+    wanted = value["policy"]
+    here = (*place, "policy")
     policy = known.get(wanted) if isinstance(wanted, str) else None
     if not isinstance(policy, Mapping):
         diagnostics.add(

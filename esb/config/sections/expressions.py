@@ -77,7 +77,8 @@ def environment_of(
     mask: Callable[[], Mask] = Mask,
 ) -> Environment:
     """An environment with the budget, the time zone, the holidays and the secrets of a configuration."""
-    zone, holidays = bus_time_zone(config), holidays_in(config.holiday_files)
+    zone = bus_time_zone(config)
+    holidays = holidays_in(config.holiday_files)
     secrets = secrets or Secrets(config.secrets, config.folder)
     return Environment(
         functions,
@@ -94,7 +95,8 @@ def environment_of(
 
 def warnings_of_written(program: Program, config: Config, *, as_text: bool) -> list[Finding]:
     """The warnings for an expression whose value goes into a message, or with `as_text` into a text."""
-    zone, format = bus_time_zone(config), ConfigFormat(config.format)
+    zone = bus_time_zone(config)
+    format = ConfigFormat(config.format)
     return [*program.warnings, *review_written(program.tree, zone, format, as_text=as_text)]
 
 
@@ -273,7 +275,8 @@ class ExpressionChecker:
         program = self.parse_expression(text, scope, named)
         if program is None or (is_inline and not program.fields):
             return
-        is_strict, key = self._format.applies("field_named_text"), format_key(str(place[-1]))
+        is_strict = self._format.applies("field_named_text")
+        key = format_key(str(place[-1]))
         field = f"""{key}.'["text"]'""" if _is_in_map(place) else format_key(f"{place[-1]}.text")
         quoted = format_value(json.dumps(text, ensure_ascii=False))
         hint = f"write {field} = {format_value(text)} for a field named text, or {key} = {quoted} for the string"

@@ -45,7 +45,8 @@ class InheritedKeys:
         if any(KEY in struct_keys(adapter.options) for adapter in self._adapters(value)):
             return value
         if name not in self._resolved:
-            own, lender = {key: item for key, item in value.items() if key != KEY}, value[KEY]
+            own = {key: item for key, item in value.items() if key != KEY}
+            lender = value[KEY]
             if self._check_lender(lender, (*chain, name)):
                 own = self._inherit(name, own, lender, self._resolve(lender, (*chain, name)))
             self._resolved[name] = own
@@ -53,7 +54,9 @@ class InheritedKeys:
 
     def _check_lender(self, lender: Any, chain: tuple[str, ...]) -> bool:
         """Whether the last target of the chain can take the keys of `lender`. Reports why not."""
-        targets, place, prefix = self._merged["target"], ("target", chain[-1], KEY), f'target "{chain[-1]}": '
+        targets = self._merged["target"]
+        place = ("target", chain[-1], KEY)
+        prefix = f'target "{chain[-1]}": '
         if not isinstance(lender, str):
             self._diagnostics.add(place, "E112", f"{prefix}like names one target", 'write like = "NAME"')
         elif not isinstance(targets.get(lender), Mapping):
@@ -101,7 +104,8 @@ class KeyMerge(msgspec.Struct, frozen=True):
         removed = _taken_back(own, lent) - {key for adapter in adapters for key in options_taking_false(adapter)}
         result = {key: item for key, item in {**lent, **own}.items() if key not in removed}
         for key in result.keys() & lent.keys():
-            here, there = (*place, key), (*origin, key)
+            here = (*place, key)
+            there = (*origin, key)
             if key not in own:
                 self.record_origin(lent[key], here, there)
             elif isinstance(own[key], Mapping) and isinstance(lent[key], Mapping):
@@ -110,7 +114,8 @@ class KeyMerge(msgspec.Struct, frozen=True):
 
     def record_origin(self, value: Any, place: Place, origin: Place) -> None:
         """Each key of a table has its own origin, since an environment may have replaced it."""
-        location, use = self.source_map.require_location(origin), self.source_map.require_location(self.reference)
+        location = self.source_map.require_location(origin)
+        use = self.source_map.require_location(self.reference)
         self.source_map.add(place, *location, Expansion(location, use, given=False, exact=True))
         for key, item in value.items() if isinstance(value, Mapping) else ():
             self.record_origin(item, (*place, key), (*origin, key))

@@ -35,7 +35,8 @@ def read_maps(tables: Mapping[str, Any], diagnostics: Diagnostics, format: Confi
 
 def read_request_map(context: ParseContext, request: RequestMap, place: Place) -> str:
     """Gives a `with = { ... }` the name of its map, and returns that. An inline map is added to the context."""
-    table, reader = request.table, _MapReader(context.diagnostics, context.components.format, has_forms=True)
+    table = request.table
+    reader = _MapReader(context.diagnostics, context.components.format, has_forms=True)
     if table.keys() == {"map"} and isinstance(table["map"], str):
         request.name = table["map"]
         return request.name
@@ -119,7 +120,8 @@ class _MapReader:
         names = key.split(".")
         if len(names) == 1 or _CLEAR_PATH.fullmatch(key):
             return names
-        is_strict, is_name = self._format.applies("quoted_name"), _CLEAR_NAME.search(key) is not None
+        is_strict = self._format.applies("quoted_name")
+        is_name = _CLEAR_NAME.search(key) is not None
         if is_strict and is_name:
             return [key]
         hint = f"""write '["{key}"]' for one field with this name"""

@@ -90,7 +90,8 @@ def reads_only_fields(code: str) -> bool:
 def is_streamed(route: RouteSpec) -> bool:
     """Whether the body is split in pieces: it is only unwrapped and read before, without conditions, and neither the
     keys of the route nor the `if` of the split need it."""
-    split, keys = find_split(route), [route.once or "", route.order_by or "", *route.keys.values()]
+    split = find_split(route)
+    keys = [route.once or "", route.order_by or "", *route.keys.values()]
     if split is None or mentions_body(keys) or condition_reads_body(split.condition):
         return False
     before = steps_before_split(route)

@@ -46,11 +46,14 @@ def with_plain_folders(config: Config, registry: Registry, diagnostics: Diagnost
             diagnostics.add(place, "E240", message, "write an absolute path")
         if "{" in text or "}" in text:
             if _GUID.search(text) or not ExpressionChecker(config, registry, diagnostics).is_template(text):
-                reason, hint = "it is no valid template", "correct the expression, or write {{ and }} for braces"
+                reason = "it is no valid template"
+                hint = "correct the expression, or write {{ and }} for braces"
             elif _ONLY_DIGITS.search(text):
-                reason, hint = "a number is no placeholder", "write {{ and }} for braces"
+                reason = "a number is no placeholder"
+                hint = "write {{ and }} for braces"
             elif target.batch is not None:
-                reason, hint = "a batch has one folder for all its messages", "use a gather step in place of batch"
+                reason = "a batch has one folder for all its messages"
+                hint = "use a gather step in place of batch"
             else:
                 diagnostics.folder_templates.add(place)
                 if os.path.isdir(config.folder_of(target) / text):  # noqa: PTH112 - Path raises for a name that is too long
@@ -78,7 +81,8 @@ def _read(target: TargetSpec, checker: ExpressionChecker, diagnostics: Diagnosti
         if not is_template:
             plain[option] = str(text)
         if has_brace:
-            place, escaped = (*target.place, option), format_value(text.replace("{", "{{").replace("}", "}}"))
+            place = (*target.place, option)
+            escaped = format_value(text.replace("{", "{{").replace("}", "}}"))
             found = (
                 "is a template; version 0.3 sent it as it is" if is_template else "is no template, and is sent as it is"
             )

@@ -52,7 +52,8 @@ def with_terms(context: ParseContext, spec: SourceSpec, value: Mapping[str, Any]
 
 
 def _with_successor(context: ParseContext, spec: SourceSpec, value: Mapping[str, Any]) -> SourceSpec:
-    address, place = value["successor"], (*spec.place, "successor")
+    address = value["successor"]
+    place = (*spec.place, "successor")
     if not isinstance(address, str) or not _ADDRESS.fullmatch(address):
         context.report_invalid(place, "successor must be a path or a URL", 'write successor = "/v2/orders"')
     elif spec.option("listener") is None:
@@ -149,7 +150,8 @@ def _read_missing(
 
 
 def _with_keys_of_parts(context: ParseContext, route: RouteSpec) -> RouteSpec:
-    moved, split = move_keys_to_split(route), find_split(route)
+    moved = move_keys_to_split(route)
+    split = find_split(route)
     for key in () if split is None or split.condition is None else ("once", "order_by", "keys"):
         if getattr(moved, key) != getattr(route, key):
             message = f'route "{route.name}": {key} is computed for each part, not for a message that skips the split'
@@ -248,7 +250,8 @@ def _read_source(context: ParseContext, item: Mapping[str, Any], place: Place, t
     value = context.components.with_implied_timer(item, timer_name)
     found = context.components.read("source", value, place)
     section = SectionReader(value if found is None else found.common_keys, place, context.diagnostics)
-    reply, auth = _read_reply(context, value, place), context.read_auth(section, place)
+    reply = _read_reply(context, value, place)
+    auth = context.read_auth(section, place)
     if found is None:
         return None
     if "reply" in value and not found.component.answers:

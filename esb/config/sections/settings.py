@@ -50,7 +50,8 @@ def check_tracing(config: Config, diagnostics: Diagnostics) -> None:
         if value.startswith("secret:") or is_login_header(name):
             check_reference(value, config.secrets, (*_PLACE, "headers", name), diagnostics)
     if not all(map(_is_installed, _MODULES)):
-        message, hint = "tracing needs a package that is not installed", install_hint("otel")
+        message = "tracing needs a package that is not installed"
+        hint = install_hint("otel")
         diagnostics.add_unavailable(_PLACE, "E204", message, hint, f"{message}: {hint}", key=True)
 
 
@@ -164,7 +165,8 @@ class SettingsChecker:
     def _check_digests(self) -> None:
         """A source with a `sender` needs `[defaults] digests`, the route that sends the digests of quarantined
         messages."""
-        to, routes = self._config.defaults.digests, self._config.routes
+        to = self._config.defaults.digests
+        routes = self._config.routes
         if to and to not in routes and to not in self._config.stopped_routes:
             self._diagnostics.add(("defaults", "digests"), "E711", f'no route named "{to}"', suggest_name(to, routes))
         for route in routes.values():
@@ -250,7 +252,8 @@ def check_canary(config: Config, diagnostics: Diagnostics, expressions: Expressi
 
 
 def _check_canary_values(config: Config, canary: Canary, diagnostics: Diagnostics) -> None:
-    name, key = canary.candidate, "table" if canary.table else "config"
+    name = canary.candidate
+    key = "table" if canary.table else "config"
     if canary.config and canary.table:
         diagnostics.add((*_CANARY, key), "E291", "table is the older name of config", "keep only config")
     elif not name or Path(name).name != name or name == config.file.name:

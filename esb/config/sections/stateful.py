@@ -98,7 +98,8 @@ def _check_pages(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> 
 def _check_parts_join(route: RouteSpec, index: int, split: int | None, diagnostics: Diagnostics) -> None:
     """Reports a step that joins parts without a split before it, or with another stateful step between them."""
     step = route.do[index]
-    name, prefix = step.component.name, f'route "{route.name}": '
+    name = step.component.name
+    prefix = f'route "{route.name}": '
     if split is None:
         message = f"{prefix}there is no split before this {name}"
         hint = 'write { split = "..." } before it, or gather by a key'

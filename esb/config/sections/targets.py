@@ -30,8 +30,9 @@ _RECIPIENT_KEYS = ("target", "do", "response")
 _CHOICE_KEYS = ("from", "slip", "allow")
 _WHEN_STUCK = ("block", "skip", "park-key")
 
-DEFAULT_PARTITIONS, MAX_PARTITIONS = 8, 64
-"""Queues to which the keys of an ordered target are distributed: the default and the maximum."""
+DEFAULT_PARTITIONS = 8
+"""The number of queues to which the keys of an ordered target are distributed."""
+MAX_PARTITIONS = 64
 DEFAULT_CONCURRENCY = 8
 """Concurrent deliveries by default. A target with fewer needs protection from load."""
 
@@ -47,7 +48,8 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
         *read_steps(context, value.get("do", []), (*place, "do")),
         *_read_contract_check(context, section, place, "accepts"),
     )
-    auth, retry = context.read_auth(section, place), context.read_retry(section, place, context.defaults.retry)
+    auth = context.read_auth(section, place)
+    retry = context.read_retry(section, place, context.defaults.retry)
     concurrency = section.number("concurrency", None)
     if found is None:
         return None
@@ -213,11 +215,13 @@ def _read_choice(context: ParseContext, value: Mapping[str, Any], place: Place) 
 
 
 def _read_recipient(context: ParseContext, item: Any, place: Place) -> Sequence[RecipientSpec]:
-    name, where = item, place
+    name = item
+    where = place
     do: tuple[StepSpec, ...] = ()
     if isinstance(item, Mapping):
         keys.check_keys(context.diagnostics, place, item, _RECIPIENT_KEYS, suggest_word, message_prefix(place))
-        name, where = item.get("target"), (*place, "target")
+        name = item.get("target")
+        where = (*place, "target")
         do = read_steps(context, item.get("do", []), (*place, "do"))
     if not isinstance(name, str):
         context.report_invalid(place, "not a target", 'write to = ["erp", { target = "bank", do = [...] }]')
@@ -243,7 +247,8 @@ def _read_response(context: ParseContext, item: Any, name: str, place: Place) ->
     """The route in `response = "route:NAME"`."""
     if not isinstance(item, Mapping) or "response" not in item:
         return None
-    here, route = (*place, "response"), requested_route(str(item["response"]))
+    here = (*place, "response")
+    route = requested_route(str(item["response"]))
     if route is None:
         context.report_invalid(here, "response names a route", 'write response = "route:NAME"')
     elif ":" in name:

@@ -122,7 +122,9 @@ def check_topics(config: Config, diagnostics: Diagnostics) -> None:
     known = sorted({topic for _, _, topic in publications(config)})
     first: dict[str, str] = {}
     for route, source in _subscriptions(config):
-        pattern, name, prefix = source.options.topic, str(source.name), f'route "{route.name}": '
+        pattern = source.options.topic
+        name = str(source.name)
+        prefix = f'route "{route.name}": '
         if not is_topic_pattern(pattern):
             diagnostics.add(
                 (*source.place, source.component.name),

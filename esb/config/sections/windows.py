@@ -18,7 +18,8 @@ from esb.config.toml.structs import convert
 
 def read_window(context: ParseContext, section: SectionReader, place: Place) -> OpeningHours | None:
     """The hours of `window`, without the days in the file that `except` names."""
-    text, file = section.text("window", None), _read_file_name(context, section, place)
+    text = section.text("window", None)
+    file = _read_file_name(context, section, place)
     if text is None:
         if file is not None:
             context.report_invalid(

@@ -69,7 +69,8 @@ def _values_of(name: str, parse_number: ParseNumber) -> list[Any]:
     """The values that a name stands for: its text, the number or boolean of it, and the items of a list `DE, AT`."""
     if name.lower() == NO_VALUE_CELL:
         return [name, ""]
-    number, boolean = parse_number(name), find_boolean(name)
+    number = parse_number(name)
+    boolean = find_boolean(name)
     if number is not None:
         return [name, number]
     if boolean is not None:
@@ -95,7 +96,8 @@ def _limits(found: re.Match[str] | None, parse_number: ParseNumber) -> tuple[Bou
     """The limits of `100-500`. A code such as `2026-01` has none."""
     if found is None:
         return None, None
-    low, high = parse_number(found[1]), parse_number(found[2])
+    low = parse_number(found[1])
+    high = parse_number(found[2])
     if low is None or high is None or low > high:
         return None, None
     return Bound(low, True, _padded_to(found[1])), Bound(high, True, _padded_to(found[2]))
@@ -113,7 +115,8 @@ def _parse_comparisons(text: str, parse_number: ParseNumber) -> Condition:
         position = match.end()
     if position < len(text):
         raise ValueError(f'"{text}" is not a range; write >= 100, or >= 100 < 500')
-    low, high = ends.get(">"), ends.get("<")
+    low = ends.get(">")
+    high = ends.get("<")
     if (
         low is not None
         and high is not None

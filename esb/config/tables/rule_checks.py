@@ -56,7 +56,8 @@ def find_gaps(rules: Sequence[Rule], text_columns: Collection[int] = ()) -> Iter
         similar: dict[Any, list[Rule]] = {}
         for rule in rules:
             cell = rule.conditions[column]
-            before, after = rule.conditions[:column], rule.conditions[column + 1 :]
+            before = rule.conditions[:column]
+            after = rule.conditions[column + 1 :]
             for test in (cell, *cell.ranges):
                 if test.is_range and not cell.negated:
                     single = replace(rule, conditions=(*before, test, *after))
@@ -75,7 +76,8 @@ def _gaps_between(rules: Sequence[Rule], column: int) -> Iterator[tuple[Rule, Co
     ordered = sorted(rules, key=lambda rule: _sort_key(rule.conditions[column].low))
     end = ordered[0].conditions[column].high
     for rule in ordered[1:]:
-        low, high = rule.conditions[column].low, rule.conditions[column].high
+        low = rule.conditions[column].low
+        high = rule.conditions[column].high
         if end is None:
             return
         if low is not None and (end.value, end.included) < (low.value, not low.included):

@@ -182,7 +182,8 @@ class SourceMap:
     def relative_folder(self, place: Place) -> Path | None:
         """`folder`, counted from the main file's folder, so that it does not depend on where a command is typed. None
         for the main file's folder."""
-        folder, main = self.folder(place), self.folder(())
+        folder = self.folder(place)
+        main = self.folder(())
         name = "." if folder == main else relative_name(folder, main)
         return None if name == "." else Path(name)
 

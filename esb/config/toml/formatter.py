@@ -39,19 +39,28 @@ def format_toml(text: str, file: str) -> str:
 def _split_lines(text: str) -> Iterator[Line]:
     """The lines with normalised spaces. A multi-line string stays in one `Line`."""
     opened: list[int] = []  # the line number of each open bracket
-    number, inside, after_blank = 0, False, False
-    code, last, comment, column = "", "", "", 0
+    number = 0
+    inside = False
+    after_blank = False
+    code = ""
+    last = ""
+    comment = ""
+    column = 0
     for match in _TOKEN.finditer(text if text.endswith("\n") else f"{text}\n"):
         token = match[0]
         if token == "\n":
             yield Line(code, comment, column, inside)
             number, inside = number + 1, bool(opened)
-            code, last, comment, column = "", "", "", 0
+            code = ""
+            last = ""
+            comment = ""
+            column = 0
         elif token[0] in " \t":
             after_blank = True
             continue
         elif token[0] == "#":
-            comment, column = token.rstrip(), match.start() - text.rfind("\n", 0, match.start()) - 1
+            comment = token.rstrip()
+            column = match.start() - text.rfind("\n", 0, match.start()) - 1
             if not code:
                 code, comment = _INDENT * len(set(opened)) + comment, ""
         else:

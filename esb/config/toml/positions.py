@@ -125,7 +125,9 @@ class Positions:
         return place + (2 if self._text.startswith("\r\n", place) else 1)
 
     def _scan(self) -> None:
-        place, text, end = 0, self._text, len(self._text)
+        place = 0
+        text = self._text
+        end = len(self._text)
         while (place := self._skip_blank(place)) < end:
             self.last_statement = place
             place = self._scan_header(place) if text[place] == "[" else self._scan_pair(place, self.current_section)

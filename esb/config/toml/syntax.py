@@ -118,7 +118,8 @@ class SyntaxProblem:
         if re.match(r"unescaped|invalid hex|escaped character", self._message):
             return _BACKSLASH
         line_start = self._text.rfind("\n", 0, offset) + 1
-        before, after = self._text[line_start:offset], self._text[offset:].partition("\n")[0].rstrip("\r")
+        before = self._text[line_start:offset]
+        after = self._text[offset:].partition("\n")[0].rstrip("\r")
         return next((hint for left, right, hint in _HINTS if _ends_with(left, before) and re.match(right, after)), "")
 
     def _open_quote(self) -> int | None:

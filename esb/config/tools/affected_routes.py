@@ -81,7 +81,8 @@ def routes_by_target(config: Config) -> dict[str, frozenset[str]]:
 def changed_routes(before: Config, after: Config) -> set[str] | None:
     """The routes that a change of the files of the configuration affects. None when it changes a section that is not
     a route's, or a target to which no route sends."""
-    old, new = before.raw_values, after.raw_values
+    old = before.raw_values
+    new = after.raw_values
     if any(old.get(key) != new.get(key) for key in {*old, *new} - {"route", "target", "map", "steps", "test"}):
         return None
     senders = [routes_by_target(before), routes_by_target(after)]
@@ -186,7 +187,8 @@ def _steps_of_target(config: Config, place: Place) -> Iterator[StepSpec]:
 
 
 def _spec_at(config: Config, place: Place) -> Any:
-    kind, name = place[0], str(place[1])
+    kind = place[0]
+    name = str(place[1])
     specs: dict[Any, Any] = {
         "route": config.routes,
         "target": config.targets,

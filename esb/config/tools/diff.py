@@ -56,7 +56,9 @@ def compare_facts(
     """The facts that differ, in the order of the new ones."""
     changed: list[Difference] = []
     for name in [*after, *(name for name in before if name not in after)]:
-        old, new, fact_path = before.get(name), after.get(name), (*path, name)
+        old = before.get(name)
+        new = after.get(name)
+        fact_path = (*path, name)
         if old == new:
             continue
         if isinstance(old, Mapping) and isinstance(new, Mapping):
@@ -193,7 +195,8 @@ def compare_files(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> li
 
 def _compare_rows(before: Lookup, after: Lookup) -> Iterator[Difference]:
     """The new and removed rows of a lookup by their keys, and the changes in the first `MAX_LOOKUP_ROWS` other rows."""
-    old, new = before.rows, after.rows
+    old = before.rows
+    new = after.rows
     for state, keys in (("new", new.keys() - old.keys()), ("removed", old.keys() - new.keys())):
         if keys:
             yield Difference(("rows",), f"{len(keys)} {state}: {_format_fact(tuple(sorted(map(', '.join, keys))))}")
@@ -246,7 +249,8 @@ def _address_of(source: Mapping[str, Fact]) -> tuple[str, Fact]:
 
 def _compare_kind(kind: str, before: Config, after: Config, mask: Mask, renames: Mapping[str, str]) -> Iterator[Change]:
     parts_of, facts_of = _KINDS[kind]
-    old, new = parts_of(before), parts_of(after)
+    old = parts_of(before)
+    new = parts_of(after)
     for name in [*new, *(name for name in old if name not in new)]:
         if name not in old or name not in new:
             yield Change(kind, name, "is new" if name in new else "is removed", _effect(kind, name, (), before, after))

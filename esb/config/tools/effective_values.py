@@ -146,7 +146,8 @@ class EffectiveConfigBuilder:
     def _default_options(self, spec: ComponentSpec, nodes: Mapping[str, Node]) -> dict[str, Node]:
         """The default options of a component, including the format options that the step uses."""
         component = spec.component
-        components, hidden = [component], set(nodes)
+        components = [component]
+        hidden = set(nodes)
         if _CODEC_OPTIONS in component.options.__struct_fields__:
             codec = self._registry.components["codec", spec.main_value]
             components.append(codec)
@@ -183,7 +184,8 @@ class EffectiveConfigBuilder:
             return node
         result = dict(node)
         for field in fields_of(type(settings)):
-            key, value = field.encode_name, getattr(settings, field.name)
+            key = field.encode_name
+            value = getattr(settings, field.name)
             if isinstance(result.get(key), dict) and _is_nested(value):
                 result[key] = self._fill_in(result[key], value)
             elif key not in result and (default := _default_node(value)) is not None:

@@ -39,7 +39,8 @@ def find_restart_problems(before: Config, after: Config, moved: Mapping[str, str
 def same_target(before: Config, after: Config, name: str) -> bool:
     """Whether the lane of a target stays open. Settings that only planning uses, and the retry policy, can change while
     it is open."""
-    old, new = before.targets.get(name), after.targets.get(name)
+    old = before.targets.get(name)
+    new = after.targets.get(name)
     if old is None or new is None:
         return False
     return _lane_settings(old) == _lane_settings(new) and _shared_inputs(before, old) == _shared_inputs(after, new)

@@ -349,7 +349,8 @@ def type_schema(kind: Any) -> Schema:
     """The schema of the values of a Python type."""
     if kind in _TYPE_SCHEMAS:
         return _TYPE_SCHEMAS[kind]
-    origin, inner = get_origin(kind), get_args(kind)
+    origin = get_origin(kind)
+    inner = get_args(kind)
     if origin is Literal:
         return {"enum": list(inner)}
     if origin is typing.Annotated:

@@ -102,7 +102,8 @@ def answer(request: dict[str, Any], compiled: dict[str, Compiled]) -> dict[str, 
 
 
 def main() -> None:
-    requests, replies = Connection(os.dup(0), writable=False), Connection(os.dup(1), readable=False)
+    requests = Connection(os.dup(0), writable=False)
+    replies = Connection(os.dup(1), readable=False)
     report = memory_file()  # only what Saxon prints has the line of a dynamic error
     os.dup2(report.fileno(), 1)
     os.dup2(report.fileno(), 2)

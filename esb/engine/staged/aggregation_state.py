@@ -258,12 +258,14 @@ class AggregationBatch:
             self._update_group(replace(self._groups[name], due=self._now))
 
     def _encode_item(self, message: Message, item: Any) -> bytes:
-        data, types = self._json.encode(tree := message.annotated(item)), encode_types(tree, marks_of(message))
+        data = self._json.encode(tree := message.annotated(item))
+        types = encode_types(tree, marks_of(message))
         return data + TYPES_MARK + types if types else data
 
     def _progress_of(self, arrival: Arrival, folded: Folded, uid: str) -> Progress:
         """The progress of the message itself."""
-        row, step = arrival.row, arrival.name.step
+        row = arrival.row
+        step = arrival.name.step
         if folded.fate == "taken":
             return Progress(message=row, state="gathered", reason=f"gathered into {uid}", gathered_into=uid)
         if folded.fate == "waits":
@@ -356,7 +358,8 @@ class AggregationBatch:
         self._emptied_groups.append(group)
         self._update_group(replace(group, state=None))
         if values := [item.value for item in items if item.value is not None]:
-            origin, data = _decode_origin(group.about), (array := ItemArray()).piece(values)
+            origin = _decode_origin(group.about)
+            data = (array := ItemArray()).piece(values)
             decisions = origin.begin_decisions(group.name.step, array.types())
             new = NewMessage(
                 uid=origin.uid,
@@ -437,13 +440,15 @@ class AggregationBatch:
         if UNATTENDED_KEY in origin.source and members:
             self._with_corrected[origin.uid] = [item.message for item in members]
         values = [item.value for item in members if item.value is not None]
-        planner, stop = finished.planner, finished.stop
+        planner = finished.planner
+        stop = finished.stop
         step: Fold = planner.route.steps[stop].step
         message = with_marks(self._empty_message(finished, origin), origin.marks)
         try:
             items = (value.partition(TYPES_MARK) for value in values)
             tree = step.body([restore_types(self._json.decode(item).tree, own, origin.marks) for item, _, own in items])
-            data, types = self._json.encode(tree), encode_types(tree, origin.marks)
+            data = self._json.encode(tree)
+            types = encode_types(tree, origin.marks)
         except MemoryError:
             raise
         except Exception as error:
@@ -495,11 +500,14 @@ def aggregate_alone(
 def empty_group(name: GroupKey, row: OpenMessage, planner: Planner, json: Codec) -> AggregationGroup:
     """The group of a split message of which no part has arrived. It has the headers and variables from before the
     split."""
-    source, headers, route = row.source, row.headers, planner.route
+    source = row.source
+    headers = row.headers
+    route = planner.route
     at_split = replace(row, stage=str(Stage("split", str(route.split_index))))
     if not route.streaming and isinstance(whole := restore(planner, at_split, json), Resumed):
         with suppress(MessageError):  # the split has reported it
-            source, headers = source_with_variables(whole.message), whole.message.headers
+            source = source_with_variables(whole.message)
+            headers = whole.message.headers
     origin = GroupOrigin(derived_uid("gathered", *name[:3], row.uid), row.row, dict(headers), dict(source), row.caller)
     return AggregationGroup(name=name, number=row.row, config_hash=route.config_hash, about=pack(origin))
 

@@ -208,7 +208,8 @@ class Aggregator:
                 safe.append(row)
                 continue
             await self._process_isolated(safe, self._aggregate, self._on_message_failure)
-            safe, size = [], 0
+            safe = []
+            size = 0
             if is_poison(crashes):
                 await self._quarantine(row, await self._context.forget_crashes(row, crashes), "poison")
             else:
@@ -264,7 +265,8 @@ class Aggregator:
         return Progress(message=item.row, deliveries=[delivery])
 
     def _find_arrivals(self, found: Sequence[tuple[Planner, OpenMessage]]) -> list[Arrival | Progress]:
-        guard, json = self._context.watchdog.guard_in_thread, self._context.json
+        guard = self._context.watchdog.guard_in_thread
+        json = self._context.json
         return [
             call_with(
                 WORK, planner.work_on(row.uid), guard, f"route {row.route}", row.size, find_arrival, planner, row, json
@@ -396,7 +398,8 @@ class Aggregator:
 
     async def _end_due_group(self, batch: AggregationBatch, group: AggregationGroup, planner: Planner) -> None:
         stop = find_step(planner, group.name.step)
-        is_removed, last_place = not self._is_continued(group.name), LAST_PLACE
+        is_removed = not self._is_continued(group.name)
+        last_place = LAST_PLACE
         if not is_removed:
             owner = f"route {group.name.route}"
             try:

@@ -51,11 +51,14 @@ class AlikeRows:
 
     def follow(self, model: Row, pattern: Message) -> None:
         """Takes this row as the model, if others can share its plan. `pattern` has the values that all rows share."""
-        planner, message, self.source = self._planner, pattern, None
+        planner = self._planner
+        message = pattern
+        self.source = None
         has_keys = all(item.order_key for item in model.plan.deliveries if item.target in self._finders)
         if not (model.is_usual and has_keys and model.plan.source is pattern.source):
             return
-        self.model, self._scope = model, RowScope(planner.scope(pattern), self._own_message)
+        self.model = model
+        self._scope = RowScope(planner.scope(pattern), self._own_message)
         self.needs_marks = bool(mark_to_add(pattern.codec))
         self._pattern = pattern
         work = replace(planner.work_on("", self._keep_doubt), find_uid=self._find_uid)
@@ -67,7 +70,9 @@ class AlikeRows:
             if not found or planner.is_watched(step):
                 return
             self._steps.append((replace(work, place=step.place), found[0]))
-            message, self._write, self._write_rows = found[1], found[0], step.members.write_rows
+            message = found[1]
+            self._write = found[0]
+            self._write_rows = step.members.write_rows
         if self._finders:
             self._steps.append((work, self._find_order_keys))
         self.source = pattern.source
@@ -75,7 +80,8 @@ class AlikeRows:
     def plan(self, items: list[Row | Unplanned], call: GuardedCall) -> None:
         """Passes the rows through one step after the other, each row within a time limit. One that fails or has a
         doubt is replaced by an `Unplanned`: its own plan names the cause. The caller restores `WORK`."""
-        size, meter = max([len(row.raw) for row in items if type(row) is Row], default=0), call.meter
+        size = max([len(row.raw) for row in items if type(row) is Row], default=0)
+        meter = call.meter
         for work, convert in self._steps if self.source is not None else ():
             WORK.set(work)
             call.renew(size * len(items))
@@ -113,7 +119,8 @@ class AlikeRows:
             return False
         is_kept = bodies is not None and self._keeps_trees and are_read_back(numbers)
         for row, tree, body in zip(rows, trees, bodies or (), strict=False):
-            row.data, row.tree = body, tree if is_kept else None
+            row.data = body
+            row.tree = tree if is_kept else None
         return bodies is not None
 
     def _keep_doubt(self, guess: Guess) -> None:

@@ -141,7 +141,8 @@ class Carry:
 
     def _with_values(self, parts: Iterable[Part | BadPart], trees: Trees) -> Parts:
         """An expression is evaluated again only when its tree is another one."""
-        programs, carried = list(self._split.carry.items()), Carried()
+        programs = list(self._split.carry.items())
+        carried = Carried()
         last: Sequence[Any] = [object()] * len(programs)
         values: dict[str, Any] = {}
         for part in parts:
@@ -155,7 +156,8 @@ class Carry:
                 for (name, program), tree, before in zip(programs, own, last, strict=True):
                     if tree is not before:
                         values[name] = self._keep_documents(name, self._evaluate, program, tree, part)
-                last, carried = own, self._to_carried(values)
+                last = own
+                carried = self._to_carried(values)
             yield replace(part, outer=carried)
 
     def _evaluate(self, program: Any, tree: Any, part: Part) -> Any:

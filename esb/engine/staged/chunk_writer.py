@@ -42,7 +42,8 @@ class ChunkWriter:
 
     async def commit_parts(self, planner: Planner, progress: Progress) -> None:
         """Commits a chunk of a split. Raises StoreError."""
-        row, store = progress.message, self._context.store
+        row = progress.message
+        store = self._context.store
         # The guard for newer values is in the commit, so released and corrected parts are not sent before it.
         is_guarded = RELEASED_KEY in row.source or progress.corrected
         if keeps_all_parts(planner.spec) or not store.unsaved.is_allowed or is_guarded:
@@ -64,7 +65,8 @@ class ChunkWriter:
 
     async def _send_first(self, progress: Progress, position: str) -> None:
         """Sends the chunk before its commit. Until the commit has succeeded, the journal marks it as possibly sent."""
-        context, store = self._context, self._context.store
+        context = self._context
+        store = self._context.store
         with store.unsaved.open(progress.made, context.clock.now()) as chunk:
             store.inflight.reserve(1)
             if not chunk.send(context.send_unsaved):

@@ -31,8 +31,9 @@ from esb.message.guesses import note_guess
 
 T = TypeVar("T")
 
-SAMPLE_ROWS, SAMPLE_BYTES = 200, 16_384
+SAMPLE_ROWS = 200
 """The beginning of a file by which earlier files are looked up."""
+SAMPLE_BYTES = 16_384
 
 
 class Correction(Struct, frozen=True):
@@ -125,7 +126,8 @@ def _guard_writes(db: sqlite3.Connection, found: Correction, returned: bytes) ->
     is_pruned = any(has_pruned_writes(db, row) for row in found.faults)
     if not (is_pruned or any(has_written(db, row) for row in found.faults)):
         return replace(found, originals={})
-    rows, is_whole = found.originals.values(), len(returned) < SAMPLE_BYTES
+    rows = found.originals.values()
+    is_whole = len(returned) < SAMPLE_BYTES
     is_in_order = not returned or len(rows) == 1 or is_in_returned_order(db, rows, returned, is_whole=is_whole)
     if rows and is_in_order and not is_pruned:
         return found
@@ -251,7 +253,8 @@ def compare(file: FaultyFile, rows: bytes, *, is_returned: bool, by_likeness: bo
     it was cut off. Rows that were returned to the sender must be as many as its bad ones."""
     before = file.likenesses if by_likeness else file.digests
     repeated = mark_repeats(before, file.bad, rows)
-    fresh, good = repeated.count(0), len(as_numbers(before)) - len(file.bad)
+    fresh = repeated.count(0)
+    good = len(as_numbers(before)) - len(file.bad)
     is_whole = 0 < repeated.count(1) == good and (by_likeness or _is_changed(file, rows))
     if not is_whole and not (is_returned and len(file.bad) - file.late <= fresh == len(repeated) <= len(file.bad)):
         return None
@@ -269,7 +272,8 @@ def compare(file: FaultyFile, rows: bytes, *, is_returned: bool, by_likeness: bo
         repeated = bytearray([1]) * len(repeated)  # it is unknown which fresh rows the operator has sent
     replaced = [fault for fault in faults if fault not in file.handled] if fresh >= len(faults) else []
     left = [row for row in bad.values() if row not in file.handled]
-    corrects, is_exact = file.uid if is_whole else "", is_whole or is_paired
+    corrects = file.uid if is_whole else ""
+    is_exact = is_whole or is_paired
     found = Correction(file.name, bytes(repeated), replaced, corrects, is_exact, faults=left, originals=originals)
     ages = originals
     if not is_paired and fresh == len(bad) == len(faults):  # the rows have moved: none is newer than the last bad row
@@ -280,5 +284,6 @@ def compare(file: FaultyFile, rows: bytes, *, is_returned: bool, by_likeness: bo
 def _are_in_place(places: Sequence[int], bad: Sequence[int], length: int) -> bool:
     """Whether the first new rows are where the bad parts were in a file of this length. Further rows must follow its
     end, and a good row: beside a bad row, either could be the correction."""
-    numbers, further = [at + 1 for at in places[: len(bad)]], places[len(bad) :]
+    numbers = [at + 1 for at in places[: len(bad)]]
+    further = places[len(bad) :]
     return numbers == bad and (not further or (further[0] >= length and length not in bad))

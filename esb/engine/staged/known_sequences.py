@@ -31,7 +31,8 @@ class KnownSequences:
     def keep(self, place: StepPlace, found: StepState, turn: RequestTurn) -> None:
         """Remembers the state before this turn, if the turn does nothing but send the only open request."""
         self.forget(turn.progress.message.uid)
-        (state, release), number = found, turn.number
+        state, release = found
+        number = turn.number
         if not isinstance(state, SequenceState) or release is not NOT_RELEASED:
             return
         if number is None or turn.answers or state.waiting or len(state.answers) < MIN_ANSWERS:

@@ -23,7 +23,8 @@ async def make_group_message(
     context: StageContext, batch: AggregationBatch, finished: FinishedGroup, until_commit: ExitStack
 ) -> None:
     """Adds the message of a complete group to the batch."""
-    store, group = context.store, finished.group
+    store = context.store
+    group = finished.group
     step = finished.planner.route.steps[finished.stop]
     only_last = step.fold_members.needs_only_last
     new_size = sum(len(item.value or b"") for item in finished.new_items)

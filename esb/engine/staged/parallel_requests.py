@@ -25,8 +25,9 @@ from esb.engine.store.staged.stages import Progress
 from esb.engine.store.staged.step_requests import RequestState, RequestTurn
 from esb.plugin.remote_steps import Answer, Question, requested_route
 
-MAX_CACHED_REPLIES, MAX_CACHED_REPLY_BYTES = 10_000, 65_536
-"""Replies that are cached for other messages, and the bytes of the largest one."""
+MAX_CACHED_REPLIES = 10_000
+"""The number of replies that are cached for other messages."""
+MAX_CACHED_REPLY_BYTES = 65_536
 
 
 class ReplyCache:
@@ -78,7 +79,10 @@ class ParallelRequests:
 
     def plan_turn(self, waiting: Resumed, state: RequestState, now: float) -> RequestTurn | None:
         """Plans the requests that are not sent yet, or continues the message when the step has enough replies."""
-        planner, row, stop, step = waiting.planner, waiting.row, waiting.stop, waiting.step.step
+        planner = waiting.planner
+        row = waiting.row
+        stop = waiting.stop
+        step = waiting.step.step
         has_asked = state.answers or state.waiting or state.failed
         requests = call_as_repeat(waiting.call, step.asks) if has_asked else waiting.call(step.asks)
         if requests is None:
@@ -108,13 +112,15 @@ class ParallelRequests:
         self, waiting: Resumed, requests: Sequence[Question], state: RequestState, now: float
     ) -> tuple[dict[str, Answer], dict[str, NewRequest]]:
         """The replies known for requests without a stored reply, and the new requests."""
-        planner, stop = waiting.planner, waiting.stop
+        planner = waiting.planner
+        stop = waiting.stop
         step = waiting.step.step
         replies: dict[str, Answer] = {}
         new: dict[str, NewRequest] = {}
         for request in requests:
             name = request.target
-            deadline, reply = state.waiting.get(name), state.answers.get(name)
+            deadline = state.waiting.get(name)
+            reply = state.answers.get(name)
             if reply is not None:
                 self._cache_reply(waiting, request, reply, now)
             elif name in state.failed:
@@ -146,7 +152,8 @@ class ParallelRequests:
 
     def replay(self, waiting: Resumed, reply_to: ReplySource) -> dict[str, Answer] | UnknownReplies | None:
         """The known replies, if they are enough for the step."""
-        stop, step = waiting.stop, waiting.step.step
+        stop = waiting.stop
+        step = waiting.step.step
         requests = waiting.call(step.asks)
         if requests is None:
             return None

@@ -201,7 +201,8 @@ class PartReader:
 
     def close(self) -> None:
         """Ends the streams of the codec that are not read to their end."""
-        self._parts, self._alike = iter(()), None
+        self._parts = iter(())
+        self._alike = None
         while self._streams:
             if isinstance(stream := self._streams.pop(), Generator):
                 stream.close()
@@ -238,9 +239,12 @@ class PartReader:
     def _require_few_bad(self, allows_bad: Callable[[int, int], bool]) -> None:
         """Plans all parts and keeps none. Raises MessageError when too many are invalid, or the input breaks off."""
         trial = PartReader(self._planner, self._row, self._json, self._watchdog)
-        trial._streams, trial._count, trial._message = self._streams, self._count, self._message
+        trial._streams = self._streams
+        trial._count = self._count
+        trial._message = self._message
         self._guard(trial._work, trial._start, 0)
-        parts, is_finished = BadParts(), False
+        parts = BadParts()
+        is_finished = False
         while not is_finished:
             made, error, is_finished = trial.next_chunk()
             if error is not None:
@@ -268,7 +272,8 @@ class PartReader:
         """Counts the parts, and keeps their `about`, which is complete now. The time limit holds for each part, as it
         does when the parts are made."""
         parts = iter(self._guard(self._rereading, partial(self._source, carries=False)))
-        count, about = 0, self._about
+        count = 0
+        about = self._about
         work = self._planner.work_on(self._row.uid, self._doubts.keep_early)
         while (part := self._guard(work, next, parts, None)) is not None:
             count, about = count + 1, part.about if isinstance(part, Part) else about
@@ -359,7 +364,9 @@ class PartReader:
 
     def read_rows(self, limit: int | None = None) -> Rows:
         """Reads the body once more, after `start`. Describes its first parts, up to an error."""
-        digests, likenesses, likeness = BytesIO(), BytesIO(), LikenessDigests()
+        digests = BytesIO()
+        likenesses = BytesIO()
+        likeness = LikenessDigests()
         cells: list[list[Cell]] = []
         with suppress(MessageError):
             parts = islice(self._guard(self._rereading, self._source), limit)
@@ -422,7 +429,8 @@ class PartReader:
         """The message as its read would give it, also where the split streams."""
         if type(self._message.body) is not bytes:
             return self._message
-        read, body = read_step(self._planner), b"".join(self._content())
+        read = read_step(self._planner)
+        body = b"".join(self._content())
         decoded = read.codec.decode(self._media().to_utf_8(body) if read.follows_charset else body)
         types = StepMembers.of(read).tree_types
         decoded = decoded if types is None else types.give(decoded)
@@ -540,7 +548,8 @@ class PartReader:
     def _parts_with_bytes(self, before: Message, items: Sequence[Any]) -> list[Part] | None:
         """The messages of a body with their own bytes, when the route writes them in their format again and their trees
         hold no spelling. None when the bytes do not give exactly these items."""
-        route, origin = self._planner.route, before.origin
+        route = self._planner.route
+        origin = before.origin
         if not self._split.path or self._split.path != before.tree_rules.messages or origin is None or origin.annotate:
             return None
         later = route.steps[(route.split_index or 0) + 1 :]
@@ -575,7 +584,9 @@ class PartReader:
         """Adds the parts of a chunk, also those before an error of the input; returns whether the input is finished.
         They are read and planned in batches. A listener follows one part to its end before the next."""
         batch_parts = BATCH_PARTS if self._listener is None and self._planner.listener is None else 1
-        room, max_parts, is_finished = MAX_CHUNK_BYTES, count, False
+        room = MAX_CHUNK_BYTES
+        max_parts = count
+        is_finished = False
         while not is_finished and len(made) < max_parts and room > 0:
             parts: list[Any] = []
             self._planning.begin_batch()
@@ -603,8 +614,11 @@ class PartReader:
     def _read_batch(self, parts: list[Row | Unplanned], count: int, room: int) -> tuple[bool, int]:
         """Adds the next parts, each within a time limit of its own, until they fill `room` bytes. Returns whether the
         input is finished, and the room that is left."""
-        call, last, begin = self._watchdog.thread_call, True, self._to_row if self._alike else self._to_message
-        meter, renewed_s = call.meter, call.meter.used_s
+        call = self._watchdog.thread_call
+        last = True
+        begin = self._to_row if self._alike else self._to_message
+        meter = call.meter
+        renewed_s = call.meter.used_s
         call.renew(self._row.size)
         for part, last in islice(self._parts, count):
             self._index += 1
@@ -627,7 +641,9 @@ class PartReader:
     def _to_row(self, part: Part | BadPart, last: bool) -> Row | Unplanned:
         """A row can share the plan of the model if it differs from that only in its tree and its place. Its
         `data` is its body between the steps."""
-        alike, index, pattern = self._alike, self._index, self._pattern
+        alike = self._alike
+        index = self._index
+        pattern = self._pattern
         if alike is None or alike.source is not pattern.source or type(part) is not Part:
             return self._to_message(part, last)
         is_other = part.about is not self._about and self._has_new_about(part)
@@ -643,12 +659,14 @@ class PartReader:
     def _limit_time(self, parts: Sequence[Unplanned]) -> Iterator[Unplanned]:
         """Gives each part the rest of its own time limit, which holds for all its steps together."""
         call = self._watchdog.thread_call
-        meter, renew = call.meter, call.renew
+        meter = call.meter
+        renew = call.renew
         for part in parts:
             renew(part.body.size)
             if part.used_s:
                 call.extend(-part.used_s)
-            began_s, deadline = meter.used_s, call.deadline
+            began_s = meter.used_s
+            deadline = call.deadline
             yield part
             if meter.used_s != began_s:  # a step that may wait has moved the deadline by that time
                 part.used_s += meter.used_s - began_s - (call.deadline - deadline)
@@ -656,12 +674,16 @@ class PartReader:
 
     def _to_message(self, part: Part | BadPart, last: bool, index: int = 0) -> Unplanned:
         index, pattern, raw = index or self._index, self._pattern, part.raw
-        uid, place, begin = self._uids.uid(index), (self._row.uid, index, last), self._planner.begin_part
+        uid = self._uids.uid(index)
+        place = (self._row.uid, index, last)
+        begin = self._planner.begin_part
         body = NewBody(data=raw, size=len(raw), media=pattern.media_type)
         count = self._count or (part.count if isinstance(part, Part) else None)
         decisions = DecisionLog(part=(index, count, last, part.line), doubts=self._doubts.of_parts.get(index, ()))
         if self._raw_json:
-            decisions.raw_json, decisions.format, decisions.marks = True, pattern.format, marks_of(self._message)
+            decisions.raw_json = True
+            decisions.format = pattern.format
+            decisions.marks = marks_of(self._message)
             decisions.types = encode_types(part.tree, decisions.marks), b""
             if pattern.documents:
                 decisions.xml_losses = self._shared_losses + list_possible_losses(pattern, part.tree)

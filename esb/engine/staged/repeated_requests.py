@@ -106,7 +106,8 @@ def _find_earlier(
 
 def _may_be_of_step(waiting: Resumed, earlier: EarlierRequest, target: str) -> bool:
     """Whether it went to this target and belongs to no other step, or to a target that this step had before."""
-    steps, label = waiting.planner.route.steps, earlier.label.partition(_NAME_MARK)[0]
+    steps = waiting.planner.route.steps
+    label = earlier.label.partition(_NAME_MARK)[0]
     if label == request_label(steps, waiting.stop, target):
         return earlier.target == target or not any(earlier.target in step.request_targets for step in steps)
     labels = (request_label(steps, at, target) for at, step in enumerate(steps) if target in step.request_targets)

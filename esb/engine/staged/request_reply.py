@@ -142,10 +142,12 @@ class RequestReply:
     async def _process_all(self) -> float | None:
         """Processes the messages that have a new reply, whose time is over, or that have sent no request yet. It takes
         a page of each in turn, since new messages may come without end. Returns the time of the next run."""
-        after, seen = 0, set[int]()
+        after = 0
+        seen = set[int]()
         while True:
             # Read once: an operator may confirm the clock during the queries below.
-            now, is_unconfirmed = self._context.clock.now(), self._store.maintenance.is_clock_unconfirmed
+            now = self._context.clock.now()
+            is_unconfirmed = self._store.maintenance.is_clock_unconfirmed
             answered = sorted(self._answered_rows)[:PAGE_MESSAGES]
             self._answered_rows.difference_update(answered)
             page = await self._store.read(self._read_page, answered, after, seen, None if is_unconfirmed else now)
@@ -250,11 +252,13 @@ class RequestReply:
         self, planner: Planner, row: OpenMessage, state: RequestState | SequenceState, restored: dict[str, Resumed]
     ) -> RequestTurn | None:
         """Plans one turn of a request in memory: on the event loop, unless that may take long."""
-        watchdog, owner = self._context.watchdog, f"route {row.route}"
+        watchdog = self._context.watchdog
+        owner = f"route {row.route}"
         size = row.size + sum(len(one.body) for step in (*row.answers.values(), state.answers) for one in step.values())
         plan = partial(copy_context().run, self._plan_turn, planner, row, (state, NOT_RELEASED), restored)
         if size <= MAX_LOOP_BYTES and planner.placement.begins_on_loop(size):
-            started, turn = time.monotonic(), watchdog.guard(owner, plan)
+            started = time.monotonic()
+            turn = watchdog.guard(owner, plan)
             if time.monotonic() - started > MAX_SHARED_S:
                 planner.placement.note_slow(size)
             return turn
@@ -306,7 +310,8 @@ class RequestReply:
         if spec is None or turn.requests:
             return turn
         at = progress.message.accepted_at
-        deliveries, made = limit_deliveries(spec, at, progress.deliveries), limit_made_messages(spec, at, progress.made)
+        deliveries = limit_deliveries(spec, at, progress.deliveries)
+        made = limit_made_messages(spec, at, progress.made)
         return replace(turn, progress=replace(progress, deliveries=deliveries, made=made))
 
     def _notify(self, progress: Progress) -> None:
@@ -335,5 +340,6 @@ def is_slow(planner: Planner, row: OpenMessage) -> bool:
 
 def position_of(planner: Planner, row: OpenMessage) -> StepPlace:
     """The position of a message: its row and its staged step."""
-    stop, route = step_index(row.stage), planner.route
+    stop = step_index(row.stage)
+    route = planner.route
     return StepPlace(row.row, stop, route.step_name(stop) if stop >= 0 and route.steps[stop].serial else None)

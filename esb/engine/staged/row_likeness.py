@@ -72,7 +72,8 @@ def as_numbers(digests: bytes) -> memoryview:
 def mark_repeats(before: bytes, bad: Container[int], after: bytes) -> bytearray:
     """A byte for each row of `after`: 1 if it is a good row of `before`. Each good row marks only one, the first.
     Rows are compared group by group, because a Counter of a million needs over 100 MB."""
-    old, new = as_numbers(before), as_numbers(after)
+    old = as_numbers(before)
+    new = as_numbers(after)
     marks = bytearray(len(new))
     for old_places, new_places in zip(_group_places(before), _group_places(after), strict=True):
         good = Counter(old[at] for at in old_places if at + 1 not in bad)

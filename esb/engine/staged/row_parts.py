@@ -51,13 +51,15 @@ class Row(Struct):
         """The plan that the row would get alone."""
         if self.data is None:
             return self.plan
-        plan, (index, _, last, _) = self.plan, self.place
+        plan = self.plan
+        index, _, last, _ = self.place
         sent = NewBody(data=self.data, size=len(self.data), media=plan.deliveries[0].media)
         deliveries = [
             replace(item, body=None if self.data == self.raw else sent, order_key=self.order_key(item))
             for item in plan.deliveries
         ]
-        body, trace = replace(plan.body, data=self.raw, size=len(self.raw)), _encode(DecisionLog(part=self.place))
+        body = replace(plan.body, data=self.raw, size=len(self.raw))
+        trace = _encode(DecisionLog(part=self.place))
         return replace(
             plan, uid=self.uid, body=body, part=index, last=last, trace=trace, keys=self.keys, deliveries=deliveries
         )
@@ -124,7 +126,8 @@ def _group(route: CompiledRoute, rows: Sequence[Row]) -> list[list[Row]]:
     groups: list[list[Row]] = []
     filling: dict[Hashable, int] = {}
     earliest: dict[tuple[str, str], int] = {}
-    targets, size = route.row_targets, part_size(route.spec)
+    targets = route.row_targets
+    size = part_size(route.spec)
     for row in rows:
         kind = (row.kind, _count_keys(row.keys)) if row.kind and row.keys else row.kind
         lines = _lines_of(row) if route.is_ordered else ()
@@ -144,7 +147,8 @@ def _lines_of(row: Row) -> list[tuple[str, str]]:
 
 def read_row(new: NewMessage, targets: Mapping[str, CompiledTarget] | None = None) -> Row:
     """The row with this plan of its own. Its kind is its way, its decisions without its place, and its source."""
-    decisions, way = _decode(new.trace), _way_of(new, targets)
+    decisions = _decode(new.trace)
+    way = _way_of(new, targets)
     assert decisions.part is not None
     place, decisions.part = decisions.part, None
     return Row(new, way and (way, _encode(decisions), id(new.source)), place, new.body.data or b"", new.keys)
@@ -185,7 +189,9 @@ def with_any_key(route: CompiledRoute, part: NewMessage) -> NewMessage:
 
 def _join(rows: Sequence[Row]) -> NewMessage:
     indexes, _, lasts, lines = zip(*[row.place for row in rows], strict=True)
-    first, whole, steps = rows[0].own_plan(), rows[0].plan.parent or "", to_steps(indexes)
+    first = rows[0].own_plan()
+    whole = rows[0].plan.parent or ""
+    steps = to_steps(indexes)
     data, layout = join_bodies([row.raw for row in rows])
     decisions = _decode(first.trace)
     decisions.rows = PartRows(steps, to_steps([line or 0 for line in lines]), layout, tuple(first.keys))
@@ -236,9 +242,12 @@ def divide_part(part: OpenMessage, data: bytes) -> list[OpenMessage]:
     decisions = _decode(part.trace) if part.trace else DecisionLog()
     if decisions.rows is None or decisions.part is None:
         return []
-    (_, count, _, _), uids, rows = decisions.part, NumberedUids(part.parent or "", "part"), []
+    _, count, _, _ = decisions.part
+    uids = NumberedUids(part.parent or "", "part")
+    rows = []
     for place, body in zip(decisions.rows.places(count, part.last), decisions.rows.layout.divide(data), strict=True):
-        (index, _, last, _), trace = place, _encode(replace(decisions, part=place, rows=None))
+        index, _, last, _ = place
+        trace = _encode(replace(decisions, part=place, rows=None))
         stored = replace(part, uid=uids.uid(index), part=index, last=last, trace=trace)
         rows.append(replace(stored, body=body, body_file=None, size=len(body)))
     return rows
@@ -247,7 +256,8 @@ def divide_part(part: OpenMessage, data: bytes) -> list[OpenMessage]:
 def join_again(plans: Sequence[NewMessage]) -> NewMessage:
     """The new plan of a stored part. It fails unless all rows go the same way: a replay or an update replaces whole
     deliveries, and would lose the rows that have left one."""
-    rows, way = list(map(read_row, plans)), _way_of(plans[0], None)
+    rows = list(map(read_row, plans))
+    way = _way_of(plans[0], None)
     odd = next((row for row in rows if way is None or _way_of(row.plan, None) != way), None)
     if odd is None:
         return _join(rows)

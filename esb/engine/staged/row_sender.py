@@ -33,7 +33,9 @@ class RowDeliveries(Mapping[int, Delivery]):
         assert rows.layout is not None
         self.part = part
         self._positions = rows.sent_positions()
-        self._rows, self._layout, self._prefix = rows, rows.layout, prefix
+        self._rows = rows
+        self._layout = rows.layout
+        self._prefix = prefix
         self.trees = trees if len(trees or ()) == len(self._positions) else None
         if self.trees is None:
             _ = self.bodies  # raises BodyDamaged before the target is called
@@ -89,7 +91,8 @@ class RowSender:
             body = kept or (await self._bodies.read(row.body_id) if row.content is None else row.content)
         delivery = self._builder.build(replace(row, values=planned_values(row.values), content=body))
         delivery = replace(delivery, joining=row.values.get(JOINING_KEY, ""))
-        row.exchange, row.left_rows = delivery.exchange, None
+        row.exchange = delivery.exchange
+        row.left_rows = None
         prefix = replace(row, uid=rows.whole, round=row.round or rows.round).id
         if rows.layout is not None:
             return await self._send_part(row, RowDeliveries(delivery, rows, prefix, trees), task)

@@ -33,8 +33,11 @@ class SequentialRequests:
 
     def plan_turn(self, waiting: Resumed, state: SequenceState, now: float) -> RequestTurn | None:
         """Plans the next request, or continues the message when there is none."""
-        planner, row, stop = waiting.planner, waiting.row, waiting.stop
-        new_replies, unmatched = dict(state.unsaved), list(waiting.release.unmatched)
+        planner = waiting.planner
+        row = waiting.row
+        stop = waiting.stop
+        new_replies = dict(state.unsaved)
+        unmatched = list(waiting.release.unmatched)
         ids = {**waiting.release.ids, **_undoable_ids(waiting, state.requests)}
         while True:
             replies = {**state.answers, **new_replies}
@@ -50,7 +53,9 @@ class SequentialRequests:
                 continue
             try:
                 planned, request = _plan_request(waiting, request, state.last + 1, ids, now)
-                delivery, made, route = planned.delivery, planned.copies, requested_route(request.target)
+                delivery = planned.delivery
+                made = planned.copies
+                route = requested_route(request.target)
                 made = made if route is None else (plan_route_request(planner, route, request.message, delivery.nr),)
             except (PlanEnded, MessageError) as error:
                 new_replies[request.called] = unsent_reply(describe(error))
@@ -60,7 +65,8 @@ class SequentialRequests:
             label = READ_LABEL if request.promise == "only_reads" else label
             repeat = decide_repeat(waiting, delivery, fingerprint, label, () if request.undoes else unmatched)
             if repeat.answer is not None:
-                new_replies[request.called], ids[request.called] = repeat.answer, repeat.answer.id
+                new_replies[request.called] = repeat.answer
+                ids[request.called] = repeat.answer.id
                 unmatched.remove(next(item for item in unmatched if item.about == repeat.answer.about))
                 continue
             progress = Progress(message=row, made=made, deliveries=[repeat.delivery], stage=row.stage)
@@ -76,14 +82,16 @@ class SequentialRequests:
             request, is_skipped = _next_request(waiting, replies)
             if request is None:
                 return None if is_skipped else replies
-            name, number = request.called, request_numbers(waiting.stop).start + len(replies)
+            name = request.called
+            number = request_numbers(waiting.stop).start + len(replies)
             if request.fault:
                 replies[name] = unsent_reply(request.fault)
                 continue
             planned, request = _plan_request(waiting, request, number, sent, waiting.row.accepted_at)
             if (reply := reply_to(request, planned)) is None:
                 return UnknownReplies((request.target,))
-            replies[name], sent[name] = reply, delivery_id(waiting.row.uid, request.target, number, 0)
+            replies[name] = reply
+            sent[name] = delivery_id(waiting.row.uid, request.target, number, 0)
 
 
 def _undoable_ids(waiting: Resumed, requests: Mapping[str, tuple[str, int]]) -> dict[str, str]:

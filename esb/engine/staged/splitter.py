@@ -79,7 +79,8 @@ UNWRAPPED_ROWS = (
 
 def log_quarantined(progress: Progress) -> None:
     """Logs the quarantined messages of a committed chunk. The lines have no reasons, which may quote hidden values."""
-    whole, parts = progress.message, [item for item in progress.made if item.state == "quarantined"]
+    whole = progress.message
+    parts = [item for item in progress.made if item.state == "quarantined"]
     for part in parts[:MAX_NAMED_PARTS]:
         text = "%s of %s is held: esb held show %s"
         log.warning(text, name_part(part.part, part.trace), whole.uid, part.uid, extra=about_message(part, _EVENT))
@@ -155,7 +156,8 @@ class Splitter:
     async def _wait_for_turn(self, route: str) -> bool:
         """Waits for the latest message of an ordered route or of a target's lists, or for any of a route when no slot
         is free. False when that takes long or the message has to be tried again; the loop is then woken later."""
-        latest, running = self._latest.get(route), self._of_route[route]
+        latest = self._latest.get(route)
+        running = self._of_route[route]
         if latest is None and (not running or self._count_planning() < MAX_CONCURRENT):
             return True
         awaited = list(running.values()) if latest is None else [latest]
@@ -238,7 +240,8 @@ class Splitter:
                 with self._context.track(row):
                     await self._replan(planner, row)
             case Stage("taken", node):
-                reason, parks = f"duplicate: node {node} has this key already", planner.spec.duplicate == "park"
+                reason = f"duplicate: node {node} has this key already"
+                parks = planner.spec.duplicate == "park"
                 await self._commit(
                     Progress(message=row, state="unmatched" if parks else "dropped", reason=reason, cause="duplicate")
                 )
@@ -365,7 +368,8 @@ class Splitter:
         self, planner: Planner, row: OpenMessage, reader: PartReader, thread: ReaderThread
     ) -> Correction:
         """Compares a file with the faulty files of its folder, if there are any."""
-        store, origin = self._context.store, faulty_files.origin_of(row.route, row.source)
+        store = self._context.store
+        origin = faulty_files.origin_of(row.route, row.source)
         if not (reader.has_digests and await store.read(faulty_files.has_files, origin)):
             return Correction()
         for uid in await store.read(faulty_files.find_unread, origin):
@@ -394,7 +398,10 @@ class Splitter:
     ) -> tuple[Progress, MessageError | None]:
         """Commits all chunks of parts but the last one, each while the next is planned. Returns the last chunk, and
         the error that has ended the input."""
-        context, route, done, is_paced = self._context, planner.route, row.parts_done, True
+        context = self._context
+        route = planner.route
+        done = row.parts_done
+        is_paced = True
         # After a crash a chunk is saved before the next one is planned, so that one which causes crashes is found.
         may_overlap = not context.store.crashes.is_before_crash(row.accepted_at)
         most_rows = LONG_CHUNK_ROWS if may_overlap and route.row_targets else 0

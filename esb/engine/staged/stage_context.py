@@ -24,8 +24,10 @@ from esb.errors import BodyDamaged, NotReady, StoreError, describe
 from esb.plugin.codecs import Codec
 from esb.plugin.watchdog import Watchdog
 
-WHOLE_SPLIT, RESUMING = -1, -2
-"""Positions in the journal: a split is under way, and it skips the parts that it has read before without a crash."""
+WHOLE_SPLIT = -1
+"""The position in the journal while a split is under way."""
+RESUMING = -2
+"""The position while a split skips the parts that it has read before without a crash."""
 
 WrapStage = Callable[[AbstractContextManager[None], OpenMessage], AbstractContextManager[None]]
 
@@ -133,7 +135,8 @@ class StageContext(Struct, frozen=True, kw_only=True):
     def count_own_crashes(self, row: OpenMessage) -> int:
         """The crashes that count against a message. A split goes on part by part after its first crash, so that this
         one counts too when two more come at the same part."""
-        crashes, resuming = self.count_crashes(row, row.parts_done), self.count_crashes(row, RESUMING)
+        crashes = self.count_crashes(row, row.parts_done)
+        resuming = self.count_crashes(row, RESUMING)
         if resuming >= MAX_UNEXPLAINED_CRASHES:
             return resuming
         return max(crashes, self.count_crashes(row, WHOLE_SPLIT)) if crashes == MAX_CRASHES - 1 else crashes

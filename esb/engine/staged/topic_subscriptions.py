@@ -87,7 +87,8 @@ class SubscriptionReader(Events):
 
     async def confirm(self) -> None:
         """Confirms the events of `next`: they are on disk as messages of the subscriber, and are not returned again."""
-        state, page = self._state, self._page
+        state = self._state
+        page = self._page
         assert state is not None
         source_ids = [event_source_id(state.name, state.round, event.uid) for event in page]
 
@@ -194,7 +195,8 @@ class Subscriptions:
             log.warning("new subscriptions are not saved yet: %s", describe(error))
 
     async def _save(self) -> None:
-        specs, first_event = self._specs, self._first_event
+        specs = self._specs
+        first_event = self._first_event
         if specs != self._saved_specs and (specs or await self._store.read(topic_events.has_subscriptions)):
             await self._store.write(
                 lambda transaction: topic_events.save_subscriptions(transaction, specs, first_event)

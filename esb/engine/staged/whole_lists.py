@@ -102,7 +102,8 @@ class _ListWriter:
     async def pieces(self, thread: ReaderThread) -> AsyncIterator[bytes]:
         if (fault := await thread.run(self.reader.start, 0)) is not None:
             raise fault
-        is_finished, planning = False, asyncio.create_task(thread.run(self._next_piece))
+        is_finished = False
+        planning = asyncio.create_task(thread.run(self._next_piece))
         try:
             while not is_finished:
                 piece, is_finished = await planning
@@ -158,7 +159,8 @@ class _ListWriter:
 
     def _key_of_held(self, new: NewMessage) -> bytes | None:
         """The fields by which the target would have found a held row, as JSON; None if they cannot be computed."""
-        planner, json = self._planner, self._context.json
+        planner = self._planner
+        json = self._context.json
         if (key := planner.route.held_row_keys.get(self._target.name)) is None:
             return None
         stored = stored_message(replace(self._row, made="part", source=new.source), new.body.data or b"")

@@ -56,7 +56,10 @@ class Backlog:
 
     def reset(self, waiting: Mapping[str, tuple[int, int]]) -> None:
         """Replaces all counts when the store is opened, or its connection is opened again."""
-        self.rows, self.size, self.all_rows, self.all_size = {}, {}, 0, 0
+        self.rows = {}
+        self.size = {}
+        self.all_rows = 0
+        self.all_size = 0
         for target, (rows, size) in waiting.items():
             self.add(target, rows, size)
 

@@ -8,7 +8,8 @@ import sqlite3
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
 
-OWNER_KEY, DOUBT_KEY = ("counters", "owner"), ("counters", "doubt")
+OWNER_KEY = ("counters", "owner")
+DOUBT_KEY = ("counters", "doubt")
 
 
 def read_owner(db: sqlite3.Connection) -> str:

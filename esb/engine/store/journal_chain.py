@@ -80,7 +80,8 @@ def append_record(
     transaction: Transaction, at: float, actor: str, what: str, object: str, why: str, plan: str = ""
 ) -> None:
     """Adds a record at the end of the chain. `plan` is the hash of the plan that it applies or signs."""
-    db, salt = transaction.db, os.urandom(_SALT_BYTES)
+    db = transaction.db
+    salt = os.urandom(_SALT_BYTES)
     digest = hash_fields(salt.hex(), object, why)
     link = next_link(read_head(db), at, actor, what, digest)
     db.execute(_INSERT, (at, actor, what, object, why, link.number, salt, digest, link.hash, plan))
@@ -92,7 +93,8 @@ def redact_record(transaction: Transaction, row: int, object: str, why: str, act
     value cannot be guessed from the digest. A record that was changed before goes on failing the verification.
 
     The records of redactions and of retention hold only numbers and digests, and stay as they are."""
-    db, salt = transaction.db, os.urandom(_SALT_BYTES)
+    db = transaction.db
+    salt = os.urandom(_SALT_BYTES)
     (record,) = read_records(db, "rowid = ?", row)
     if record.what in (REDACT_ACTION, RETENTION_ACTION) or (object, why) == (record.object, record.why):
         return
@@ -136,7 +138,8 @@ def _save_head(db: sqlite3.Connection, link: Link) -> None:
 
 def chain_older_records(db: sqlite3.Connection) -> None:
     """Gives the records of an earlier release their numbers and hashes. Part of the migration."""
-    link, last_row = Link(), 0
+    link = Link()
+    last_row = 0
     query = f"SELECT {_COLUMNS} FROM action WHERE rowid > ? ORDER BY rowid LIMIT {_CHUNK_ROWS}"
     while rows := db.execute(query, (last_row,)).fetchall():
         links = []

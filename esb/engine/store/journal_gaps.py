@@ -55,7 +55,8 @@ def remove_records(transaction: Transaction, records: Iterable[Record]) -> list[
     """Removes old records, records that, and returns them. A record that fails the verification stays as evidence,
     and a redaction for as long as the record that it has changed."""
     db = transaction.db
-    gaps, removed = read_gaps(db), list[Record]()
+    gaps = read_gaps(db)
+    removed = list[Record]()
     if not are_recorded(db, gaps):
         log.error("old records of the audit log are not removed, because it was changed; see esb audit verify")
         return []

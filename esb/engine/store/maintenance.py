@@ -85,7 +85,8 @@ async def delete_outlived(
     for source, lifetime_s in lifetimes.items():
         pages: list[Page] = []
         ids_by_hour: Counter[int] = Counter()
-        begin, end = f"{source}:", f"{source}<"  # the keys with an id (":"), and those with a row (";")
+        begin = f"{source}:"
+        end = f"{source}<"  # the keys with an id (":"), and those with a row (";")
         while begin != end:
             following, counts = await readers.read(_count_page, begin, end)
             ids_by_hour.update(counts)
@@ -207,7 +208,9 @@ class StoreMaintenance:
         self, retains: Mapping[str, RetentionRule], id_lifetimes: Mapping[str, float], space: int | None
     ) -> Pruned:
         """The WAL is emptied also when pruning fails: on a full disk that gives room again."""
-        now, is_disk_full, is_idle = self._clock.now(), self._disk.is_full, False
+        now = self._clock.now()
+        is_disk_full = self._disk.is_full
+        is_idle = False
         try:
             before, self._last_rows = self._last_rows, await self._readers.read(last_row_numbers)
             is_idle = before == self._last_rows
@@ -231,7 +234,8 @@ class StoreMaintenance:
     ) -> Pruned:
         """Deletes everything that is over its time, and only then the oldest messages that do not fit."""
         until = asyncio.get_running_loop().time() + PRUNE_TIME_S
-        holds, times = await self._readers.read(read_held_routes), await self._update_times(retains)
+        holds = await self._readers.read(read_held_routes)
+        times = await self._update_times(retains)
         # Each statement respects the holds too, but would read all messages of such a route to find none.
         keeps = {route: keep for route, keep in times.items() if route not in holds.values()}
         if self.read_records:
@@ -282,7 +286,8 @@ class StoreMaintenance:
     async def _trim_records(self, keeps: Mapping[str, RetentionTimes], now: float, until: float) -> None:
         """Merges old accounting entries, and deletes old configurations and actions. An action stays at least as long
         as any journey."""
-        accounts, size = await self._readers.read(old_records.read_accounts), old_records.CHUNK_ACCOUNTS
+        accounts = await self._readers.read(old_records.read_accounts)
+        size = old_records.CHUNK_ACCOUNTS
         for at in range(0, len(accounts), size):
             await self._write(partial(old_records.merge_accounting, accounts=accounts[at : at + size]))
         if names := await self._readers.query(config_changes.find_outdated, seconds=PRUNE_TIME_S):

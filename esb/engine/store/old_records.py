@@ -21,8 +21,10 @@ MIN_RETAINED_ACTIONS = 10_000
 """The newest actions stay, whatever their age."""
 ACTIONS_STEP_S = 30 * 86400.0
 """Actions leave in steps of this time, or of a tenth of the newest, because each removal adds an action."""
-CHUNK_ACCOUNTS, CHUNK_ACTIONS = 20, 2000
-"""Routes or targets, and actions, of one transaction."""
+CHUNK_ACCOUNTS = 20
+"""The number of routes or targets in one transaction."""
+CHUNK_ACTIONS = 2000
+"""The number of actions in one transaction."""
 
 _OWN = "book = :book AND name = :name"
 _IS_SUMMED = f"""hour < :summed_before AND hour / 24 < (SELECT max(hour) FROM account WHERE {_OWN}) / 24 AND NOT EXISTS

@@ -145,7 +145,8 @@ class Readers:
         self._file = folder / DATABASE_NAME
         self._engine: aiosqlite.Connection | None = None
         self._operators: aiosqlite.Connection | None = None
-        self._engine_may_read, self._operators_may_read = asyncio.Event(), asyncio.Event()
+        self._engine_may_read = asyncio.Event()
+        self._operators_may_read = asyncio.Event()
         self.queries_in_progress = 0
 
     async def open(self) -> None:

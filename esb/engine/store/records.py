@@ -33,11 +33,14 @@ DECIDED_BY_KEY = "decided_by"
 configuration that accepted it, because that one has made its earlier deliveries."""
 NO_CASE = "no case is true"
 """The reason of a message for which its route has no case, unless the configuration gives one."""
-WAITS_TO_ASK, MAY_REPEAT = QUESTION_NOTES = "waits for its question", "may be sent again"
+WAITS_TO_ASK = "waits for its question"
+MAY_REPEAT = "may be sent again"
+QUESTION_NOTES = (WAITS_TO_ASK, MAY_REPEAT)
 """The notes of a delivery with `ask_first`: the question is asked when it is due; the question is answered. An attempt,
 a crash and a restore remove the note."""
-QUESTION_CLASS, QUESTION_WAIT_CODE = "question", "D560"
-"""The class of the records about a question, among the attempts of a delivery, and the code of its wait."""
+QUESTION_CLASS = "question"
+"""The class of the records about a question, among the attempts of a delivery."""
+QUESTION_WAIT_CODE = "D560"
 
 
 DuplicatePolicy = Literal["answer", "drop", "park"]
@@ -303,7 +306,8 @@ class StoredDelivery(Struct):
         """Marks the delivery as possibly sent if the store has lost the attempts before `until`. Its question waits
         from that time, and not anew for each delivery of an order key."""
         if self.accepted_at < until and not (self.maybe_sent or self.question):
-            self.maybe_sent, self.question = True, WAITS_TO_ASK if now >= until + wait_s else ""
+            self.maybe_sent = True
+            self.question = WAITS_TO_ASK if now >= until + wait_s else ""
 
     @property
     def is_request(self) -> bool:

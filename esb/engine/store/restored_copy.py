@@ -29,7 +29,8 @@ _HOME = "home"
 """The file that has the inode numbers of itself and of the store beside it."""
 _LASTING = re.compile("ext[234]|xfs|btrfs|zfs|f2fs|tmpfs")
 """File systems on which a file keeps its inode number; on others it may change with each mount."""
-_COPY, _BUS = "copy", "bus"
+_COPY = "copy"
+_BUS = "bus"
 _MARK = "INSERT OR IGNORE INTO pause (scope, name, reason, by) VALUES (?, '', ?, ?)"
 _HOLD = """INSERT INTO pause (scope, name, reason, by) VALUES (?, ?, ?, ?) ON CONFLICT (scope, name) DO UPDATE SET
 reason = excluded.reason, cause = '', until = NULL, by = excluded.by WHERE until IS NOT NULL"""

@@ -223,7 +223,8 @@ def delete_bodies(transaction: Transaction, messages: Sequence[int], *, keep_sen
 
 def _prune_variables(db: sqlite3.Connection, ids: str | bytes) -> None:
     """Removes the stored variables of these messages and of their deliveries: they are payload, like the body."""
-    given, key = {"ids": ids}, VARIABLES_KEY.encode()
+    given = {"ids": ids}
+    key = VARIABLES_KEY.encode()
     sources = select_containing(db, "source", f"FROM message WHERE id IN {_IN_IDS}", given, key)
     rows = [(pack(without_variables(unpack_values(source))), row) for row, source in sources]
     db.executemany("UPDATE message SET source = ? WHERE id = ?", rows)
@@ -239,7 +240,8 @@ def _delete_messages(transaction: Transaction, messages: Sequence[int]) -> None:
         return
     if transaction.save_values:
         transaction.save_values(transaction.db, messages)
-    db, given = transaction.db, {"ids": _ids(messages)}
+    db = transaction.db
+    given = {"ids": _ids(messages)}
     for route, hour, state, is_probe, n in db.execute(_MESSAGE_COUNTS, given).fetchall():
         transaction.entries.add_message(route, hour * HOUR_S, PRUNED_PREFIX + state, n)
         if is_probe:

@@ -27,12 +27,15 @@ log = logging.getLogger("esb.store")
 
 SHARE = 0.25
 """The part of the space that finished messages with a body keep, and the part that those without one keep."""
-FLOOD_SHARE, FLOOD_CHECK_S = 1 / 3, 60.0
-"""A route with more than this part of all routes' bytes floods the store; the seconds between two searches for it."""
+FLOOD_SHARE = 1 / 3
+"""A route with more than this part of all routes' bytes floods the store."""
+FLOOD_CHECK_S = 60.0
+"""The pause between two searches for such a route."""
 PAGE_MESSAGES = 2000
 """Messages that one query measures."""
-MESSAGE_BYTES, DELIVERY_BYTES = 350, 150
+MESSAGE_BYTES = 350
 """Bytes of a row with its index entries, without the columns of variable length."""
+DELIVERY_BYTES = 150
 MEASURING_PAUSE_FACTOR = 20
 """After a measurement of more than `QUICK_S` the next one waits this many times as long."""
 QUICK_S = 0.25
@@ -150,7 +153,8 @@ class SpaceLimit:
 
     async def enforce(self, run: SpaceRun, *, is_disk_full: bool) -> None:
         """Prunes until the store fits. On a full disk bodies have no share: new messages come before old ones."""
-        share, used = int(run.space * SHARE), await self._count_used(run)
+        share = int(run.space * SHARE)
+        used = await self._count_used(run)
         if used > run.space:
             await self._group_routes(run)
             for routes, (bodies, journeys) in self._shares.items():
@@ -197,7 +201,10 @@ class SpaceLimit:
     async def _shrink(self, share: _Share, size: int, run: SpaceRun) -> bool:
         """Prunes the oldest messages of one kind. True when that kind is down to `size`, and the store is too large."""
         if size != share.size:
-            share.size, share.cutoff, share.measure_at, share.measurement = size, -inf, -inf, None
+            share.size = size
+            share.cutoff = -inf
+            share.measure_at = -inf
+            share.measurement = None
         if not await self._prune_to_cutoff(share, run):
             return False
         if run.now < share.measure_at:
@@ -214,7 +221,8 @@ class SpaceLimit:
         while state.room >= 0:
             if not run.has_time:
                 return
-            begun, behind = loop.time(), (state.at, state.row)
+            begun = loop.time()
+            behind = (state.at, state.row)
             found = await self._readers.read(_measure_page, share.condition, share.routes, behind, state.room)
             state.at, state.row, size = found or (-inf, 0, state.room + 1)
             state.room -= size

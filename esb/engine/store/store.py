@@ -207,7 +207,9 @@ class Store:
         self, on_settled: Sequence[OnSettled], on_dead: Sequence[OnSettled], prune: Sequence[DeleteExpired]
     ) -> None:
         """Takes the functions that features add to the commit of an outcome, and to pruning."""
-        self.writer.on_settled, self.writer.on_dead, self.maintenance.deletions = on_settled, on_dead, prune
+        self.writer.on_settled = on_settled
+        self.writer.on_dead = on_dead
+        self.maintenance.deletions = prune
 
     def set_senders(self, senders: Senders) -> None:
         """Sets for which senders replies are stored from now on."""

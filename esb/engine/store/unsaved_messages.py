@@ -127,7 +127,9 @@ class UnsavedMessages:
         for chunk in self._chunks:
             for stored in saved:
                 if (row := chunk.rows.get(stored.row)) is not None:
-                    row.message, row.body_id, row.is_unsaved = stored.message, stored.body_id, False
+                    row.message = stored.message
+                    row.body_id = stored.body_id
+                    row.is_unsaved = False
 
     def settle_all(self, settlements: Sequence[Settlement]) -> asyncio.Future[Sequence[SettlementResult]]:
         """Settles outcomes of which some are of unsaved messages."""

@@ -21,7 +21,9 @@ class UnstoredAcceptor:
     """Wraps an `Acceptor`, and has its methods. Only single messages that are no files stay in memory."""
 
     def __init__(self, acceptor: Acceptor, responder: Responder) -> None:
-        self.close, self.many, self.many_after = acceptor.close, acceptor.many, acceptor.many_after
+        self.close = acceptor.close
+        self.many = acceptor.many
+        self.many_after = acceptor.many_after
         self._acceptor = acceptor
         self._responder = responder
         self._held_bytes: dict[int, int] = {}
@@ -29,7 +31,8 @@ class UnstoredAcceptor:
     async def __call__(self, message: Incoming, /) -> Accepted:
         if isinstance(message.body, Path):
             return await self._acceptor(message)
-        acceptor, context = self._acceptor, self._acceptor.context
+        acceptor = self._acceptor
+        context = self._acceptor.context
         started = context.clock.now()
         try:
             if message.only_repeat:

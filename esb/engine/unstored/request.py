@@ -69,7 +69,8 @@ class UnstoredDelivery(Struct, eq=False):
     def send_if_due(self, now: float) -> None:
         if self._is_due(now):
             self._leave_lane()
-            self.lane, self.row.on_outcome = self.lanes[self.row.target], self._note_outcome
+            self.lane = self.lanes[self.row.target]
+            self.row.on_outcome = self._note_outcome
             self.lane.queue.add_local(self.row)
 
     def end(self, state: str) -> None:
@@ -83,21 +84,26 @@ class UnstoredDelivery(Struct, eq=False):
         """A worker that waits for its rate limit keeps the row, so the row is marked too."""
         if self.lane is not None:
             left, self.row = self.row, replace(self.row, on_outcome=None)
-            left.is_withdrawn, left.on_outcome = True, lambda outcome, reply: None
+            left.is_withdrawn = True
+            left.on_outcome = lambda outcome, reply: None
             self.lane.queue.remove_local(left.row)
             self.lane = None
 
     def _note_outcome(self, outcome: Settlement, reply: Reply | None) -> None:
         row = self.row
         self.lane = row.on_outcome = None
-        self.reason, self.answer, self.reply = outcome.reason, outcome.answer, reply
+        self.reason = outcome.reason
+        self.answer = outcome.answer
+        self.reply = reply
         self.is_rejected = outcome.cause == "rejected"
         row.attempts += outcome.counts
         row.maybe_sent |= outcome.maybe_sent
         if outcome.attempt is not None:
-            self.kind, self.code = outcome.attempt.kind, outcome.attempt.code
+            self.kind = outcome.attempt.kind
+            self.code = outcome.attempt.code
         if self.state == "due" or outcome.state == "delivered":
-            self.state, row.due = outcome.state, outcome.due or 0.0
+            self.state = outcome.state
+            row.due = outcome.due or 0.0
         self.changed.set()
 
 
@@ -130,7 +136,9 @@ class UnstoredRequest(Struct, eq=False):
     def step_state(self, stop: int, known: Mapping[str, Answer], now: float) -> RequestState | SequenceState:
         """The requests of a step, as the store would give them. `known` are the answers of its earlier turns."""
         own = [item for item in self.deliveries if step_of_request(item.row.nr) == stop]
-        answers, failed, waiting = dict(known), dict[str, Answer](), dict[str, float | None]()
+        answers = dict(known)
+        failed = dict[str, Answer]()
+        waiting = dict[str, float | None]()
         is_serial = self.planner.route.steps[stop].serial
         for item in (item for item in own if item.name not in known):
             if item.answer is not None:

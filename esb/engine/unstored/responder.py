@@ -79,14 +79,16 @@ class Responder:
 
     async def _run_steps(self, request: UnstoredRequest) -> Progress:
         """Plans the turns of the steps with requests, until the plan is finished or the request has failed."""
-        row, restored = as_stored(request.message, None), dict[str, Resumed]()
+        row = as_stored(request.message, None)
+        restored = dict[str, Resumed]()
         await asyncio.sleep(0)  # see `UnstoredAcceptor`
         while request.failure is None:
             stop = step_index(row.stage)
             state = request.step_state(stop, row.answers.get(stop, {}), self._clock.now())
             turn = await self._staged.request_reply.plan_unstored(request.planner, row, state, restored)
             if turn is not None:
-                plan, answers = turn.progress, {**row.answers, stop: {**state.answers, **turn.answers}}
+                plan = turn.progress
+                answers = {**row.answers, stop: {**state.answers, **turn.answers}}
                 for item in request.deliveries if plan.stage != row.stage else ():
                     item.end("superseded")
                 if not plan.stage:
@@ -145,7 +147,8 @@ class Responder:
 
     def _find_failure(self, request: UnstoredRequest) -> tuple[int, str] | None:
         """The status and the reason, if the wait has no purpose any more."""
-        message, reading = request.message, request.planner.route.reading
+        message = request.message
+        reading = request.planner.route.reading
         if self._clock.now() >= message.accepted_at + reading.timeout_s:
             return 504, f"no result within {reading.timeout_s:g} s"
         if request.is_abandoned is not None and request.is_abandoned():
@@ -157,7 +160,8 @@ class Responder:
 
     def _conclude(self, request: UnstoredRequest, reply: Reply | None) -> Reply:
         """Reports a request without a result, since it leaves nothing else for the operator."""
-        message, failure = request.message, None if reply else request.failure or self._find_failure(request)
+        message = request.message
+        failure = None if reply else request.failure or self._find_failure(request)
         if request.only_reads and (reply is None or reply.status == 502):
             failure = failure or self._reading.find_outage(request.undelivered())
         if reply is None or failure is not None:

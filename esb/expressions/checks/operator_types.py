@@ -42,7 +42,8 @@ CONVERSION_FUNCTIONS: Final = {
 
 def result_type(operator: str, left: Any, right: Any) -> str | None:
     """Returns the type of `left operator right`, or None when the types do not fit."""
-    one, other = left.type, right.type
+    one = left.type
+    other = right.type
     if (is_new(left) or is_new(right)) and (kind := _type_by_value(operator, left, right)) is not None:
         return kind
     if operator in ("==", "!="):
@@ -146,7 +147,8 @@ def _orderable(kind: str) -> bool:
 
 
 def _comparable(left: Any, right: Any) -> bool:
-    one, other = left.type, right.type
+    one = left.type
+    other = right.type
     if "dyn" in (one, other) or one == other:
         return True
     return one in NUMERIC and other in NUMERIC and _is_exact(left, right)
@@ -193,7 +195,8 @@ def _type_with_dyn(operator: str, known: str) -> str | None:
 
 def conversion_hint(operator: str, left: Any, right: Any, text: str) -> str:
     """Returns the conversion that makes the types fit, or an empty text."""
-    one, other = left.type, right.type
+    one = left.type
+    other = right.type
     if operator == "in":
         return f"write {source_text(right, text)}.contains({source_text(left, text)})" if other == "string" else ""
     if operator in "+-" and one in ("day", "timestamp") and other in NUMERIC:

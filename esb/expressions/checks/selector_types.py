@@ -47,7 +47,8 @@ def check_selector(
 
 def _is_index(comparison: Call, operand: Any, own_names: Collection[str], variables: Collection[str]) -> bool:
     """Whether `m[a != b]` is CEL's index into a map with the keys true and false."""
-    left, owner = comparison.arguments[0], _root(operand)
+    left = comparison.arguments[0]
+    owner = _root(operand)
     if isinstance(owner, Call) and owner.name == "groupBy":
         return True
     root = _root(left)

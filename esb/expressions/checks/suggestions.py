@@ -109,7 +109,8 @@ def hyphenated_field(node: Call, text: str, known: Iterable[str]) -> tuple[int, 
         if part.start != end + 1 or text[end] != "-" or (_root_name(part) is None and not isinstance(part, Constant)):
             return None
         end = part.end
-    last, owner = chain_start(parts[-1]).end, path_of(left.operand) or text[left.operand.start : left.operand.end]
+    last = chain_start(parts[-1]).end
+    owner = path_of(left.operand) or text[left.operand.start : left.operand.end]
     field = left.field + text[left.end : last]
     return left.start, end, f'{owner}["{field}"]{text[last:end]}'
 

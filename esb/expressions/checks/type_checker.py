@@ -142,7 +142,9 @@ class TypeChecker:
         return made
 
     def _ternary(self, node: Ternary) -> Any:
-        condition, yes, no = self._condition(node.condition, "? :"), self.check(node.yes), self.check(node.no)
+        condition = self._condition(node.condition, "? :")
+        yes = self.check(node.yes)
+        no = self.check(node.no)
         return replace(node, condition=condition, yes=yes, no=no, type=yes.type if yes.type == no.type else "dyn")
 
     # -- names
@@ -217,7 +219,8 @@ class TypeChecker:
     def _index(self, node: Index) -> Any:
         if isinstance(node.index, Selector):
             return check_selector(self, node, self.check(node.operand), {*self._locals, *self._named}, self._variables)
-        operand, index = self.check(node.operand), self.check(node.index)
+        operand = self.check(node.operand)
+        index = self.check(node.index)
         if is_plural(made := replace(node, operand=operand, index=index)):
             return replace(made, type="list")
         if operand.type not in ("list", "map", "dyn", "optional_type"):
@@ -344,7 +347,8 @@ class TypeChecker:
         left, right = arguments
         kind = signatures.result_type(node.name, left, right)
         if kind is None:
-            one, other = signatures.describe_type(left.type), signatures.describe_type(right.type)
+            one = signatures.describe_type(left.type)
+            other = signatures.describe_type(right.type)
             hint = signatures.conversion_hint(node.name, left, right, self.text)
             self.add_finding(node, "E224", f"{one} {node.name} {other} does not go together", hint)
         return replace(made, type=kind or "dyn")
@@ -496,6 +500,7 @@ def _literal_value(node: Constant) -> Any:
 def _argument_counts(function: Function, is_method: bool) -> str:
     least = len(function.argument_types) if function.min_arguments < 0 else function.min_arguments
     shift = 1 if is_method and least else 0
-    low, high = least - shift, len(function.argument_types) - shift
+    low = least - shift
+    high = len(function.argument_types) - shift
     counted = f"{low} or more" if function.variadic else f"{low}" if low == high else f"{low} to {high}"
     return f"{counted} argument{'' if counted == '1' else 's'}"

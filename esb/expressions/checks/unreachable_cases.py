@@ -100,7 +100,8 @@ def _exclude_each_other(one: Constraint, other: Constraint) -> bool:
     lower, upper = (one, other) if one.order in (">", ">=") else (other, one)
     if lower.order not in (">", ">=") or upper.order not in ("<", "<="):
         return False
-    least, most = min(lower.values), max(upper.values)
+    least = min(lower.values)
+    most = max(upper.values)
     return bool(least > most or (least == most and (lower.order, upper.order) != (">=", "<=")))
 
 
@@ -194,7 +195,8 @@ def _numbers_imply(one: tuple[str, Any, Any], other: Constraint) -> bool:
     apart = same and (order in ("<", ">") or other.order in ("<=", ">="))  # `> 10` implies `!= 10` and `>= 10`
     above = all(mine > its for mine, its in pairs) or (apart and order != "<")
     below = all(mine < its for mine, its in pairs) or (apart and order != ">")
-    up, down = above and order in ("==", ">", ">="), below and order in ("==", "<", "<=")
+    up = above and order in ("==", ">", ">=")
+    down = below and order in ("==", "<", "<=")
     return (up and other.order in ("!=", ">", ">=")) or (down and other.order in ("!=", "<", "<="))
 
 

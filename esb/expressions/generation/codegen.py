@@ -141,7 +141,8 @@ class ExpressionCompiler:
 
     def treat_as_condition(self, tree: Any) -> None:
         """Lets a test that is false for lack of a value raise MissingField, where that has the same effect."""
-        self.is_condition, self.deciding = True, value_codegen.deciding_tests(tree)
+        self.is_condition = True
+        self.deciding = value_codegen.deciding_tests(tree)
 
     def _begin(self, tree: Any) -> None:
         self.body_fields = frozenset(repeated.body_fields(tree))
@@ -335,7 +336,9 @@ class ExpressionCompiler:
         name = self.new_name("p")
         outer = self._lines, self._indent, self._blocks, self._skip
         self._skip = None
-        self._lines, self._indent, self._blocks = [], 1, 0
+        self._lines = []
+        self._indent = 1
+        self._blocks = 0
         result = self.value(node)
         self.add_line(f"return {result}")
         parameters = ", ".join(dict.fromkeys(["s", self.scope, self.meter(), *self.locals.values()]))
@@ -443,7 +446,8 @@ class ExpressionCompiler:
 
     def _logic(self, node: Logic) -> str:
         """An error in one part is raised only when no other part decides (cel-spec, logical operators)."""
-        result, error = self.new_name("r"), self.new_name("x")
+        result = self.new_name("r")
+        error = self.new_name("x")
         undecided = result if node.operator == "&&" else f"not {result}"
         neutral = "True" if node.operator == "&&" else "False"
         start = len(self._lines)
@@ -470,7 +474,8 @@ class ExpressionCompiler:
         return bool(fails)
 
     def _ternary(self, node: Ternary) -> str:
-        result, condition = self.new_name("r"), self.condition(node.condition)
+        result = self.new_name("r")
+        condition = self.condition(node.condition)
         with self.indented(f"if {condition}:"):
             self.add_line(f"{result} = {self._record_leaf(node.yes, self.value(node.yes))}")
         with self.indented("else:"):

@@ -28,11 +28,13 @@ def compile_comparison(compiler: Compiler, node: Call) -> str:
     """Returns the value of `==`, `!=`, `in`, `<`, `<=`, `>` or `>=`."""
     left, right = node.arguments
     if node.name == "in":
-        item, values = compiler.exact_atom(left), literal_items(right)
+        item = compiler.exact_atom(left)
+        values = literal_items(right)
         listed = compiler.atom(right) if values is None else compiler.constant(values)
         return compiler.assign(f"is_in({item}, {listed}, {compiler.meter()})", node)
     if node.name in ORDER_FUNCTIONS:
-        one, other = compiler.scalar(left, exact=True), compiler.scalar(right, exact=True)
+        one = compiler.scalar(left, exact=True)
+        other = compiler.scalar(right, exact=True)
         return compiler.assign(f"compare({one}, {other}, {node.name!r})", node)
     called = f"equal({compiler.exact_atom(left)}, {compiler.exact_atom(right)}, {compiler.meter()})"
     return compiler.assign(called if node.name == "==" else f"not {called}", node)

@@ -84,7 +84,8 @@ def keep_result(compute: Callable[[Any], Any], variables: frozenset[str]) -> Cal
     key = object()
 
     def cached(scope: Any) -> Any:
-        memo, values = memo_of(scope), [value_in(scope, name) for name in variables]
+        memo = memo_of(scope)
+        values = [value_in(scope, name) for name in variables]
         if key not in memo or not all(map(is_, memo[key][1], values)):
             memo[key] = compute(scope), values
         return memo[key][0]
@@ -140,7 +141,8 @@ class InvariantParts:
         is_repeated = reads.isdisjoint(changing) if changing else reads < cached_by
         if is_repeated and not (is_collected and is_container) and not isinstance(node, (ListLiteral, Selector)):
             self.variables[id(node)] = cached_by = reads
-            changing, is_collected = frozenset(), False
+            changing = frozenset()
+            is_collected = False
         if not isinstance(node, Macro):
             is_passed_on = is_collected and isinstance(node, (ListLiteral, MapLiteral, Ternary))
             for part in children(node):
@@ -148,7 +150,8 @@ class InvariantParts:
             return
         self._choose(node.operand, changing, cached_by, is_collected=False)
         if _is_loop(node):
-            changing, is_collected = frozenset(node.variables), True
+            changing = frozenset(node.variables)
+            is_collected = True
         elif not changing.isdisjoint(self._reads[id(node.operand)]):
             changing = changing.union(node.variables)
         for part in node.arguments:
@@ -169,7 +172,8 @@ def _is_loop(node: Any) -> bool:
 def compile_once(compiler: Compiler, node: Any, variables: frozenset[str], compute: Callable[[], str]) -> str:
     """Returns a name for the value that `compute` generates, which is taken from the memo if it is there."""
     names = [compiler.locals.get(name) or compiler.assign(f"value_in(s, {name!r})", None) for name in sorted(variables)]
-    memo, key = compiler.memo(), compiler.constant(object())
+    memo = compiler.memo()
+    key = compiler.constant(object())
     entry = compiler.assign(f"{memo}.get({key})", None)
     is_stale = "".join(f" or {entry}[{at}] is not {name}" for at, name in enumerate(names, 1))
     with compiler.indented(f"if {entry} is None{is_stale}:"):

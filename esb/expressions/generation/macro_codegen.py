@@ -39,7 +39,8 @@ def _bind(compiler: Compiler, node: Macro) -> str:
 
 
 def _opt_map(compiler: Compiler, node: Macro) -> str:
-    result, variable = compiler.new_name("r"), compiler.new_name("v")
+    result = compiler.new_name("r")
+    variable = compiler.new_name("v")
     operand = compiler.assign(f"require_optional({compiler.value(node.operand)})", node.operand)
     with compiler.indented(f"if {operand}.has_value:"):
         compiler.add_line(f"{variable} = {operand}.value")
@@ -84,7 +85,9 @@ def _loop_body(compiler: Compiler, head: str, names: Mapping[str, str]) -> Itera
 
 def _searching_loop(compiler: Compiler, node: Macro) -> str:
     """`all` and `exists`: the loop stops at the item that decides. An error is raised only when no item decides."""
-    result, error, held = compiler.new_name("r"), compiler.new_name("x"), compiler.new_name("r")
+    result = compiler.new_name("r")
+    error = compiler.new_name("x")
+    held = compiler.new_name("r")
     every = node.name == "all"
     head, names, _ = _loop_head(compiler, node)
     compiler.add_line(f"{result} = {every}")
@@ -106,7 +109,8 @@ def _searching_loop(compiler: Compiler, node: Macro) -> str:
 
 def _folding_loop(compiler: Compiler, node: Macro) -> str:
     """`reduce` gives the last result, `accumulate` the result after each item."""
-    so_far, results = compiler.new_name("v"), compiler.new_name("r")
+    so_far = compiler.new_name("v")
+    results = compiler.new_name("r")
     head, names, _ = _loop_head(compiler, node)
     compiler.add_line(f"{so_far}, {results} = {compiler.value(node.arguments[0])}, []")
     with _loop_body(compiler, head, {node.variables[0]: so_far, **names}):

@@ -99,9 +99,11 @@ def _optional_owner(node: Select | Index, owner: str) -> str:
 
 def _index(compiler: Compiler, node: Index) -> str:
     if node.index.type in ("int", "uint") and repeated.can_repeat(compiler, node.operand):
-        operand, index = repeated.listed(compiler, node.operand, kind="index"), compiler.scalar(node.index)
+        operand = repeated.listed(compiler, node.operand, kind="index")
+        index = compiler.scalar(node.index)
     else:
-        operand, index = compiler.named(node.operand), compiler.scalar(node.index)
+        operand = compiler.named(node.operand)
+        index = compiler.scalar(node.index)
         if node.index.type == "dyn":
             operand = repeated.listed_name(compiler, node.operand, operand, f"type({index}) is int", kind="index")
     index = presence_codegen.spelt_key(compiler, node, operand, index)

@@ -29,7 +29,8 @@ class Compiler(value_codegen.Compiler, Protocol):
 
 def compile_has(compiler: Compiler, node: Macro) -> str:
     """Returns the value of `has(owner.field)`."""
-    select, field = node.operand, repr(node.operand.field)
+    select = node.operand
+    field = repr(node.operand.field)
     is_negated = node.rules is not None and compiler.is_condition and id(node) not in compiler.deciding
     notes = rule_of(node) if is_negated else None
     owner = or_none(compiler, select.operand, lambda: compiler.owner(select), notes=notes, is_asked=compiler.is_strict)
@@ -38,7 +39,8 @@ def compile_has(compiler: Compiler, node: Macro) -> str:
     repeated.refuse_several(compiler, select.operand, field, f"not {found}")
     if node.rules is not None and not _is_header(select):
         with compiler.indented(f"if not {found}:"):
-            check, text = compiler.constant(check_has), compiler.constant(node.rules.text)
+            check = compiler.constant(check_has)
+            text = compiler.constant(node.rules.text)
             compiler.add_line(f"{check}({owner}, {field}, {text})", select)
     if node.rules is not None:
         has_value = rule_of(node).choose("has", lambda _owner, _field: True, no_value.has_value_in)
@@ -104,7 +106,8 @@ def compile_default(compiler: Compiler, node: Macro) -> str:
 def _add_untyped_fallback(compiler: Compiler, node: Macro, result: str, is_lacking: str) -> None:
     """Only the value of such a fallback shows whether a text is wanted, which `<Phone type="work"/>` lacks. That
     element needs no fallback, so for it the fallback may be missing."""
-    is_needed, other = compiler.new_name("r"), compiler.new_name("r")
+    is_needed = compiler.new_name("r")
+    other = compiler.new_name("r")
     is_bare = f"type({result}) is dict and {compiler.constant(no_value.has_no_text)}({result})"
     choose = compiler.constant(rule_of(node).choose("default", lambda element, _: element, no_value.text_or_element))
     with compiler.indented(f"if ({is_needed} := {is_lacking}) or ({is_bare}):"):

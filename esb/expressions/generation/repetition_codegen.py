@@ -182,7 +182,8 @@ def fields_of_variable(trees: Iterable[Any], variable: str) -> frozenset[str]:
 
 def loop_use(node: Macro) -> dict[str, Any]:
     """The fields of `ListUse` for a loop."""
-    key, item = node.variables[0], node.variables[-1]
+    key = node.variables[0]
+    item = node.variables[-1]
     with_key = [part for argument in node.arguments for part in _nodes_seeing(argument, key)]
     calls = [part for part in with_key if isinstance(part, Call) and any(_is_variable(x, key) for x in part.arguments)]
     types = {argument.type for call in calls if not call.name.isidentifier() for argument in call.arguments}
@@ -257,7 +258,8 @@ def listed(compiler: Compiler, node: Any, *, may_be_absent: bool = True, **use: 
     is_path = (isinstance(node, Select) or is_named) and node.type == "dyn" and can_repeat(compiler, node)
     if not (may_be_absent and is_path) or (is_handled and use["kind"] != "index"):
         return listed_name(compiler, node, compiler.atom(node), **use)
-    name, place = compiler.new_name(), _list_use(compiler, node, use)
+    name = compiler.new_name()
+    place = _list_use(compiler, node, use)
     offset = 0 if is_named else node.operand.end
 
     def handle(error: str) -> None:
@@ -275,7 +277,8 @@ def listed_name(compiler: Compiler, node: Any, name: str, when: str = "True", **
     """The same for a value that has a name already. `when` is a condition for reading it as a list."""
     if not can_repeat(compiler, node):
         return name
-    result, called = compiler.new_name(), f"as_list(s, {name}, {_list_use(compiler, node, use)})"
+    result = compiler.new_name()
+    called = f"as_list(s, {name}, {_list_use(compiler, node, use)})"
     compiler.add_line(f"{result} = {called} if {when} and type({name}) is not list else {name}", node)
     return result
 

@@ -209,7 +209,8 @@ def _equality(compiler: Compiler, node: Call) -> str:
     is_equal = node.name == "=="
     holds = is_equal == any(map(_is_blank, node.arguments)) and not any(map(_is_size, node.arguments))
     operands = Operands(compiler, node, holds_without_value=holds or _holds_for_no_size(node))
-    one, other = operands.read(left), operands.read(right)
+    one = operands.read(left)
+    other = operands.read(right)
     if _are_plain(left, right):
         return f"({one} {node.name} {other})" if "None" not in (one, other) else str(not is_equal)
     new = comparisons.equal_as_texts if _are_texts(left, right) else comparisons.equal_values
@@ -282,7 +283,8 @@ def _order(compiler: Compiler, node: Call) -> str:
     left, right = node.arguments
     operator = node.name
     operands = Operands(compiler, node, holds_without_value=_holds_for_no_size(node))
-    one, other = operands.read(left), operands.read(right)
+    one = operands.read(left)
+    other = operands.read(right)
     if _are_plain(left, right):
         return f"({one} {operator} {other})"
 
@@ -298,7 +300,8 @@ def _order(compiler: Compiler, node: Call) -> str:
         general = (
             f"{one} {operator} {other} if {are_fixed} and {is_fixed}({one}) and {is_fixed}({other}) else {general}"
         )
-    tests, quick = [], []
+    tests = []
+    quick = []
     for side, name in ((left, one), (right, other)):
         if _is_fraction(side):
             name = f"{name}.digits"
@@ -316,7 +319,8 @@ def _in(compiler: Compiler, node: Call) -> str:
     item, container = node.arguments
     is_listed = isinstance(container, ListLiteral) and bool(container.items)
     operands = Operands(compiler, node, holds_without_value=is_listed and _is_blank(container))
-    name, literals = operands.read(item), comparison_codegen.literal_items(container)
+    name = operands.read(item)
+    literals = comparison_codegen.literal_items(container)
     function = operands.function("equality", _cel_in, comparisons.is_among)
     if literals is not None:
         return _in_literals(compiler, node, name, literals, function)
@@ -331,7 +335,8 @@ def _in(compiler: Compiler, node: Call) -> str:
 
 def _in_literals(compiler: Compiler, node: Call, name: str, values: list[Any], function: str) -> str:
     """`item in [...]`: a set lookup for a text or a whole number that has only one spelling."""
-    kinds, result = {type(value) for value in values}, compiler.new_name("r")
+    kinds = {type(value) for value in values}
+    result = compiler.new_name("r")
     known = compiler.constant(frozenset(values)) if kinds in ({str}, {int}) else ""
     quick = f"type({name}) is int" if kinds == {int} else "False"
     if kinds == {str}:
@@ -358,7 +363,8 @@ def _is_other_text(name: str, texts: list[str]) -> str:
 
 def compile_calculation(compiler: Compiler, node: Call, left: str, right: str) -> str:
     """Returns the call for `+`, `-`, `*`, `/` or `%` of these operands."""
-    operator, old = node.name, arithmetic.CEL_FUNCTIONS[node.name]
+    operator = node.name
+    old = arithmetic.CEL_FUNCTIONS[node.name]
     if is_cel_arithmetic(node) or node.type in ("list", "bytes"):
         return f"{old.__name__}({left}, {right})"
     meaning = meaning_of_plus(*node.arguments) if operator == "+" else "numbers"

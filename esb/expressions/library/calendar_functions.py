@@ -51,7 +51,8 @@ class CalendarFunctions:
         """`addWorkdays(day, 3, "holidays.txt")`: counts Monday to Friday, without the days in the file."""
         if file is not None and not isinstance(file, str):
             raise TypeMismatch("addWorkdays()", file, argument=2)
-        day, wanted = self._day(value, "addWorkdays()"), _whole(count, "addWorkdays()")
+        day = self._day(value, "addWorkdays()")
+        wanted = _whole(count, "addWorkdays()")
         closed = frozenset[date]() if file is None else self._holidays(file)
         meter.charge(abs(wanted) * 10)
         for _ in range(abs(wanted)):

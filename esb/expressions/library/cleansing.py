@@ -144,7 +144,8 @@ def _number_pattern(mark: str) -> re.Pattern[str]:
 
 def phone(value: Any, country: Any) -> str:
     """`phone(text, "DE")`: the number in E.164 form, `+4930123456`. A number without a + belongs to that country."""
-    text, rules = _require_text("phone", value), dialling_rules(country)
+    text = _require_text("phone", value)
+    rules = dialling_rules(country)
     digits = _PHONE_SEPARATORS.sub(
         "", _OPTIONAL_TRUNK_ZERO.sub("", text) if text.lstrip().startswith(("+", "00")) else text
     )

@@ -83,7 +83,8 @@ def take(meter: Meter, value: Any, count: Any) -> list[Any]:
 
 def chunk(meter: Meter, value: Any, count: Any) -> list[list[Any]]:
     """`list.chunk(100)`: lists of so many items. The last one has the rest."""
-    items, size = _list(value, "chunk"), count_argument(count, "chunk", 1)
+    items = _list(value, "chunk")
+    size = count_argument(count, "chunk", 1)
     meter.charge(len(items))
     return [list(items[start : start + size]) for start in range(0, len(items), size)]
 
@@ -193,7 +194,8 @@ def without(meter: Meter, value: Any, *names: Any) -> dict[Any, Any]:
 
 def deep_merge(meter: Meter, value: Any, other: Any) -> dict[Any, Any]:
     """`map.deepMerge(other)`: like `merge`, and two maps under one key are merged too."""
-    old, new = _entries(meter, value, "deepMerge"), _entries(meter, other, "deepMerge", 1)
+    old = _entries(meter, value, "deepMerge")
+    new = _entries(meter, other, "deepMerge", 1)
     merged = lists.merge(meter, old, new)
     for key, item in new.items():
         if isinstance(item, Mapping) and isinstance(old.get(key), Mapping):

@@ -300,7 +300,8 @@ def is_format(option: Any) -> bool:
 
 def read_options(options: Sequence[Any], function: str, first_argument: int = 2) -> tuple[tzinfo | None, Language]:
     """The time zone and the language among the last arguments of a function. Raises ExpressionError."""
-    zone, language = None, ENGLISH
+    zone = None
+    language = ENGLISH
     for index, option in enumerate(options, first_argument):
         if option is None:
             continue

@@ -343,7 +343,8 @@ def _declared_function(name: str, call: Any) -> Function:
         return result
 
     metered.__doc__ = call.__doc__
-    result_type, least = getattr(call, "result_type", "dyn"), getattr(call, "min_arguments", -1)
+    result_type = getattr(call, "result_type", "dyn")
+    least = getattr(call, "min_arguments", -1)
     return Function(name, metered, call.argument_types, result_type, least, counts_size=True, wants_meter=True)
 
 

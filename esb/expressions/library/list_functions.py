@@ -71,7 +71,8 @@ def _extreme(scope: Any, meter: Meter, values: Sequence[Any], function: str) -> 
     choose = min if function == "min" else max
     keys = comparable(items, function)
     if isinstance(items[0], str) and (numbers := numbers_in(set(items), mark_of_scope(scope))):
-        by_text, by_number = choose(numbers), choose(numbers, key=numbers.__getitem__)
+        by_text = choose(numbers)
+        by_number = choose(numbers, key=numbers.__getitem__)
         if numbers[by_text] != numbers[by_number]:
             raise _two_orders(function, f"list.map(x, decimal(x)).{function}()")
     return items[choose(range(len(keys)), key=keys.__getitem__)]
@@ -159,7 +160,8 @@ def flatten(scope: Any, meter: Meter, value: Any, depth: Any = 1) -> list[Any]:
 def slice_of(scope: Any, meter: Meter, value: Any, start: Any, end: Any) -> list[Any]:
     """`list.slice(start, end)`: from `start` up to, but without, `end`."""
     items = value if isinstance(value, (list, tuple)) else items_of(scope, meter, value, "slice")
-    first, last = _require_count(start, "slice"), _require_count(end, "slice")
+    first = _require_count(start, "slice")
+    last = _require_count(end, "slice")
     if not first <= last <= len(items):
         raise ExpressionError(f"slice(): there are no items {first} to {last}, the list has {len(items)}", code="M258")
     meter.charge(last - first)

@@ -50,7 +50,8 @@ def replace(meter: Meter, text: Any, pattern: Any, replacement: Any, limit: Any 
     count = require_int(limit, "regex.replace()")
     pieces = parse_replacement(replacement, pattern)
     made: list[str] = []
-    end, size = 0, len(text)
+    end = 0
+    size = len(text)
     for found in islice(_matches(meter, text, pattern), None if count < 0 else count):
         meter.charge(len(pieces) >> 3)
         new = [piece if isinstance(piece, str) else found[piece] or "" for piece in pieces]

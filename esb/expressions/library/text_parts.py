@@ -32,7 +32,8 @@ def pad_right(value: Any, width: Any, filler: Any = " ") -> str:
 
 
 def _padding(text: str, width: Any, filler: Any, function: str) -> str:
-    wanted, letters = count_argument(width, function), text_argument(filler, function, 2)
+    wanted = count_argument(width, function)
+    letters = text_argument(filler, function, 2)
     if not letters:
         raise ExpressionError(f"{function}() cannot fill with an empty string", code="M258")
     if wanted > MAX_LENGTH:
@@ -68,7 +69,8 @@ def after(value: Any, separator: Any) -> str:
 
 
 def _cut(value: Any, separator: Any, function: str) -> tuple[str, str, str]:
-    text, mark = text_argument(value, function), text_argument(separator, function, 1)
+    text = text_argument(value, function)
+    mark = text_argument(separator, function, 1)
     return text.partition(mark) if mark else ("", "", text)
 
 
@@ -84,7 +86,8 @@ def trim_suffix(value: Any, suffix: Any) -> str:
 
 def repeat(value: Any, count: Any) -> str:
     """`repeat(text, 3)`."""
-    text, times = text_argument(value, "repeat"), count_argument(count, "repeat")
+    text = text_argument(value, "repeat")
+    times = count_argument(count, "repeat")
     if len(text) * times > MAX_LENGTH:
         raise text_too_long("repeat()")
     return text * times

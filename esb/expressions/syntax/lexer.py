@@ -73,7 +73,8 @@ def syntax_error(
 def tokenize(text: str, start: int = 0, *, placeholder: bool = False) -> list[Token]:
     """Returns all tokens from `start`. In a placeholder they end before its closing brace."""
     found: list[Token] = []
-    place, depth = start, 0
+    place = start
+    depth = 0
     while place < len(text):
         if placeholder and depth == 0 and text[place] == "}":
             break
@@ -84,7 +85,8 @@ def tokenize(text: str, start: int = 0, *, placeholder: bool = False) -> list[To
             found.append(token)
             place = token.end
         elif match := _TOKEN.match(text, place):
-            kind, lexeme = match.lastgroup or "", match[0]
+            kind = match.lastgroup or ""
+            lexeme = match[0]
             if kind != "blank":
                 found.append(_make_token(text, kind, lexeme, place))
             depth += (lexeme == "{") - (lexeme == "}")
@@ -107,7 +109,8 @@ def _selector(text: str, place: int) -> Token | None:
     head = _SELECTOR.match(text, place)
     if head is None or head["field"] is None:
         return head and Token("selector", head[0], place, head.end(), PathChoice("*"))
-    names, is_negated = tuple(head["field"].split(".")), head["operator"] == "!="
+    names = tuple(head["field"].split("."))
+    is_negated = head["operator"] == "!="
     if written := _WRITTEN_VALUE.match(text, head.end()):
         value = written[0][:-1].rstrip()
         whole = text[place : written.end()]
@@ -193,7 +196,8 @@ def _encode_octets(body: str) -> bytes:
 
 def _unknown_character(text: str, place: int) -> ExpressionProblems:
     """Returns the error for a character that begins no token."""
-    letter, before = text[place], text[:place].rstrip()
+    letter = text[place]
+    before = text[:place].rstrip()
     if letter == "=" and text[place + 1 : place + 2] == ">":
         return syntax_error(text, place, place + 2, "there is no =>", "write list.map(x, x.field)")
     if letter in _WRONG_CHARACTERS:

@@ -110,7 +110,8 @@ class _CallSite(Struct, eq=False):
 def expand_unknown_call(text: str, node: Call) -> Macro | None:
     """The macro of a call that is no function, such as `filter(list, x, x > 0)` or `body.note.default("")`."""
     given = node.arguments if node.operand is None else (node.operand, *node.arguments)
-    site, token = _CallSite(text, node), Token("name", node.name, node.start, node.end)
+    site = _CallSite(text, node)
+    token = Token("name", node.name, node.start, node.end)
     if node.name == "presence" and len(given) == 1:
         made = site.make_node(Macro, node.start, node.end, name="presence", operand=given[0])
     elif node.name in LOOP_FORMS and given:

@@ -110,7 +110,8 @@ class Parser:
         return syntax_error(self.text, token.start, token.end, message, hint, code)
 
     def _unexpected(self, wanted: str = "") -> ExpressionProblems:
-        token, before = self._current, self._tokens[self._position - 1] if self._position else None
+        token = self._current
+        before = self._tokens[self._position - 1] if self._position else None
         if token.kind == "end":
             return self._error(token, "the expression ends too early" if before else "the expression is empty")
         shown = f'"{token.text}"' if token.kind != "literal" else self.text[token.start : token.end][:40]
@@ -275,7 +276,9 @@ class Parser:
 
     def _selector(self) -> Selector:
         token = self._advance()
-        start, end, choice = token.start, token.end, token.value
+        start = token.start
+        end = token.end
+        choice = token.value
         if not token.text.endswith("]"):
             value = self.expression()
             end = self._expect("]", token).end

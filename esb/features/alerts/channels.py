@@ -82,7 +82,8 @@ def _send_mail(mail: EmailMessage, channel: Channel, password: str | None, tls: 
     """Uses the standard library, so that alerts need no extra. It is enough that one recipient is accepted: a second
     attempt would repeat the mail for the others."""
     server = urlsplit(channel.smtp or "")
-    host, is_implicit = server.hostname or "", server.scheme == "smtps"
+    host = server.hostname or ""
+    is_implicit = server.scheme == "smtps"
     if is_implicit:
         client: smtplib.SMTP = smtplib.SMTP_SSL(host, server.port or 465, timeout=channel.timeout, context=tls)
     else:

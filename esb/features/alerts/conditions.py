@@ -180,7 +180,8 @@ def _target_of(subject: str) -> str | None:
 
 
 def _check_alert(alert: Alert, seen: Observation, senders: Mapping[str, Sequence[str]]) -> Iterator[Result]:
-    spec, status = alert.spec, seen.status
+    spec = alert.spec
+    status = seen.status
 
     def covers_target(name: str) -> bool:
         is_fed = any(route in spec.routes for route in senders.get(name, ()))
@@ -216,8 +217,10 @@ def _check_alert(alert: Alert, seen: Observation, senders: Mapping[str, Sequence
 def _check_down(spec: AlertSpec, target: TargetStatus, seen: Observation) -> Iterator[Result]:
     """A pause hides whether the target works, so that it resolves nothing. So does a missing member, which may
     have the deliveries that fail."""
-    name, halt = target["name"], target.get("halt")
-    subject, page = f"target.{name}", f"/ui/targets/{name}"
+    name = target["name"]
+    halt = target.get("halt")
+    subject = f"target.{name}"
+    page = f"/ui/targets/{name}"
     if not spec.down or halt_kind(target) == "off":
         return
     if is_paused_on_purpose(target):
@@ -255,7 +258,8 @@ def _check_errors(spec: AlertSpec, name: str, seen: Observation) -> Iterator[Res
 
 def _check_age(spec: AlertSpec, target: TargetStatus, seen: Observation) -> Iterator[Result]:
     """Deliveries wait on purpose for a window, but a pause by a person may have been forgotten."""
-    name, oldest = target["name"], target["oldest"]
+    name = target["name"]
+    oldest = target["oldest"]
     if spec.age is None:
         return
     is_old = oldest is not None and seen.now - datetime.fromisoformat(oldest).timestamp() > spec.age
@@ -267,12 +271,14 @@ def _check_age(spec: AlertSpec, target: TargetStatus, seen: Observation) -> Iter
 
 
 def _check_held(spec: AlertSpec, scope: str, counts: HeldCounts | TargetStatus, seen: Observation) -> Iterator[Result]:
-    name, subject = counts["name"], f"{scope}.{counts['name']}"
+    name = counts["name"]
+    subject = f"{scope}.{counts['name']}"
     held = {word: count_needing_person(counts, word) for _, word in HELD_QUEUES}
     total = sum(held.values())
     incidents = {item.held: item for item in list_held_incidents(scope, counts)}
     for kind, word in HELD_QUEUES:
-        limit, count = getattr(spec, kind), held[word]
+        limit = getattr(spec, kind)
+        count = held[word]
         if count and (count >= (limit or inf) or total >= (spec.held or inf)):
             item = incidents[word]
             page = f"/ui/held/{word}?{scope}={name}"
@@ -293,12 +299,14 @@ def _hours_of(alert: Alert, route: str, config: Config) -> OpeningHours | None:
 
 
 def _check_silence(alert: Alert, route: RouteStatus, seen: Observation) -> Iterator[Result]:
-    name, limit = route["name"], alert.spec.silent
+    name = route["name"]
+    limit = alert.spec.silent
     if limit is None or seen.config.routes[name].off:
         return
     if not seen.trends.has_exact_time(name):
         yield Undecided(f"source.{name}", "silent")  # only a message ends a silence, and a restart does not
-    hours, zone = _hours_of(alert, name, seen.config), bus_time_zone(seen.config)
+    hours = _hours_of(alert, name, seen.config)
+    zone = bus_time_zone(seen.config)
     if route["paused"] or (hours is not None and not hours.is_open(seen.now, zone)):
         if seen.now - seen.trends.last_message(name) > limit:
             yield Undecided(f"source.{name}", "silent")
@@ -322,12 +330,15 @@ def _is_silent(last: float, now: float, limit: float, hours: OpeningHours | None
 def _check_lag(spec: AlertSpec, route: str, seen: Observation) -> Iterator[Result]:
     """Messages wait on purpose outside the hours of their source, but a pause may have been forgotten. A broker that
     does not give the lag is a finding too: the alert would be blind."""
-    config, subject, page = seen.config.routes[route], f"source.{route}", f"/ui/routes/{route}"
+    config = seen.config.routes[route]
+    subject = f"source.{route}"
+    page = f"/ui/routes/{route}"
     if spec.lag is None or config.off:
         return
     zone = bus_time_zone(seen.config)
     is_closed = all(item.window is not None and not item.window.is_open(seen.now, zone) for item in config.sources)
-    lags, subscriptions = seen.status.get("lags", []), seen.status.get("subscriptions", [])
+    lags = seen.status.get("lags", [])
+    subscriptions = seen.status.get("subscriptions", [])
     for items, command in ((lags, "esb sources"), (subscriptions, "esb topics")):
         for item in (item for item in items if item["route"] == route):
             is_behind = item["lag"] is not None and item["lag"] >= spec.lag
@@ -341,10 +352,13 @@ def _check_lag(spec: AlertSpec, route: str, seen: Observation) -> Iterator[Resul
 def _check_volume(alert: Alert, route: RouteStatus, counts: Mapping[str, int], seen: Observation) -> Iterator[Result]:
     """Compares the last full hour with the median of the same hour in earlier weeks. Closed hours are not compared. A
     quiet hour does not show that a feed is back."""
-    name, spec, zone = route["name"], alert.spec, bus_time_zone(seen.config)
+    name = route["name"]
+    spec = alert.spec
+    zone = bus_time_zone(seen.config)
     if spec.volume is None or seen.config.routes[name].off:
         return
-    subject, window = f"source.{name}", _hours_of(alert, name, seen.config)
+    subject = f"source.{name}"
+    window = _hours_of(alert, name, seen.config)
     last, *earlier = hours = compared_hours(seen.now, zone)
     known = {
         hour: counts[str(hour)]
@@ -355,7 +369,8 @@ def _check_volume(alert: Alert, route: RouteStatus, counts: Mapping[str, int], s
     if last not in known or len(usual_counts) < MIN_WEEKS or seen.is_partial or route["paused"]:
         yield Undecided(subject, "few")
         return
-    count, usual = known[last], median(usual_counts)
+    count = known[last]
+    usual = median(usual_counts)
     if max(count, usual) < spec.minimum:
         yield from () if count > usual else (Undecided(subject, "few"),)
     elif abs(count - usual) > usual * spec.volume:
@@ -386,7 +401,8 @@ def _check_review(spec: AlertSpec, route: RouteStatus) -> Iterator[Result]:
 def _check_drafts(spec: AlertSpec, status: BusStatus) -> Iterator[Result]:
     for item in status.get("drafts", ()) if spec.drafts or spec.problems else ():
         if any(map(spec.covers_route, item["routes"] or [""])):
-            subject, routes = f"draft.{item['name']}", item["routes"]
+            subject = f"draft.{item['name']}"
+            routes = item["routes"]
             yield Symptom(subject, "draft", item["title"], item["command"], item["page"], routes, item["approvers"])
 
 

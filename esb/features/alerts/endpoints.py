@@ -44,7 +44,9 @@ async def list_alerts(control: ControlBus, request: AlertsRequest) -> AlertList:
 
 async def send_test(control: ControlBus, request: TestAlertRequest) -> ChannelTested:
     """Sends a test notification from the running bus, with its secrets and over its network."""
-    bus, config, now = control.require_bus(), control.config, control.current_time
+    bus = control.require_bus()
+    config = control.config
+    now = control.current_time
     name = check_name("channel", request["channel"], config.channels)
     await control.record_action(parse_action(request, "test"), f"notify {name}")
     try:

@@ -80,7 +80,9 @@ def compared_hours(now: float, zone: tzinfo) -> list[int]:
 async def read_figures(control: ControlBus, request: NoParameters) -> AlertFigures:
     """Failed attempts and logins since the start, volumes by hour, certificates, the disk, the incidents here,
     and the causes of held items."""
-    bus, config, now = control.require_bus(), control.config, control.current_time
+    bus = control.require_bus()
+    config = control.config
+    now = control.current_time
     specs = [alert.spec for alert in config.alerts.values()]
     routes = [name for name in config.routes if any(item.volume and item.covers_route(name) for item in specs)]
     volumes = await control.query(read_volumes, routes, compared_hours(now, bus_time_zone(config)))

@@ -13,8 +13,9 @@ from esb.features.alerts.notification import list_owners
 from esb.features.alerts.records import AlertIncident, Event, Finding, FindingKey, Notice, Notified
 from esb.groups import group_by
 
-FIRST_RETRY_S, MAX_RETRY_S = 5.0, 300.0
-"""Seconds before a notification is sent again: at first, and at most."""
+FIRST_RETRY_S = 5.0
+"""The first pause before a notification is sent again."""
+MAX_RETRY_S = 300.0
 GIVE_UP_S: Final = 7 * 86400.0
 """Seconds after the end of an incident for which its notifications are still tried."""
 
@@ -40,7 +41,8 @@ def update_incidents(
     """All incidents after one check, each with its due notifications. A finding whose key is `undecided` stays as it
     is."""
     of_subject = group_by(findings, lambda finding: finding.subject)
-    updated, open_subjects = [], set()
+    updated = []
+    open_subjects = set()
     for incident in incidents:
         if incident.resolved is None:
             open_subjects.add(incident.subject)
@@ -78,7 +80,8 @@ def _current_findings(
 def _with_findings(incident: AlertIncident, findings: tuple[Finding, ...], config: Config, now: float) -> AlertIncident:
     rank = findings[0].rank
     notified = {name: replace(item, rank=rank) for name, item in incident.notified.items()}
-    unsent, waiting = list(incident.unsent), {notice.channel for notice in incident.unsent}
+    unsent = list(incident.unsent)
+    waiting = {notice.channel for notice in incident.unsent}
     # An earlier version has stored its findings without causes, and has told of their items already.
     unnamed = {item.key for item in incident.findings if not item.causes}
     comparable = [item for item in findings if item.key not in unnamed]
@@ -99,7 +102,8 @@ def _list_recipients(findings: Sequence[Finding], config: Config, now: float) ->
     for finding in findings:
         if finding.clear_since is not None:
             continue
-        spec, owners = config.alerts[finding.alert].spec, list_owners([finding], config)
+        spec = config.alerts[finding.alert].spec
+        owners = list_owners([finding], config)
         events: dict[str, Event] = dict.fromkeys(spec.notify, "opened")
         if spec.escalate is not None and now - finding.since >= spec.escalate.after:
             events = {**dict.fromkeys(spec.escalate.notify, "escalated"), **events}

@@ -105,7 +105,8 @@ def describe_incident(
     incident: AlertIncident, notice: Notice, config: Config, causes: Sequence[HeldCause] = ()
 ) -> Notification:
     """The notification with the incident as it is now, and with its own among the `causes`, the newest first."""
-    leading, findings = incident.leading, (*incident.findings, incident.worst)
+    leading = incident.leading
+    findings = (*incident.findings, incident.worst)
     names = dict.fromkeys(name for item in findings for name in item.routes if name in config.routes)
     routes = [config.routes[name] for name in names][:MAX_ROUTES]
     is_end = notice.event == "resolved"
@@ -198,7 +199,10 @@ def pagerduty_bodies(item: Notification, routing_key: str) -> list[dict[str, Any
 def compose_mail(item: Notification, sender: str, recipients: Sequence[str], date: str) -> EmailMessage:
     """A plain text mail. The mails of one incident form a thread."""
     mail = EmailMessage()
-    mail["From"], mail["To"], mail["Subject"], mail["Date"] = sender, ", ".join(recipients), item.headline, date
+    mail["From"] = sender
+    mail["To"] = ", ".join(recipients)
+    mail["Subject"] = item.headline
+    mail["Date"] = date
     mail["Message-ID"] = f"<{item.id}@{item.bus}.invalid>"
     mail["References"] = f"<{item.incident}@{item.bus}.invalid>"
     mail["Auto-Submitted"] = "auto-generated"

@@ -43,14 +43,16 @@ class Trends:
         absent = sorted(item["name"] for answer in (status, figures) for item in gaps_of(answer).get("absent") or ())
         self._steps = {name: self._steps.get(name, deque()) for name in totals}
         for name, steps in self._steps.items():
-            total, before = totals[name], self._totals.get(name)
+            total = totals[name]
+            before = self._totals.get(name)
             if before is not None and before != total and absent == self._absent:
                 step = Attempts(max(total.failed - before.failed, 0), max(total.delivered - before.delivered, 0))
                 steps.append((now, step))
             while steps and steps[0][0] <= now - keep_s:
                 steps.popleft()
         self._add_refusals(figures, now, keep_s, is_comparable=absent == self._absent)
-        self._totals, self._absent = totals, absent
+        self._totals = totals
+        self._absent = absent
         self._exact |= {route["name"] for route in status["routes"] if self._shows_message(route)}
         self._last = {route["name"]: self._find_last(route, now) for route in status["routes"]}
 

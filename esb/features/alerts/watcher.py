@@ -127,7 +127,8 @@ class AlertWatcher:
 
     async def _report_failure(self) -> None:
         """Notifies the channels of every alert that the checks fail. The other incidents stay as they are."""
-        config, now = self._bus.config, self._bus.clock.now()
+        config = self._bus.config
+        now = self._bus.clock.now()
         since = self._failing_since = now if self._failing_since is None else self._failing_since
         if now - since < BLIND_AFTER_S:
             return
@@ -142,8 +143,10 @@ class AlertWatcher:
         await self._notify(update_incidents(self._incidents.values(), found, undecided, config, now), (), config)
 
     async def _check_figures(self) -> None:
-        status, figures = await self._read("/status"), await self._read("/alerts/figures")
-        config, now = self._bus.config, self._bus.clock.now()
+        status = await self._read("/status")
+        figures = await self._read("/alerts/figures")
+        config = self._bus.config
+        now = self._bus.clock.now()
         if config.names != self._names:  # the trends have the earlier names, and these responses may have them too
             self._names = config.names
             self._trends = Trends()
@@ -151,7 +154,8 @@ class AlertWatcher:
             return
         lacking = self._adopt_copies(figures["copies"])
         self._trends.add(status, figures, now, max((item.spec.over for item in config.alerts.values()), default=0.0))
-        seen, self._causes = Observation(config.written, status, figures, self._trends, now), figures["causes"]
+        seen = Observation(config.written, status, figures, self._trends, now)
+        self._causes = figures["causes"]
         found, undecided = _check_with_stored_names(seen, config.names)
         dated = date_findings(found, self._findings, now, is_partial=seen.is_partial)
         self._findings = {item.key: item for item in dated}
@@ -216,10 +220,8 @@ class AlertWatcher:
                     return
 
     async def _send(self, incident: AlertIncident, notice: Notice, config: Config) -> None:
-        notification, channel = (
-            describe_incident(incident, notice, config, self._causes),
-            config.channels[notice.channel],
-        )
+        notification = describe_incident(incident, notice, config, self._causes)
+        channel = config.channels[notice.channel]
         if channel.reasons and notice.event != "resolved":
             reasons = await read_refusals(Members(create_control_bus(self._bus)), incident, notification.subject)
             notification = replace(notification, reasons=reasons)

@@ -39,7 +39,9 @@ from esb.message.delivery_marks import REPEATABLE_KEY, planned_values
 from esb.message.masking import Mask
 from esb.plugin.targets import Receipt, Reply
 
-NOT_ARRIVED, STILL_UNKNOWN, NOT_ANSWERED = "D561", "D562", "D563"
+NOT_ARRIVED = "D561"
+STILL_UNKNOWN = "D562"
+NOT_ANSWERED = "D563"
 MAX_TEXT_CHARS: Final = 500
 _NO_VALUE: Final = "the message was planned without a value that the question needs"
 
@@ -179,7 +181,9 @@ class TargetQuestion:
 
     def _record(self, row: StoredDelivery, verdict: Verdict, started: float) -> None:
         """Gives the delivery the outcome that follows from the verdict."""
-        outcomes, now, finding = self._lane.outcomes, self._context.clock.now(), f"{self._asked} {verdict.text}"
+        outcomes = self._lane.outcomes
+        now = self._context.clock.now()
+        finding = f"{self._asked} {verdict.text}"
         policy = self._lane.settings.policy_of(row)
         age = 0.0 if self._lane.settings.expiry_suspended else outcomes.policy.age(row.since or row.accepted_at, now)
         if verdict.kind == "arrived":

@@ -42,7 +42,8 @@ class AnswerRules:
     def judge(self, answer: Reply, *, is_refusal: bool = False) -> Verdict:
         """A refusal, such as 404, counts only for a condition that reads `status`: the page of an error lacks the
         same fields as an empty result."""
-        variables, answered = self._variables(answer), f"answered {answer.status}"
+        variables = self._variables(answer)
+        answered = f"answered {answer.status}"
         faults = {name: _fault(program, variables, is_refusal) for name, program in self._conditions.items()}
         if all(faults.values()):
             for program in self._conditions.values():

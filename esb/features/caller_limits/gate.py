@@ -27,8 +27,10 @@ from esb.plugin.sources import Accepted, Incoming, Version
 
 MAX_WAIT_S: Final = 2.0
 """Time for which a batch waits for tokens. Then its source gets the results, so that it can acknowledge."""
-MIN_SLEEP_S, MAX_SLEEP_S = 0.01, 1.0
-"""A waiting source commits some messages together, and notices a stop."""
+MIN_SLEEP_S = 0.01
+"""A waiting source commits the messages of this time together."""
+MAX_SLEEP_S = 1.0
+"""A waiting source notices a stop within this time."""
 MAX_RETRY_AFTER_S: Final = 30.0
 """The longest pause that a batch is asked for: its source must see to its connection."""
 
@@ -40,7 +42,9 @@ def guard(
 ) -> ClosableAccept:
     """Puts a gate in front of a source that needs one. Raises OSError when the counts of its limits cannot be kept."""
     route = bus.config.routes.get(state.route.name, state.route)
-    spec, name, workers = state.spec, state.name, bus.cluster.workers
+    spec = state.spec
+    name = state.name
+    workers = bus.cluster.workers
     limits = None
     if spec.limit is not None or spec.quota is not None:
         path = workers.folder / "limits" / hashlib.sha256(name.encode()).hexdigest()[:32]
@@ -99,7 +103,8 @@ class Gate:
 
     async def __call__(self, message: Incoming, /) -> Accepted:
         """Like `Acceptor`. Also raises OverLimit, and Invalid after the sunset."""
-        limits, caller = self._limits, ""
+        limits = self._limits
+        caller = ""
         grant = accepted = None
         try:
             if self._context.clock.now() >= self._ends_at:
@@ -222,7 +227,8 @@ class Gate:
 
     async def many_after(self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /) -> Results:
         """Like `Acceptor.many_after`. A batch that has all its tokens is planned while the one before is written."""
-        limits, callers = self._limits, set(map(caller_key, messages))
+        limits = self._limits
+        callers = set(map(caller_key, messages))
         if limits is None and self._version is None:
             return self._report_all(messages, await self._acceptor.many_after(messages, earlier))
         if limits is not None and self._version is None and len(callers) == 1:

@@ -20,8 +20,11 @@ from esb.plugin.sources import Incoming
 
 log = logging.getLogger("esb.sources")
 
-LOCK_TRIES, LOCK_SPINS, LOCK_DELAY_S = 1000, 10, 0.001
-"""Attempts to get the file from another worker, those without a pause, and the pause."""
+LOCK_TRIES = 1000
+"""The attempts to get the file from another worker."""
+LOCK_SPINS = 10
+"""The first attempts, which follow each other without a pause."""
+LOCK_DELAY_S = 0.001
 LOG_INTERVAL_S: Final = 60.0
 
 
@@ -64,14 +67,17 @@ class CallerLimits:
         # The clocks of two workers differ when the machine's clock was set between their starts.
         self._now: Callable[[], float] = time.time if isinstance(clock, SystemClock) else clock.now
         self._zone = zone
-        self._day, self._day_begins, self._day_ends = 0, 0.0, 0.0
+        self._day = 0
+        self._day_begins = 0.0
+        self._day_ends = 0.0
         self._logged_at = dict.fromkeys(("A630", "A631", "A633"), -math.inf)
         self._policy = ", ".join(spec.limit_policies)
 
     def _today(self, now: float) -> int:
         if not self._day_begins <= now < self._day_ends:
             midnight = datetime.fromtimestamp(now, self._zone).replace(hour=0, minute=0, second=0, microsecond=0)
-            self._day, self._day_begins = midnight.toordinal(), midnight.timestamp()
+            self._day = midnight.toordinal()
+            self._day_begins = midnight.timestamp()
             self._day_ends = (midnight + timedelta(days=1)).timestamp()
         return self._day
 
@@ -120,7 +126,8 @@ class CallerLimits:
 
     def headers(self, grant: Grant) -> dict[str, str]:
         """`RateLimit` and `RateLimit-Policy`."""
-        allowance, state = self._allowance, ""
+        allowance = self._allowance
+        state = ""
         if allowance.rate:
             left = int(grant.tokens + 1e-4)
             reset = math.ceil(((allowance.burst if left else 1.0) - grant.tokens) / allowance.rate)

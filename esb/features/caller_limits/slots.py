@@ -81,7 +81,8 @@ class CallerSlots:
 
     def take(self, caller: str, count: int, now: float, day: int) -> Grant:
         """Takes up to `count` tokens, and as much of the quota. Raises BlockingIOError while another worker does."""
-        key, allowance = self._hash(caller), self._allowance
+        key = self._hash(caller)
+        allowance = self._allowance
         if self._has_workers:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         try:
@@ -113,7 +114,9 @@ class CallerSlots:
 
     def _find(self, key: int, now: float, day: int) -> tuple[int, float, int]:
         """The place of a caller's slot, with its tokens and its messages of the day."""
-        first, free, burst = _FIRST_AT + key % self._slots * _SLOT.size, 0, self._allowance.burst
+        first = _FIRST_AT + key % self._slots * _SLOT.size
+        free = 0
+        burst = self._allowance.burst
         for at in range(first, first + PROBED_SLOTS * _SLOT.size, _SLOT.size):
             owner, tokens, used = self._read(at, now, day)
             if owner == key:

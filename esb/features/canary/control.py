@@ -50,8 +50,11 @@ from esb.plugin.registry import Registry
 
 EVIDENCE: Final = "trial"
 """The kind of messages that carry evidence."""
-UNDONE, PROMOTED = "trial", "promotion"
-"""Notices for the whole group. Their name is the hash of the tried configuration."""
+
+# Notices for the whole group. Their name is the hash of the tried configuration.
+UNDONE = "trial"
+PROMOTED = "promotion"
+
 VERSION: Final = 1
 
 log = logging.getLogger("esb.canary")
@@ -194,7 +197,8 @@ def _find_forbidden_changes(before: Config, after: Config) -> list[tuple[Place, 
 def _same_sources(before: Config, after: Config, name: str) -> bool:
     if name not in before.routes or name not in after.routes:
         return False
-    old, new = before.routes[name].sources, after.routes[name].sources
+    old = before.routes[name].sources
+    new = after.routes[name].sources
     return len(old) == len(new) and all(map(lambda a, b: same_source(before, a, after, b), old, new))
 
 
@@ -338,7 +342,8 @@ async def prepare(
     trial = await asyncio.to_thread(CanaryTrial, spec, configs, sticky, bus.store, bus.clock, bus.watchdog)
     trial.is_signed = await is_signed(bus, trial.requested_plan, config.bus.approve)
     if record is None:
-        trial.row, trial.started_by = await bus.store.query(queries.last_row), act
+        trial.row = await bus.store.query(queries.last_row)
+        trial.started_by = act
     else:
         trial.restore(record)
     undone = await _undone(bus, tried.hash) if act is STARTED_BY_CONFIG and trial.state == "tried" else None

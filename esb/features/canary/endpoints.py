@@ -80,7 +80,8 @@ async def canary_status(control: ControlBus, request: Withholding) -> CanaryStat
     impact = trial.evidence.impact
     compared = impact.same + impact.changed
     shown: ImpactJson = to_builtins(impact)
-    shown["looked"], shown["left_out"] = compared, trial.evidence.left_out
+    shown["looked"] = compared
+    shown["left_out"] = trial.evidence.left_out
     return {
         "state": trial.state,
         "why": trial.why,
@@ -125,7 +126,8 @@ def _next_command(bus: Bus, trial: CanaryTrial, sent: list[TargetMessages]) -> s
 
 async def start_canary(control: ControlBus, request: SwitchRequest) -> CanaryState:
     """Starts the trial with the current content of the file."""
-    action, file = parse_action(request, "canary start"), request.get("table", "")
+    action = parse_action(request, "canary start")
+    file = request.get("table", "")
     trial = await start(control.require_bus(), action, file, dry=bool(request.get("dry")))
     return _state_response(trial.state, trial.config.hash)
 
@@ -139,7 +141,8 @@ async def undo_canary(control: ControlBus, request: Action) -> CanaryState:
 
 async def promote_canary(control: ControlBus, request: PromoteRequest) -> CanaryState:
     """Makes the canary's configuration the running one: on request of a person, or because the trial has passed."""
-    bus, dry = control.require_bus(), bool(request.get("dry"))
+    bus = control.require_bus()
+    dry = bool(request.get("dry"))
     if request.get("proven"):
         plan = await promote_proven(bus, dry=dry)
     else:
@@ -177,7 +180,8 @@ def list_alarms(bus: Bus) -> list[ProblemJson]:
     trial = bus.parts[CanarySlot].trial
     if trial is None or not trial.alarm:
         return []
-    title, command = "A new configuration has failed its trial", "esb canary status"
+    title = "A new configuration has failed its trial"
+    command = "esb canary status"
     return [{"component": "canary", "state": "degraded", "title": title, "reason": trial.alarm, "command": command}]
 
 

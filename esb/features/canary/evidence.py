@@ -63,7 +63,8 @@ class CanaryEvidence:
         self.missed = 0
         self.delivery_counts: Mapping[str, DeliveryCounts] = {}
         self.others: dict[str, Evidence] = {}
-        self._running, self._tried = configs.running.config.hash, configs.tried.config.hash
+        self._running = configs.running.config.hash
+        self._tried = configs.tried.config.hash
         self._comparison = ImpactComparison(configs.running, configs.tried, files=configs.files)
         self.successor_routes = self._comparison.successor_routes & configs.routes
         self._comparisons: deque[ComparedMessage] = deque(maxlen=MAX_COMPARISONS)
@@ -137,7 +138,8 @@ class CanaryEvidence:
 
     def restore(self, record: TrialRecord) -> None:
         """Continues from a stored state."""
-        self.missed, self.others = record.missed, dict(record.others)
+        self.missed = record.missed
+        self.others = dict(record.others)
         self._comparison.resume(record.impact)
         self._comparison.reached = set(record.reached)
         self._comparisons.extend(

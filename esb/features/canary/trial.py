@@ -102,8 +102,12 @@ class CanaryTrial:
 
     def restore(self, record: TrialRecord) -> None:
         """Continues from a stored state. The time while the bus was down does not count."""
-        self.began, self.until, self.row = record.since, self._clock.now() + record.left, record.row
-        self.state, self.why, self.alarm = record.state, record.why, record.alarm
+        self.began = record.since
+        self.until = self._clock.now() + record.left
+        self.row = record.row
+        self.state = record.state
+        self.why = record.why
+        self.alarm = record.alarm
         self.evidence.restore(record)
         self._last_successor = record.last_successor
 
@@ -226,7 +230,8 @@ class CanaryTrial:
         new responses and copies of dead letters."""
         while self._unanswered:
             self._enqueue(*self._unanswered.popleft())
-        routes, after = self.evidence.successor_routes, max(self.row, self._last_successor)
+        routes = self.evidence.successor_routes
+        after = max(self.row, self._last_successor)
         rows = await self._store.query(read_successors, routes, after, MAX_QUEUED) if routes else []
         self._last_successor = max([after, *rows])
         for row in await self._store.read(messages_with_answers, rows, self._store.bodies.file) if rows else ():
@@ -298,7 +303,9 @@ class CanaryTrial:
             self._end("over", "")
 
     def _end(self, state: State, why: str) -> None:
-        self.state, self.why, self.idle = state, why, True
+        self.state = state
+        self.why = why
+        self.idle = True
         self.on_end()
         self._queue.clear()
         self._queued.set()

@@ -62,7 +62,8 @@ def _load_catalog(path: Path | None) -> Catalog:
 
 def _name_buses(catalogs: Sequence[Catalog]) -> dict[str, Catalog]:
     """By `[bus] name`, and by their folder where several have the same name."""
-    counts, named = Counter(item.config.bus.name for item in catalogs), {}
+    counts = Counter(item.config.bus.name for item in catalogs)
+    named = {}
     for item in catalogs:
         name = item.config.bus.name if counts[item.config.bus.name] == 1 else item.config.folder.resolve().name
         if name in named:

@@ -77,7 +77,8 @@ def list_route_rules(route: RouteSpec) -> Iterator[Rule]:
 
 def list_target_rules(target: TargetSpec, policy: RetryPolicy, *, parks_posts: bool) -> Iterator[Rule]:
     """The rules for the deliveries to a target."""
-    transient, again = policy.transient, "It is retried as when the target is down"
+    transient = policy.transient
+    again = "It is retried as when the target is down"
     limit = f"{transient.max_age}" + ("" if transient.attempts == "forever" else f" or {transient.attempts} attempts")
     yield (
         "The target is down",
@@ -107,7 +108,8 @@ def list_target_rules(target: TargetSpec, policy: RetryPolicy, *, parks_posts: b
 
 
 def _describe_refusal(policy: RetryPolicy) -> str:
-    attempts, in_a_row = policy.permanent.attempts, policy.permanent.in_a_row
+    attempts = policy.permanent.attempts
+    in_a_row = policy.permanent.in_a_row
     text = f"The delivery becomes a dead letter {'at once' if attempts == 1 else f'after {attempts} attempts'}."
     return text if in_a_row is None else f"{text} After {in_a_row} in a row the target is paused."
 
@@ -147,7 +149,8 @@ def without_logins(text: str) -> str:
 
 def build_inventory(routes: Sequence[RouteEntry]) -> Inventory:
     days = sorted(((day, event, route) for route in routes for day, event in route.days), key=lambda item: item[:2])
-    systems, classes = _group(routes, lambda route: route.system_names), _group(routes, lambda route: route.classes)
+    systems = _group(routes, lambda route: route.system_names)
+    classes = _group(routes, lambda route: route.classes)
     return Inventory(routes, systems, classes, days, [route for route in routes if not route.tests])
 
 

@@ -87,7 +87,9 @@ def lay_out(columns: Sequence[Sequence[Box]]) -> Picture:
 
 def _connect(left: int, top: int, right: int, bottom: int) -> str:
     """A curve between the middles of two boxes, with the head of an arrow."""
-    start, end, middle = top + BOX_HEIGHT // 2, bottom + BOX_HEIGHT // 2, (left + right) // 2
+    start = top + BOX_HEIGHT // 2
+    end = bottom + BOX_HEIGHT // 2
+    middle = (left + right) // 2
     return f"M{left} {start}C{middle} {start} {middle} {end} {right - 8} {end}h7m-5 -4l5 4l-5 4"
 
 
@@ -110,7 +112,8 @@ def list_fields(schema: Any, schemas: Mapping[str, Any]) -> list[Field]:
 def _fields_below(shape: Shape, path: str, above: frozenset[object]) -> Iterator[Field]:
     """A type within itself is listed once."""
     for name, field in shape.fields().items() if shape.fields not in above else ():
-        inner, place = field.shape, f"{path}{'[]' * shape.is_list}.{name}".removeprefix(".")
+        inner = field.shape
+        place = f"{path}{'[]' * shape.is_list}.{name}".removeprefix(".")
         limits = {**({"enum": list(inner.codes)} if inner.codes else {}), **inner.limits}
         rules = "; ".join(f"{key} {_join(limits[key], ', ')}" for key in _LIMITS if key in limits)
         yield Field(place, _join(limits.get("type", ""), " or "), field.least > 0, rules, field.description)
@@ -180,7 +183,8 @@ class Catalog:
         return render(f"catalog/{template}.html", now=0, zone=UTC, **shared, **values).encode()
 
     def _render_route(self, links: RouteLinks) -> bytes:
-        config, route = self.config, self.config.routes[links.name]
+        config = self.config
+        route = self.config.routes[links.name]
         specs = [config.targets[name] for name in links.to if name in config.targets]
         return self._render(
             "route",

@@ -92,7 +92,8 @@ async def _plan_rollback(bus: Bus, request: EarlierOfNodesRequest) -> NodeChange
 
 
 async def _change(control: ControlBus, request: ChangeNodesRequest, planned: str) -> NodeChange:
-    bus, endpoint = control.require_bus(), find_endpoint("POST", f"/{request['command']}")
+    bus = control.require_bus()
+    endpoint = find_endpoint("POST", f"/{request['command']}")
     fields = endpoint.parse({"body": {**request, "plan": planned, "table": planned}})
     if bus.config.bus.approve and (request["command"] == "rollback" or request.get("break_glass")):
         # Every user of the broker can send this request.

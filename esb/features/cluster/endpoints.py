@@ -82,18 +82,21 @@ def _unknown_reason(peers: "Membership") -> str:
 async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> ForgottenNode:
     """Removes a node from the member list, and records what is lost with it; it is back as soon as it sends a sign of
     life. `dry` only says what would be lost."""
-    peers, name = find_membership(control.require_bus()), request["name"]
+    peers = find_membership(control.require_bus())
+    name = request["name"]
     if peers is None:
         raise BadRequest("this bus runs without a broker and has no other nodes")
     member = _find_absent(peers, request)
-    loss, sources = await _read_loss(control, member), _continuing_sources(control)
+    loss = await _read_loss(control, member)
+    sources = _continuing_sources(control)
     node = find_node(control.bus)
     homes = [] if node is None else sorted(it for it in node.homes.groups if node.homes.home_of(it) == member.id)
     if request.get("dry"):
         command = f"esb nodes forget {member.id} --yes"
         return {"forgotten": "", "lost": loss, "sources": sources, "homes": homes, "next": command}
     _find_absent(peers, request)  # it may have come back while its mark was read
-    action, at = parse_action(request, "forget"), f" as of {loss['at']}" if loss["at"] else ""
+    action = parse_action(request, "forget")
+    at = f" as of {loss['at']}" if loss["at"] else ""
     await control.record_action(action, f"node {member.id}")
     await control.record_action(parse_action(request, "lost"), f"with node {member.name}{at}: {loss['summary']}")
     await peers.forget(member, action.actor, msgspec.json.encode(loss).decode())
@@ -112,7 +115,8 @@ async def _read_loss(control: ControlBus, member: "Member") -> LossJson:
     from esb.features.cluster.losses import describe_loss
     from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
 
-    node, mark = find_node(control.bus), None
+    node = find_node(control.bus)
+    mark = None
     if node is not None and node.broker.connected:
         with suppress(MarkUnavailable):
             mark = await node.mark.read(member.id)

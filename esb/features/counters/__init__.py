@@ -60,7 +60,8 @@ def _choose_owner(bus: Bus) -> CounterOwner:
     """The way to the owner from this process, which from now on answers the requests of the others."""
     from esb.features.counters.owner import CounterCall, LocalOwner, WorkerOwner
 
-    local, cluster = LocalOwner(bus.store), bus.cluster
+    local = LocalOwner(bus.store)
+    cluster = bus.cluster
     if cluster.node.is_clustered:
         from esb.features.counters.node_owner import join_nodes
 

@@ -63,7 +63,9 @@ async def list_acknowledgements(control: ControlBus, request: Limited) -> Awaite
 
 async def close_acknowledgements(control: ControlBus, request: CloseAcksRequest) -> AcksClosed:
     """Ends problems, or a wait. Raises NotFound when this store has none of them."""
-    ids, target, action = request.get("ids", []), request.get("target"), parse_action(request, "close")
+    ids = request.get("ids", [])
+    target = request.get("target")
+    action = parse_action(request, "close")
     if not ids and target is None:
         raise BadRequest("name the ids that esb acks shows, or a target")
 

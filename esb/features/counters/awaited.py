@@ -69,7 +69,8 @@ class Entry(Struct, frozen=True):
 
 def expect(transaction: Transaction, sending: Sending) -> None:
     """Starts the time for each part. A repeat of a document that the partner may have does not start it again."""
-    now, messages = transaction.now, " ".join(sending.messages)
+    now = transaction.now
+    messages = " ".join(sending.messages)
     rows = [
         (
             _entry_id(sending, part),
@@ -101,7 +102,8 @@ def _entry_id(sending: Sending, part: Awaited) -> str:
 def record(transaction: Transaction, answer: Acknowledgement) -> bool:
     """Ends the wait, or notes the refusal. Returns False when nothing with this key was sent. A refusal stays until an
     operator closes it. An accepted envelope ends no wait for its parts."""
-    db, given = transaction.db, {"key": answer.key, "answer": answer.id}
+    db = transaction.db
+    given = {"key": answer.key, "answer": answer.id}
     for condition, is_envelope in ((f"key IN {_KEY}", False), (f"envelope IN {_KEY} AND envelope <> ''", True)):
         found = db.execute(_BEST_MATCH.format(condition), given).fetchone()
         if found is None:
@@ -137,7 +139,8 @@ def read_problems(db: sqlite3.Connection, now: float, limit: int) -> tuple[list[
 
 def close(transaction: Transaction, ids: Sequence[str], target: str | None = None) -> list[str]:
     """Closes these open entries, and all problems of a target. Returns their titles."""
-    db, given = transaction.db, {"now": transaction.now, "expires": transaction.now + ENDED_LIFETIME_S}
+    db = transaction.db
+    given = {"now": transaction.now, "expires": transaction.now + ENDED_LIFETIME_S}
     rows = [row for item in ids for row in db.execute(_CLOSE.format(f"id = :id AND {_IS_OPEN}"), given | {"id": item})]
     if target is not None:
         rows += db.execute(_CLOSE.format(f"target = :target AND {_IS_PROBLEM}"), given | {"target": target})

@@ -49,7 +49,9 @@ async def list_counters(control: ControlBus, request: NoParameters) -> CounterLi
 
 async def set_counter(control: ControlBus, request: SetCounterRequest) -> CounterSet:
     """Sets the next number. Raises BadRequest for a lower one without `lower`."""
-    name, number, action = request["name"], request["number"], parse_action(request, "set")
+    name = request["name"]
+    number = request["number"]
+    action = parse_action(request, "set")
     if type(number) is not int or not 1 <= number <= MAX_NUMBER:
         raise BadRequest(f"the number must be an integer from 1 to {MAX_NUMBER}")
     if not 0 < len(name) <= MAX_NAME_CHARS or not name.isprintable():

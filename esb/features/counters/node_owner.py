@@ -79,7 +79,8 @@ class NodeOwner:
         owner = await self._find_owner()
         if owner == self._store.node:
             return await self._store.write(partial(serve, request=request))
-        call, name = Call(uuid4().hex, owner, request), self._members.name_of(owner)
+        call = Call(uuid4().hex, owner, request)
+        name = self._members.name_of(owner)
         future: asyncio.Future[CounterReply] = asyncio.get_running_loop().create_future()
         self._pending[call.id] = future
         try:
@@ -129,7 +130,8 @@ class NodeOwner:
         async with self._resolving:
             if not self._broker.connected:
                 raise Busy("the broker is not available")
-            (owner, read_on), connection = self._owner, self._broker.permanent_locks.connection_count
+            owner, read_on = self._owner
+            connection = self._broker.permanent_locks.connection_count
             if not owner or read_on != connection or self._members.is_forgotten(owner):
                 try:
                     self._owner = (await self._resolve(), connection)
@@ -139,7 +141,8 @@ class NodeOwner:
 
     async def _resolve(self) -> str:
         """Reads the holder of the last lock. Takes the next lock if there is none, or if its holder was removed."""
-        me, known = self._store.node, await self._known_owner()
+        me = self._store.node
+        known = await self._known_owner()
         holders: list[str] = []
         while await self._broker.permanent_locks.is_held(self._lock_name(len(holders))):
             holders.append(await self._lock(len(holders)))
@@ -194,7 +197,8 @@ class NodeOwner:
 
 def join_nodes(bus: Bus) -> NodeOwner:
     """The way to the owner for a bus on a broker."""
-    node, membership = bus.cluster.node, bus.cluster.membership
+    node = bus.cluster.node
+    membership = bus.cluster.membership
     assert isinstance(node, GroupNode)
     assert isinstance(membership, Membership)
     return NodeOwner(bus.store, node.broker, node.topology, membership)

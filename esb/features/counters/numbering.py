@@ -91,7 +91,8 @@ class Numberer(SendWrapper):
             return Prepared(delivery, note=await self._describe_copy(delivery))
         # The time is part of it, because a message gets the id of an earlier one when their `once` key has expired.
         identity = [(row.uid, row.accepted_at, row.nr, row.round) for row in rows]
-        ticket, numbering = make_ticket(identity, delivery.target), self.formats.get(delivery.media_type)
+        ticket = make_ticket(identity, delivery.target)
+        numbering = self.formats.get(delivery.media_type)
         try:
             prepared = Prepared(delivery)
             if numbering is not None and await contains_mark(delivery, numbering.mark):

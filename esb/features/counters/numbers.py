@@ -57,7 +57,8 @@ def save_owner(transaction: Transaction, node: str) -> None:
 def take_over(transaction: Transaction, *, had_owner: bool = False) -> None:
     """Makes this store the owner. The counters are uncertain if this store knows another owner, or with `had_owner`."""
     db = transaction.db
-    node, known = db.execute("SELECT id FROM node").fetchone()[0], read_owner(db)
+    node = db.execute("SELECT id FROM node").fetchone()[0]
+    known = read_owner(db)
     if known != node:
         cursor_table.save(db, *OWNER_KEY, node.encode())
         if had_owner or known:
@@ -81,7 +82,8 @@ def read_doubt(db: sqlite3.Connection) -> str:
 
 def read_counters(db: sqlite3.Connection, name: str | None = None) -> list[Counter]:
     """All counters by name, or the one with this name."""
-    doubt, given = read_doubt(db), () if name is None else (index_of(db, name),)
+    doubt = read_doubt(db)
+    given = () if name is None else (index_of(db, name),)
     rows = db.execute(f"SELECT * FROM counter {'WHERE name = ?' if given else ''} ORDER BY {opened('name')}", given)
     return [Counter(found, last, at, "" if confirmed else doubt) for found, last, at, confirmed in rows]
 
@@ -107,7 +109,8 @@ def find_given(transaction: Transaction, tickets: Sequence[bytes], names: Sequen
 
 def find_stopped(transaction: Transaction, names: Sequence[str]) -> Counter | None:
     """One of these counters that waits for an operator. Unknown ones are added, so that the operator sees them."""
-    db, distinct = transaction.db, dict.fromkeys(names)
+    db = transaction.db
+    distinct = dict.fromkeys(names)
     if not read_doubt(db):
         return None
     db.executemany("INSERT OR IGNORE INTO counter VALUES (?, 0, ?, 0)", [(name, transaction.now) for name in distinct])
@@ -121,7 +124,8 @@ def count(transaction: Transaction, names: Sequence[str]) -> list[int]:
 
 def save_given(transaction: Transaction, tickets: Sequence[bytes], names: Sequence[str], given: Sequence[int]) -> None:
     """Saves the numbers under each ticket."""
-    packed, expires = msgspec.msgpack.encode((names, given)), transaction.now + TICKET_LIFETIME_S
+    packed = msgspec.msgpack.encode((names, given))
+    expires = transaction.now + TICKET_LIFETIME_S
     transaction.db.executemany(_SAVE_TICKET, [(ticket, packed, expires) for ticket in tickets])
 
 

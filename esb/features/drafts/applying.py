@@ -47,18 +47,21 @@ class AppliedDraft(TypedDict):
 
 async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyRequest:
     """Writes the file, and returns the request that applies it. Raises all that an apply raises, and DraftOutdated."""
-    bus, draft = control.require_bus(), await read_draft(control, request)
+    bus = control.require_bus()
+    draft = await read_draft(control, request)
     await require_approver(control, draft, request)
     await notice_deployment(bus)
     if draft.rejection:
         raise DraftOutdated("the submission was rejected; its author can send it again")
-    action, moved = _parse_action(request), request.get("moved", {})
+    action = _parse_action(request)
+    moved = request.get("moved", {})
     checked = await check_draft(bus, draft)
     config = await bus.adapt_config(checked.require_config())
     plan = requested_plan(bus.config, config, moved)
     if len(request["plan"]) < 8 or not plan.hash.startswith(request["plan"]):
         raise PlanOutdated("the draft or the configuration has changed since this plan; look at the new one")
-    path, text = bus.config.folder / draft.file, config.file_texts[draft.file]
+    path = bus.config.folder / draft.file
+    text = config.file_texts[draft.file]
     if not is_writable(path):
         raise DraftOutdated(f"{draft.file} is read-only for the bus; make the draft's change where the file comes from")
     await check_approved(bus, plan, action)
@@ -91,7 +94,8 @@ def _name_actors(draft: Draft, action: OperatorAction) -> str:
 
 
 def _parse_action(request: DraftApplyRequest) -> OperatorAction:
-    is_forced, reason = request.get("break_glass"), request.get("reason", "").strip()
+    is_forced = request.get("break_glass")
+    reason = request.get("reason", "").strip()
     if (is_forced or request.get("moved")) and not is_admin(request):
         raise Forbidden("only an admin applies without signatures, or moves deliveries")
     if is_forced and not reason:
@@ -101,7 +105,8 @@ def _parse_action(request: DraftApplyRequest) -> OperatorAction:
 
 async def close_draft(control: ControlBus, request: DraftRequest) -> AppliedDraft:
     """Deletes a written draft whose text runs. Otherwise its files are put back as they were."""
-    draft, config = await read_draft(control, request), control.require_bus().config
+    draft = await read_draft(control, request)
+    config = control.require_bus().config
     if not draft.written:
         raise BadRequest("the draft is not written")
     is_running = config.file_texts.get(draft.file) == draft.written

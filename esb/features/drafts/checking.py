@@ -96,7 +96,8 @@ async def check_draft(bus: Bus, draft: Draft) -> CheckedDraft:
             raise ConfigError(errors)
         config = loaded
     except ConfigError as error:
-        config, problems = None, list(error.problems)
+        config = None
+        problems = list(error.problems)
     mask = mask_of(bus)
 
     def hide(text: str) -> str:
@@ -122,7 +123,8 @@ def _without_places(text: str, folder: Path) -> str:
 
 
 def _load(bus: Bus, draft: Draft, disk: dict[str, str]) -> tuple[Config, list[Problem]]:
-    file, registry = bus.config.file, bus.registry
+    file = bus.config.file
+    registry = bus.registry
     if not is_unchanged(registry, plugins_folder(file)):
         raise ConfigError(Problem(DraftOutdated.code, "the plugins on disk have changed", "apply them first"))
     texts = {**disk, draft.file: _build_text(bus, draft, disk)}
@@ -148,10 +150,8 @@ def _build_text(bus: Bus, draft: Draft, disk: dict[str, str]) -> str:
         raise ConfigError(Problem(DraftOutdated.code, f"the template {draft.template} no longer exists"))
     if disk != bus.config.file_texts:
         raise ConfigError(Problem(DraftOutdated.code, "a change on disk waits", "an admin must apply it first"))
-    route, text = (
-        write_form_route(bus.config.written, bus.registry, draft.template, draft.route, draft.fields),
-        disk[draft.file],
-    )
+    route = write_form_route(bus.config.written, bus.registry, draft.template, draft.route, draft.fields)
+    text = disk[draft.file]
     return text.rstrip() + with_line_ends(f"\n\n{route}", text)
 
 

@@ -95,7 +95,8 @@ async def save_text(control: ControlBus, request: SaveRequest) -> DraftSummary:
 
 async def merge_disk(control: ControlBus, request: RevisionRequest) -> DraftSummary:
     """Takes the changes on disk into the draft. Raises DraftOutdated when both have changed the same lines."""
-    bus, draft = control.require_bus(), await _read_edit(control, request)
+    bus = control.require_bus()
+    draft = await _read_edit(control, request)
     merged = await asyncio.to_thread(_merge, bus, draft, (await read_texts(bus)).get(draft.file, ""))
     return summarize(control, await save_draft(control, merged), request)
 
@@ -111,7 +112,8 @@ def _merge(bus: Bus, draft: Draft, on_disk: str) -> Draft:
 
 async def submit_form(control: ControlBus, request: FormRequest) -> DraftSummary:
     """Saves a filled form for approval. Raises ConfigError when it gives no valid route."""
-    bus, template = control.require_bus(), request["template"]
+    bus = control.require_bus()
+    template = request["template"]
     if not may_fill_in(bus.config, template, request):
         raise Forbidden(f"this needs a [template.{template}] with your name in editors")
     if request.get("draft"):
@@ -139,7 +141,8 @@ async def submit_form(control: ControlBus, request: FormRequest) -> DraftSummary
 async def _check_form(bus: Bus, draft: Draft) -> list[Problem]:
     """The problems at their fields. One wrong field hides the faults that later checks find, so the form is checked
     again with stand-ins for the wrong fields."""
-    spec, found = bus.config.templates[draft.template], list[Problem]()
+    spec = bus.config.templates[draft.template]
+    found = list[Problem]()
     while (checked := await check_draft(bus, draft)).config is None:
         problems = [
             replace(item, file=None, line=None, column=None, place=find_field(spec, item.place))
@@ -157,7 +160,8 @@ async def _check_form(bus: Bus, draft: Draft) -> list[Problem]:
 
 async def reject_draft(control: ControlBus, request: RevisionRequest) -> DraftSummary:
     """Returns a submission to its author, with a reason."""
-    draft, reason = await read_draft(control, request), request.get("reason", "").strip()
+    draft = await read_draft(control, request)
+    reason = request.get("reason", "").strip()
     if not may_apply(control.config, draft, request):
         raise Forbidden("only a person who may approve a submission rejects it")
     if not reason or not draft.template:

@@ -49,7 +49,8 @@ async def show_draft(visit: Visit, **values: Any) -> web.Response:
 
 async def save_text(visit: Visit) -> web.Response:
     """Saves, and goes on to the page of the pressed button unless the text has errors."""
-    form, seen = await visit.form(), await _read_seen(visit)
+    form = await visit.form()
+    seen = await _read_seen(visit)
     try:
         await visit.post(DraftSummary, "/drafts/save", **seen, text=form.get("text"))
     except Refused as error:
@@ -128,7 +129,8 @@ async def submit_form(visit: Visit) -> web.Response:
 
 
 async def show_plan(visit: Visit) -> web.Response:
-    draft, moves = visit.request.match_info["id"], [item for item in visit.request.query.getall("move", ()) if item]
+    draft = visit.request.match_info["id"]
+    moves = [item for item in visit.request.query.getall("move", ()) if item]
     plan: DraftPlan | PlanErrors = await visit.get(
         DraftPlan | PlanErrors, "/drafts/plan", draft=draft, move=",".join(moves), last=visit.request.query.get("last")
     )
@@ -151,7 +153,8 @@ def _no_command(*words: str) -> str:
 
 
 async def apply(visit: Visit) -> web.Response:
-    (form, moves, fields), seen = await read_plan_form(visit), await _read_seen(visit)
+    form, moves, fields = await read_plan_form(visit)
+    seen = await _read_seen(visit)
     try:
         response = await visit.post(
             AppliedDraft, "/drafts/apply", **seen, **fields, probe="probe" in form, break_glass="break_glass" in form

@@ -116,7 +116,8 @@ def summarize(control: ControlBus, draft: Draft, caller: OnBehalf) -> DraftSumma
 
 async def list_drafts(control: ControlBus, request: OnBehalf) -> DraftList:
     """The drafts, files and forms that the caller has a right to."""
-    bus, config = control.require_bus(), control.config
+    bus = control.require_bus()
+    config = control.config
     return {
         "drafts": [
             summarize(control, item, request) for item in await read_all(control) if may_see(config, item, request)
@@ -144,7 +145,8 @@ def _describe_form(bus: Bus, template: str) -> TemplateForm:
 
 async def show_draft(control: ControlBus, request: DraftRequest) -> DraftDetails:
     """One draft, checked against the files on disk as they are now."""
-    bus, draft = control.require_bus(), await read_draft(control, request)
+    bus = control.require_bus()
+    draft = await read_draft(control, request)
     checked = await check_draft(bus, draft)
     own, other = ([], []) if draft.template else await asyncio.to_thread(_compare, bus, draft, checked.on_disk)
     problems: list[DraftProblem] = [
@@ -191,15 +193,14 @@ async def require_approver(control: ControlBus, draft: Draft, caller: OnBehalf) 
 
 async def plan_draft(control: ControlBus, request: DraftPlanRequest) -> DraftPlan | PlanErrors:
     """The plan that the files on disk would have with this draft."""
-    bus, draft = control.require_bus(), await read_draft(control, request)
+    bus = control.require_bus()
+    draft = await read_draft(control, request)
     await require_approver(control, draft, request)
     checked = await check_draft(bus, draft)
     if checked.config is None:
         return {"errors": [str(item) for item in checked.problems]}
-    plan, settings = (
-        await plan_texts(bus, request, checked.config.file_texts, select_lookups(draft.files)),
-        bus.config.bus,
-    )
+    plan = await plan_texts(bus, request, checked.config.file_texts, select_lookups(draft.files))
+    settings = bus.config.bus
     if "stable" not in plan:
         return plan
     return {

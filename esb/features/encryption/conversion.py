@@ -114,7 +114,9 @@ class Conversion:
         self.activity = ""
         self.error = ""
         self._store = store
-        self._writer, self._bodies, self._folder = store.writer, store.bodies, store.folder
+        self._writer = store.writer
+        self._bodies = store.bodies
+        self._folder = store.folder
 
     @property
     def is_pending(self) -> bool:

@@ -69,7 +69,8 @@ def _add_keys(db: sqlite3.Connection, keys: Keys) -> None:
 def _use_keys(db: sqlite3.Connection, keys: Keys, file: Path) -> None:
     """The shared cipher changes after the commit: no file may get a key that the store does not name."""
     assert isinstance(db, SealingConnection) and isinstance(db.cipher, KeyedCipher)
-    shared, new = db.cipher, KeyedCipher(keys)
+    shared = db.cipher
+    new = KeyedCipher(keys)
     key_records.check_keys(key_records.read_keys(db), new, file)
     db.execute("BEGIN IMMEDIATE")
     try:
@@ -150,7 +151,8 @@ class KeyWatcher:
             try:
                 await self._check()
             except EsbError as error:
-                self._has_failed, self._seen = True, None
+                self._has_failed = True
+                self._seen = None
                 reason = f"the changed key is tried again: {describe(error)}"
                 self._running.services.health(HEALTH_COMPONENT, "degraded", reason)
             else:
@@ -159,7 +161,8 @@ class KeyWatcher:
                     self._running.services.health(HEALTH_COMPONENT, "up", "")
 
     async def _check(self) -> None:
-        keys, now = await self._read_changed_keys(), self._store.clock.now()
+        keys = await self._read_changed_keys()
+        now = self._store.clock.now()
         if keys is not None and keys != self._seen:
             await add_keys(self._store, keys)
             self._seen_at = now
@@ -201,7 +204,8 @@ class KeyWatcher:
         except EsbError:
             self._converting = self._start_conversion()
             raise
-        self._taken, self._converting = keys, self._start_conversion()
+        self._taken = keys
+        self._converting = self._start_conversion()
         log.info("the secret of [bus] encrypt has changed; its keys are %s", ", ".join(key.id for key in keys.all))
 
     def _start_conversion(self) -> asyncio.Task[None]:

@@ -240,7 +240,9 @@ async def _list_inboxes(control: ControlBus) -> list[Place]:
 
 def _without_others(config: Config, row: DeliveryRow) -> DeliveryRow:
     """A delivery without the responses to its batches, which may repeat the data of other people."""
-    target, note, reason = config.targets.get(row.target), without_response(row.note), without_response(row.reason)
+    target = config.targets.get(row.target)
+    note = without_response(row.note)
+    reason = without_response(row.reason)
     if target is not None and target.batch is None and (note, reason) == (row.note, row.reason):
         return row
     return replace(row, note=note, reason=reason, attempt_rows=[replace(item, params={}) for item in row.attempt_rows])
@@ -248,8 +250,10 @@ def _without_others(config: Config, row: DeliveryRow) -> DeliveryRow:
 
 async def erase_subject(control: ControlBus, request: EraseRequest) -> Receipt:
     """Erases the subject in this store, purges its files, and begins the search for what is left. Raises OnHold."""
-    subject, receipt = await parse_subject(control, request["subject"]), _parse_receipt(request)
-    action, erasures = _action(request, "erase", subject), require_store(control)[1]
+    subject = await parse_subject(control, request["subject"])
+    receipt = _parse_receipt(request)
+    action = _action(request, "erase", subject)
+    erasures = require_store(control)[1]
     late = await compute_late_keys(control, subject.name, save=True)
     outcome = await erasures.erase(control.config, subject, request.get("links", []), receipt, action)
     effects = outcome.effects

@@ -66,7 +66,8 @@ class HoldComparison:
 
     async def check(self) -> None:
         """Compares again when the holds or the members have changed. Raises EsbError while a node lacks a hold."""
-        members, now = set(self._membership.other_ids), self._store.clock.now()
+        members = set(self._membership.other_ids)
+        now = self._store.clock.now()
         if not members or not (names := set(await self._store.read(read_held_routes))):
             return
         if (names, members) != self._compared or now >= self._due:
@@ -164,7 +165,8 @@ class Erasures:
         self, config: Config, subject: Subject, links: Collection[str], receipt: str, act: OperatorAction
     ) -> Outcome:
         """Erases a subject, also when the caller stops waiting. Raises OnHold and StoreError."""
-        sources, uids = self.sources(config), {link[8:] for link in links if link.startswith("receipt:")}
+        sources = self.sources(config)
+        uids = {link[8:] for link in links if link.startswith("receipt:")}
         change = partial(
             erasure.erase_subject, sources=sources, subject=subject, links=set(links), receipt=receipt, act=act
         )
@@ -243,8 +245,10 @@ class Erasures:
     async def list_held(self, config: Config, *, at_once: bool = False) -> None:
         """Lists the messages that the holds on subjects cover, so that pruning can go on with all others. Raises
         EsbError without the key of a token: pruning then keeps all that a hold may cover."""
-        store, loop = self._store, asyncio.get_running_loop()
-        now, begun = store.clock.now(), loop.time()
+        store = self._store
+        loop = asyncio.get_running_loop()
+        now = store.clock.now()
+        begun = loop.time()
         if (at_once or now >= self._list_at) and "" in (await store.read(read_held_routes)).values():
             await store.write(lambda transaction: None)  # all that has ended before `now` is committed behind this
             sources = self.sources(config)

@@ -87,7 +87,8 @@ def _describe(hold: Hold) -> str:
 
 async def place_hold(control: ControlBus, request: HoldRequest) -> Placed:
     """Places a hold. The same hold again changes nothing, so that a store that lacks it can get it."""
-    (store, erasures), action = require_store(control), parse_action(request, "hold")
+    store, erasures = require_store(control)
+    action = parse_action(request, "hold")
     hold = await _parse_hold(control, request, action)
 
     def change(transaction: Transaction) -> None:
@@ -110,7 +111,8 @@ async def place_hold(control: ControlBus, request: HoldRequest) -> Placed:
 
 
 async def _parse_hold(control: ControlBus, request: HoldRequest, action: OperatorAction) -> Hold:
-    name, route = request["name"], request.get("route", "")
+    name = request["name"]
+    route = request.get("route", "")
     if not _NAME.fullmatch(name) or not action.why.strip() or bool(route) == ("subject" in request):
         raise BadRequest("a hold needs a name (letters, digits, . _ -), a reason, and either a subject or a route")
     hold = Hold(name=name, route=route, actor=action.actor, why=action.why, since=control.current_time)
@@ -125,7 +127,8 @@ async def _parse_hold(control: ControlBus, request: HoldRequest, action: Operato
 
 async def release_hold(control: ControlBus, request: ReleaseHoldRequest) -> Released:
     """Ends a hold: retention and waiting erasures then delete its messages."""
-    name, action = request["name"], parse_action(request, "release hold")
+    name = request["name"]
+    action = parse_action(request, "release hold")
     if not action.why.strip():
         raise BadRequest("releasing a hold needs a reason")
 

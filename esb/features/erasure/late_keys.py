@@ -53,7 +53,8 @@ async def compute_late_keys(control: ControlBus, name: str, *, save: bool, secon
     routes = control.config.routes.values()
     keyed = {(route.name, False) for route in routes if name in route.keys}
     keyed |= {(route.name, True) for route in routes if name in part_keys(route)}
-    late, until = LateKeys(), asyncio.get_running_loop().time() + seconds
+    late = LateKeys()
+    until = asyncio.get_running_loop().time() + seconds
     lacking, late.pruned = await control.query(_find_lacking, name, keyed)
     for route, rows in lacking.items():
         try:
@@ -81,7 +82,9 @@ def _find_lacking(
 async def _compute_route(
     control: ControlBus, route: str, rows: Mapping[int, bool], late: LateKeys, save: bool, until: float
 ) -> None:
-    configs, numbers, bus = control.past_configs, list(rows), control.bus
+    configs = control.past_configs
+    numbers = list(rows)
+    bus = control.bus
     services = BusServices(control.config, configs.registry, SystemClock()) if bus is None else bus.services
     async with configs.open_rerun(control.config, route) as rerun:
         compute = partial(_compute_all, control, rerun.planners[route], services.codec("json", {}))
@@ -123,7 +126,8 @@ def _compute(planner: Planner, json: Codec, row: OpenMessage) -> BusinessKeys:
 
 def _save_keys(transaction: Transaction, computed: Mapping[int, BusinessKeys]) -> int:
     """Adds the keys that each message lacks. Returns the number of messages that have got one."""
-    db, count = transaction.db, 0
+    db = transaction.db
+    count = 0
     for row, keys in computed.items():
         stored = db.execute("SELECT keys FROM message WHERE id = ? AND body IS NOT NULL", (row,)).fetchall()
         known = next((unpack_keys(packed) for (packed,) in stored), keys)  # none: it was pruned or erased just now

@@ -73,7 +73,8 @@ class FinalSearch:
 
     def __init__(self, config: Config, subject: Subject, without_keys: Collection[tuple[str, int]] = ()) -> None:
         labels = sorted({subject.name, *_field_names(config, subject.name)})
-        tokens, value = read_tokens(config), subject.value
+        tokens = read_tokens(config)
+        value = subject.value
         texts = {*subject.spellings, *usual_spellings(value), value.lower(), value.upper()}
         self._content = ContentSearch(subject, labels, tokens.compute(texts))
         self._search = FullSearch(config.data_folder, subject.name, self._content)
@@ -92,7 +93,8 @@ class FinalSearch:
         self._search.places |= {("inbox", name): Finds(count=count) for name, count in counts.items()}
 
     def _search_all(self, config: Config, tokens: Tokens, value: str) -> Iterator[None]:
-        find, others = tokens.finder_of_others(value), set[str]()
+        find = tokens.finder_of_others(value)
+        others = set[str]()
         self._content.on_content = lambda data: others.update(find(data))
         yield from self._search.steps()
         # Not those of the tests, which have keys of their own.

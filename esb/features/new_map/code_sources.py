@@ -57,7 +57,8 @@ def _find_rows(column: Column, wanted: Wanted) -> list[tuple[str, str]]:
     """The wanted value for each value of a column; none if a value has two, or is no code."""
     rows: dict[str, str] = {}
     for case in wanted.filled:
-        key, result = text_of(column.values[case]).strip(), text_of(wanted.values[case])
+        key = text_of(column.values[case]).strip()
+        result = text_of(wanted.values[case])
         if not has_value(key) or not _CODE.fullmatch(key) or rows.setdefault(key, result) != result:
             return []
     return list(rows.items()) if len(rows) <= MAX_ROWS else []

@@ -119,7 +119,8 @@ def new_map(name: str, sources: Sequence[str], results: Sequence[str], file: Pat
 def _open_project(file: Path | None, name: str) -> tuple[Config, Registry]:
     """The configuration that gets the route; that of a new project if none is named and the folder has none."""
     if file is None and not any(map(os.environ.get, ("ESB_CONFIG", "ESB_TABLE"))) and not Path("routes.toml").exists():
-        registry, text = load_plugins(), NEW_PROJECT.format(time_zone=machine_zone())
+        registry = load_plugins()
+        text = NEW_PROJECT.format(time_zone=machine_zone())
         with optional_environment(Path("routes.toml")):
             return load(Path("routes.toml"), registry, text_overrides={"routes.toml": text}), registry
     config, registry = load_config(file)
@@ -137,7 +138,8 @@ def _read_given(names: Sequence[str], project: Path, planned: Mapping[str, bytes
     from esb.features.new_map.schema_route import Given
     from esb.features.new_map.schemas import gather_files, open_schema
 
-    samples, schema = [], None
+    samples = []
+    schema = None
     for name in names:
         file, _, part = (name, "", "") if Path(name).exists() else name.partition("#")
         with (path := Path(file)).open("rb") as stream:

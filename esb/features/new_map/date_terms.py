@@ -61,7 +61,8 @@ def _formats_of(text: str) -> tuple[Format, ...]:
     languages = ["en", *sorted(LANGUAGES.keys() - {"en"})] if re.search(r"[^\W\d]{3}", text) else ["en"]
     ends = [at for at in range(6, len(text) + 1) if at in (6, 8, len(text)) or text[at] in " T,"]
     for day, end in product(_DAYS, ends):
-        start, rest = text[:end], text[end:]
+        start = text[:end]
+        rest = text[end:]
         if re.sub(r"%.", "", day) != re.sub(r"\w", "", start):  # spares the reader most formats
             continue
         spoken = ["de"] * ("%d. " in day) + languages if "%b" in day.lower() else ["en"]
@@ -92,7 +93,8 @@ class DateTerms:
 
     def _read(self, column: Column) -> Iterator[Term]:
         """Terms that give the day or the time of a column."""
-        values, copy = self._scope.probe(column), Term.of(column)
+        values = self._scope.probe(column)
+        copy = Term.of(column)
         texts = [text_of(value) for value in values]
         if texts and all(_ISO.fullmatch(text) for text in texts):
             yield replace(copy, compute=self._read_iso, is_copy=False)
@@ -137,7 +139,8 @@ class DateTerms:
 
     def _write_all(self, reading: Term, formats: Sequence[Format], wanted: Wanted) -> Iterator[Term]:
         moment = next((found for case in wanted.probes if isinstance(found := reading.result(case), date)), None)
-        has_time, first = isinstance(moment, datetime), text_of(_first(reading, wanted))
+        has_time = isinstance(moment, datetime)
+        first = text_of(_first(reading, wanted))
         for form in formats if moment else ():
             is_cut = len(first) > 8 and _COMPACT.fullmatch(first) is not None
             if not has_time and (form[0] in _TIMES or (is_cut and parse_format(form[0]).has_time)):
@@ -168,7 +171,8 @@ class DateTerms:
 
     def _doubt_zone(self, reading: Term, rivals: Sequence[Term], wanted: Wanted) -> str:
         """A time of another zone can fall on two days. A sample near midnight shows which one is wanted."""
-        text, moment = text_of(_first(reading, wanted)), reading.result(wanted.probes[0])
+        text = text_of(_first(reading, wanted))
+        moment = reading.result(wanted.probes[0])
         offset = _OFFSET.search(text)
         if not isinstance(moment, datetime) or (offset is None and not _EPOCH.fullmatch(text)):
             return ""

@@ -51,7 +51,8 @@ class FieldChooser:
         """The simplest rule that fits. Further kinds of rules are only tried while the rule has a doubt."""
         if not wanted.filled:
             return self._choose_blank(wanted)
-        shape, related = numbers.NumberShape(wanted), self._find_related(wanted, wanted.probes[:3])
+        shape = numbers.NumberShape(wanted)
+        related = self._find_related(wanted, wanted.probes[:3])
         fitting = _fit_all(self._list_simple(wanted, shape, related), wanted)
         if self._index and not any(_is_written_position(term) and _resembles(term, wanted) for term in fitting):
             fitting += _fit_all(numbers.list_positions(wanted, shape, self._index), wanted)
@@ -62,7 +63,8 @@ class FieldChooser:
         fitting = [term for term in fitting if _is_plausible(term, wanted)]
         if not fitting:
             return self._choose_constant(wanted)
-        best, doubt = _rank(fitting, wanted)[0], self._find_doubt(fitting, wanted)
+        best = _rank(fitting, wanted)[0]
+        doubt = self._find_doubt(fitting, wanted)
         if not best.is_guarded and wanted.path[-1:] != ("[]",) and self._may_be_missing(best, wanted):
             best = with_default(best, _choose_default(wanted))
         return Rule(best.expression, doubt)
@@ -159,7 +161,8 @@ class FieldChooser:
 
     def _may_be_missing(self, term: Term, wanted: Wanted) -> bool:
         """Whether the item of a field is a guess, or the field is a cell or a remark that a record can do without."""
-        column, source = term.sources[0], self.scope.source
+        column = term.sources[0]
+        source = self.scope.source
         if any(one.doubt and not one.is_derived for one in term.sources):
             return term.keeps_missing and not term.takes_blanks
         if len(term.sources) > 1 or column.is_derived or term.takes_blanks:
@@ -174,7 +177,8 @@ class FieldChooser:
         return term.keeps_missing and ((is_spare and wanted.side.has_rows) or not names.isdisjoint(OFTEN_MISSING))
 
     def _choose_constant(self, wanted: Wanted) -> Rule | Gap:
-        value, source = wanted.distinct[0], self.scope.source.name
+        value = wanted.distinct[0]
+        source = self.scope.source.name
         codes = find_code_sources(wanted, self.scope)
         is_constant = len(wanted.distinct) == 1 and not _is_of_one_document(wanted) and not self._has_origin(wanted)
         if is_constant and len(wanted.filled) == len(wanted.values):
@@ -184,7 +188,8 @@ class FieldChooser:
 
     def _has_origin(self, wanted: Wanted) -> bool:
         """Whether a field seems to decide the only value: it has the same name, or the value's number as a part."""
-        text, words = text_of(wanted.distinct[0]), wanted.name.own - GENERAL_WORDS
+        text = text_of(wanted.distinct[0])
+        words = wanted.name.own - GENERAL_WORDS
         is_number = len(text) > 4 and text.isdigit()
         return any(
             (bool(words) and words <= column.name.own and column.cost < 0.5) or (is_number and text in own)
@@ -217,7 +222,8 @@ def _choose_default(wanted: Wanted) -> object:
 
 def _is_first_repetition(column: Column) -> bool:
     """Whether the path passes a field of HL7 that can repeat, without a selector or a loop."""
-    level, ref = hl7_level(column.keys), column.expression[0]
+    level = hl7_level(column.keys)
+    ref = column.expression[0]
     is_plain = isinstance(ref, Ref) and sum(step.startswith(".") for step in ref.steps[-level:]) == level > 0
     return is_plain and can_repeat_in_hl7(column.keys[-level - 1], column.keys[-level])
 
@@ -279,7 +285,8 @@ def _is_plausible(term: Term, wanted: Wanted) -> bool:
 
 def _is_rival(other: Term, best: Term, wanted: Wanted) -> bool:
     """Whether a term that fits too leaves the best one open. A detour does not, nor a field that means the same."""
-    own, its = best.sources[0], other.sources[0]
+    own = best.sources[0]
+    its = other.sources[0]
     if set(other.sources) == set(best.sources):
         return other.cost < best.cost + 0.3 and other.expression != best.expression
     is_one_of_its_items = its.doubt and its.keys[: len(own.keys)] == own.keys

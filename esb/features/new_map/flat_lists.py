@@ -50,7 +50,8 @@ class Levels:
         return list(self._expand(self._lists[0].items[case], {}))
 
     def _expand(self, items: Sequence[Any], own: dict[str, Any]) -> Iterator[dict[str, Any]]:
-        name, path = self.names[len(own)], self._paths[len(own)] if len(own) < len(self._paths) else ()
+        name = self.names[len(own)]
+        path = self._paths[len(own)] if len(own) < len(self._paths) else ()
         for item in items:
             if path:
                 inner = _items_at(item, path, self._source)

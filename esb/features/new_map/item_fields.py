@@ -55,7 +55,8 @@ class ItemFields:
         """Tests of one field: whether it has a value, whether it is 0, and which code it has."""
         for column in self.columns:
             values = dict.fromkeys(column.values[at] for at in range(self._scope.size))
-            codes, copy = [value for value in values if has_value(value)], Term.of(column)
+            codes = [value for value in values if has_value(value)]
+            copy = Term.of(column)
             if len(codes) < len(values):
                 yield self._test(copy, "has({})", has_value, 0.6)
                 yield self._test(copy, "!has({})", lambda value: value is ABSENT, 0.7)
@@ -93,8 +94,10 @@ class ItemFields:
     def _list_sortings(self, key: Term, numbers: Numbers) -> Iterator[Order]:
         """Upwards and downwards. On the way down, items with equal keys can be reversed or keep their order."""
         up, down = ([sorted(own, key=key.result, reverse=is_down) for own in numbers] for is_down in (False, True))
-        call, cost = compose(".sortBy(x, {})", self._in_loop(key)), _weigh_key(key.sources[0])
-        back, words = [own[::-1] for own in up], f"sorted by {spell(self._in_loop(key))}"
+        call = compose(".sortBy(x, {})", self._in_loop(key))
+        cost = _weigh_key(key.sources[0])
+        back = [own[::-1] for own in up]
+        words = f"sorted by {spell(self._in_loop(key))}"
         yield Order(call, up, cost, words)
         yield Order((*call, ".reverse()"), back, cost + 0.05, words)
         if down != back:

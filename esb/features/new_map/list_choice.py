@@ -150,13 +150,15 @@ class ListChooser:
     def _arrange(self, source: Arrangement) -> Iterator[Arrangement]:
         """The ways in which a list gives the wanted numbers of items."""
         counts = [len(items) for items in source.items]
-        is_whole, is_short = counts == self._counts, any(map(operator.lt, counts, self._counts))
+        is_whole = counts == self._counts
+        is_short = any(map(operator.lt, counts, self._counts))
         if is_whole:
             yield source
         if is_short or source.is_single or (is_whole and self._is_in_order(source)):
             return
         items = [item for items in source.items for item in items]
-        fields, numbers = ItemFields(self._scope, items), [range(*ends) for ends in pairwise([0, *accumulate(counts)])]
+        fields = ItemFields(self._scope, items)
+        numbers = [range(*ends) for ends in pairwise([0, *accumulate(counts)])]
         subsets = [(source, numbers)] if is_whole else list(self._list_filters(source, fields, items, numbers))
         yield from () if is_whole else (subset for subset, _ in subsets)
         for subset, kept in sorted(subsets, key=lambda pair: pair[0].cost)[:_MAX_SORTED_FILTERS]:

@@ -76,7 +76,8 @@ class MapWriter:
 
     def write_root(self, root: Node) -> list[dict[str, Any]]:
         """Writes all maps, and returns the steps that use them."""
-        name, names = self.new_name(self._name), Names(None)
+        name = self.new_name(self._name)
+        names = Names(None)
         if isinstance(root, Wrapped) and self._form in ("csv", "xlsx"):
             root = with_doubt(root.item, root.doubt)
         if isinstance(root, Each) and isinstance(root.item, Fields):
@@ -117,7 +118,8 @@ class MapWriter:
     def write_each(self, node: Each, path: Keys, names: Names) -> str:
         """Writes the map of the items, and returns the value that uses it."""
         wish = singular(local_name(next(key for key in reversed(("item", *path)) if key != "[]")))
-        name, inner = self.new_name(f"{self._name}-{wish}"), Names(names, node.name)
+        name = self.new_name(f"{self._name}-{wish}")
+        inner = Names(names, node.name)
         options = {"each": names.write(node.items), **_by_option(node, inner), "map": name}
         self._write_map(name, node.item, (*path, "[]"), inner)
         return format_step(options)
@@ -230,7 +232,9 @@ class _FieldWriter:
         return ("null",)
 
     def _inline_loop(self, node: Each, path: Keys, loops: int) -> Expression:
-        depth, item, index = self._names.depth + loops, "x" * loops, "i" if loops == 1 else f"index{loops}"
+        depth = self._names.depth + loops
+        item = "x" * loops
+        index = "i" if loops == 1 else f"index{loops}"
         result = self._inline(node.item, (*path, "[]"), loops)
         has_index = Ref("index", depth) in result
         result = with_variables(result, depth, item, index)

@@ -98,7 +98,8 @@ class _Matcher:
 
     def _find_hidden_list(self, scope: Scope, path: Keys, nodes: Sequence[Any]) -> Arrangement | None:
         """The source of an element that came once, if the names show that it repeats with that source."""
-        is_xml, lists = self._wanted.format == "xml", [as_items(node) for node in nodes]
+        is_xml = self._wanted.format == "xml"
+        lists = [as_items(node) for node in nodes]
         if not self._wanted.hides_lists or len(path) < 1 + is_xml or path[-1].startswith(("@", "#", "[]")):
             return None
         children = [key for key in keys_of(nodes) if not key.startswith(("@", "#"))]
@@ -137,7 +138,8 @@ class _Matcher:
         """An item that some cases lack depends on a field that it reads, and that they lack. None if there is no such
         field, or if the item is not made of fields."""
         present = {case: items[0] for case, items in enumerate(lists) if items}
-        item, is_always = self._match_some(chooser, (*path, "[]"), present), all(lists)
+        item = self._match_some(chooser, (*path, "[]"), present)
+        is_always = all(lists)
         condition = () if is_always else _find_condition(chooser.scope, item, present)
         is_read = isinstance(item, Rule if path else Rule | Fields) or _is_read(item, None)
         if not is_read or not (is_always or condition):
@@ -154,9 +156,11 @@ class _Matcher:
         """None if there is no list, or if too little is read from its items."""
         if found is None:
             return None
-        lists, below = [as_items(node) for node in nodes], (*path, "[]")
+        lists = [as_items(node) for node in nodes]
+        below = (*path, "[]")
         scope = self._enter(chooser.scope, found)
-        positions, name = [at for items in lists for at in range(len(items))], Name(("position",), "", ("line", "id"))
+        positions = [at for items in lists for at in range(len(items))]
+        name = Name(("position",), "", ("line", "id"))
         index = Column(expression=(Ref("index", scope.depth),), values=positions, name=name, is_derived=True)
         item = self._match(FieldChooser(scope, self._zone, index), below, [item for items in lists for item in items])
         is_one = max(map(len, lists)) == 1 and (found.keys != ("rows",) or bool(found.by))
@@ -182,7 +186,8 @@ class _Matcher:
         """The scope of the items of a list."""
         items = [item for items in found.items for item in items]
         parents = [case for case, items in enumerate(found.items) for _ in items]
-        reader, item = Reader(self._source, self._repeating), Ref("item", scope.depth + 1)
+        reader = Reader(self._source, self._repeating)
+        item = Ref("item", scope.depth + 1)
         if found.by:
             reader.read_group(Place(item, found.keys), items)
         elif found.levels:

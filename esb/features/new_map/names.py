@@ -119,7 +119,8 @@ def _spell_out(words: Words, others: Words) -> Words:
 
 def is_list_in(parent: str, child: str) -> bool:
     """Whether the names show a list, as `Items` around `Item` does."""
-    outer, inner = local_name(parent).lower(), local_name(child).lower()
+    outer = local_name(parent).lower()
+    inner = local_name(child).lower()
     if outer in (f"{inner}list", f"listof{inner}", f"arrayof{inner}", f"{inner}en"):
         return True
     return singular(outer) != outer and (singular(outer).endswith(inner) or inner.endswith(singular(outer)))
@@ -156,7 +157,8 @@ def _hl7_names(keys: tuple[str, ...]) -> list[str]:
         return [path[0], "qualifier"]
     if field is None:
         return list(path[:1])
-    names, components = [path[0], field[3].replace("SET_ID", "POSITION")], field[1] or ()
+    names = [path[0], field[3].replace("SET_ID", "POSITION")]
+    components = field[1] or ()
     if len(path) > 2 and 0 < int(path[2]) <= len(components):
         component = components[int(path[2]) - 1][1][3]
         return [path[0], f"{names[1]} {component}"] if path[2] == "1" else [*names, component]

@@ -118,7 +118,8 @@ class NumberShape:
 
 def list_conversions(column: Column, wanted: Wanted, shape: NumberShape, scope: Scope) -> Iterator[Term]:
     """The number of a column as the field writes it, also in another unit."""
-    readings, values = list(read_numbers(column, scope)), scope.probe(column)
+    readings = list(read_numbers(column, scope))
+    values = scope.probe(column)
     is_whole = all(isinstance(value, str) and value.isdigit() and len(value) < 19 for value in values)
     is_position = is_whole and (column.name.has("position") or wanted.name.has("position"))
     loses_zeros = is_whole and not wanted.needs_number and any(value.startswith("0") for value in values)
@@ -138,7 +139,8 @@ def list_positions(wanted: Wanted, shape: NumberShape, index: Column) -> Iterato
     """The position of an item, counted from 0 or 1, or in steps."""
     if not shape.numbers or shape.numbers[0] != int(shape.numbers[0]):
         return
-    first, at = int(shape.numbers[0]), index.values[wanted.probes[0]]
+    first = int(shape.numbers[0])
+    at = index.values[wanted.probes[0]]
     step, rest = divmod(first, at + 1)
     term = replace(Term.of(index), cost=0.6)
     if first == at:
@@ -220,7 +222,8 @@ def list_totals(scope: Scope) -> Iterator[Column]:
 
 def _list_totals_of(found: SourceList, scope: Scope, level: int) -> Iterator[Column]:
     doubt = found.doubt or (f"only the items of {found.ref.steps[-1]} count" if found.is_selection else "")
-    cost, depth = found.cost + 0.4 + level + found.is_selection, scope.depth + 1
+    cost = found.cost + 0.4 + level + found.is_selection
+    depth = scope.depth + 1
 
     def total(expression: Expression, parts: Callable[[int], Sequence[Any]], name: Name, more: float = 0) -> Column:
         has_two = any(sum(map(bool, parts(case))) > 1 for case in scope.probes)

@@ -38,7 +38,8 @@ def _follow(expression: Expression, scopes: Sequence[Shape]) -> list[Field]:
     refs = refs_of(expression)
     if len(refs) != 1 or refs[0].variable not in ("body", "item") or refs[0].depth >= len(scopes):
         return []
-    shape, fields = scopes[refs[0].depth if refs[0].variable == "item" else 0], []
+    shape = scopes[refs[0].depth if refs[0].variable == "item" else 0]
+    fields = []
     for step in refs[0].steps:
         if (field := shape.field(step.removeprefix(".").removeprefix('["').removesuffix('"]'))) is None:
             return []

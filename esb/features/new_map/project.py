@@ -68,11 +68,14 @@ def _list_tests(route: str, target: str, folder: str, sources: Given, results: G
     tests = []
     for at, (source, wanted) in enumerate(zip_longest(sources.samples, results.samples), 1):
         number = str(at) if at > 1 else ""
-        given, aim, expect = f"{folder}/from{number}.{source.format}", "a valid result", f"delivered.{target} = 1"
+        given = f"{folder}/from{number}.{source.format}"
+        aim = "a valid result"
+        expect = f"delivered.{target} = 1"
         yield given, source.content
         if wanted is not None:
             yield (expected := f"{folder}/want{number}.{wanted.format}"), wanted.content
-            aim, expect = wanted.name, f"bodies.{target} = {format_value(name_wanted_file(expected))}"
+            aim = wanted.name
+            expect = f"bodies.{target} = {format_value(name_wanted_file(expected))}"
         title = f"{route}: {source.name} becomes {aim}" + (f" (pair {at})" if number else "")
         tests.append(
             f'[[test]]\nname = {format_value(title)}\nroute = "{route}"\n'

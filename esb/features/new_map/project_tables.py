@@ -118,7 +118,9 @@ def read_tables(folder: Path, lookups: Mapping[str, Any], unsaved: Mapping[str, 
     of the configuration. `unsaved` are texts that replace files, by their names."""
     declared = {name: options for name, options in lookups.items() if isinstance(options, Mapping)}
     paths = (path for path in (folder / LOOKUPS_FOLDER).glob("[!.~]*") if path.is_file())
-    tables, unread, taken = list[CodeTable](), [], set(lookups)
+    tables = list[CodeTable]()
+    unread = []
+    taken = set(lookups)
     for name in sorted({*unsaved, *(path.name for path in paths)}):
         own = {one: keys for one, keys in declared.items() if keys.get("csv", one + QUERY_RESULT_SUFFIX) == name}
         is_free = name.lower().endswith((".csv", ".tsv", ".xlsx")) and not name.endswith(QUERY_RESULT_SUFFIX)
@@ -145,7 +147,8 @@ def _read_start(path: Path) -> bytes:
 
 
 def _list_declared(name: str, file: TableFile, options: Mapping[str, Any]) -> Iterator[CodeTable]:
-    keys, value = options.get("key", ()), options.get("value", "")
+    keys = options.get("key", ())
+    value = options.get("value", "")
     for key in (column for column in file.columns if keys in (column, [column])):
         for column in (column for column in file.columns if column != key and value in ("", column)):
             yield CodeTable(name, file, key, column, is_declared=True, gives_row=not value)

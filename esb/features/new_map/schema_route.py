@@ -101,7 +101,9 @@ class _GapWriter:
     sample has, without prefixes: they get no gap."""
 
     def __init__(self, name: str, schema: Schema, taken: Collection[str], present: Collection[Keys] = ()) -> None:
-        self._name, self._schema, self._present = name, schema, present
+        self._name = name
+        self._schema = schema
+        self._present = present
         self._new_name = MapWriter(name, schema.format, taken).new_name
         self._namespaces = _find_namespaces(schema)
         self._maps: dict[str, list[str]] = {}
@@ -111,7 +113,9 @@ class _GapWriter:
         """The maps of gaps, and the steps for an input with these samples and this schema."""
         read: dict[str, Any] = {"read": shape.format, **shape.options} if shape else {"read": "json"}
         read = (make_read_step(source) if source else read) | ({"shape": shape.contract} if shape else {})
-        schema, name, has_rows = self._schema, self._new_name(self._name), read["read"] in ("csv", "xlsx")
+        schema = self._schema
+        name = self._new_name(self._name)
+        has_rows = read["read"] in ("csv", "xlsx")
         is_list = schema.format == "csv" or schema.shape.is_list
         self._maps[name] = [_ONE_ROW] if is_list and not has_rows else []
         self._maps[name] += self.write_fields(schema.shape, ("[]",) if is_list else ())
@@ -132,7 +136,8 @@ class _GapWriter:
 
     def write_fields(self, shape: Shape, path: Keys = (), keys: Keys = ()) -> Iterator[str]:
         """`keys` are the names from the top of the map, with their prefixes."""
-        fields, above = shape.fields(), without_lists(path)
+        fields = shape.fields()
+        above = without_lists(path)
         given = {name for name in fields if (*above, name) in self._present}
         needed = {name for name, field in fields.items() if field.least or self._schema.format == "csv"}
         needed = {self._schema.root} if shape.is_xml_body else needed
@@ -147,7 +152,8 @@ class _GapWriter:
                 yield from self._write_field(field, (*path, name), (*keys, self._spell(field)), name in given)
 
     def _write_field(self, field: Field, path: Keys, keys: Keys, is_given: bool) -> Iterator[str]:
-        shape, is_list = field.shape, field.most > 1 or field.shape.is_list
+        shape = field.shape
+        is_list = field.most > 1 or field.shape.is_list
         has_fields = bool(shape.fields()) and len(path) < _MAX_DEPTH and self._field_count < _MAX_GAPS
         if is_given:
             yield from self.write_fields(shape, path, keys)

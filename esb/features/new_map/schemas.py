@@ -48,7 +48,9 @@ class OpenChoice(UnusableSample):
     def __init__(self, file: str, noun: str, wish: str, parts: list[str], *, is_file: bool = False) -> None:
         problem = f'has no {noun} "{wish}"' if wish else f"has {len(parts)} {noun}s"
         super().__init__(f"{file} {problem}: name one of {list_some(parts, _SHOWN_PARTS)}, as in {file}#{parts[0]}")
-        self.noun, self.parts, self.is_file = noun, parts, is_file
+        self.noun = noun
+        self.parts = parts
+        self.is_file = is_file
 
 
 class MissingFile(UnusableSample):
@@ -114,7 +116,8 @@ def gather_files(
     """The schema at the absolute path `main`, and those of the files that it needs which `read` has, by their paths
     from their common folder. A file with an address is beside the file that names it, or at `HOST/PATH`. Else
     it is the nearest of the paths of `others` with that `$id`."""
-    found, waiting = {main: content}, [main]
+    found = {main: content}
+    waiting = [main]
     for name in waiting:
         for reference in list_references(found[name]):
             way = posixpath.basename(reference) if ":" in reference or reference.startswith("/") else reference
@@ -148,10 +151,13 @@ def list_references(content: bytes) -> list[str]:
 
 def _make_schema(found: Mapping[str, bytes], name: str, part: str, folder: Path, is_input: bool) -> Schema:
     path, content = next(iter(found.items()))
-    title, kind, root = posixpath.basename(path), find_schema_kind(content), ""
+    title = posixpath.basename(path)
+    kind = find_schema_kind(content)
+    root = ""
     options = find_options([Sample(content, "csv")], is_wanted=False) if kind == "CSV header" else None
     if options is not None:
-        contract, files = f"{name}@1", {f"{name}@1.toml": _format_field_list(read_header(content), is_input)}
+        contract = f"{name}@1"
+        files = {f"{name}@1.toml": _format_field_list(read_header(content), is_input)}
         options |= {"encoding": "utf-8-sig"} if content.startswith(BOM_UTF8) and not is_input else {}
     elif kind == "WSDL":
         main = path.removesuffix(".wsdl") + ".wsdl"
@@ -167,7 +173,8 @@ def _make_schema(found: Mapping[str, bytes], name: str, part: str, folder: Path,
         contract = PurePosixPath(next(iter(files))).stem
     write_files(folder, files)
     loaded = ContractFolder(folder).get(contract)
-    shape, used = loaded.shape, {file.resolve() for file in loaded.files}
+    shape = loaded.shape
+    used = {file.resolve() for file in loaded.files}
     schemas = [one for one in map(parse_xml, found.values()) if one is not None] if shape.is_xml_body else []
     if schemas and not root and not is_input:
         root = _choose_root(title, part, shape, schemas)
@@ -191,7 +198,8 @@ def _add_pointer(found: Mapping[str, bytes], name: str, definition: str | None) 
     file = f"{name}@{version[1] if version else 1}.{'xsd' if definition is None else 'json'}"
     if not definition and (len(found) == 1 or version):
         return {file if path == main else path: data for path, data in found.items()}
-    address, by_name = quote(f"{name}/{main}"), {posixpath.basename(path): data for path, data in found.items()}
+    address = quote(f"{name}/{main}")
+    by_name = {posixpath.basename(path): data for path, data in found.items()}
     pointer = _POINTER.format(address) if definition is None else json.dumps({"$ref": address + definition}) + "\n"
     remote = (one.partition("://")[2] for data in found.values() for one in list_references(data) if ".." not in one)
     copies = {path: by_name[last] for path in remote if (last := posixpath.basename(path)) in by_name}

@@ -138,7 +138,8 @@ class Reader:
 
     def read_item(self, place: Place, nodes: Sequence[Any]) -> Reader:
         """Like `read`, for nodes that are no lists."""
-        source, keys = self._source, keys_of(nodes)
+        source = self._source
+        keys = keys_of(nodes)
         if source.format == "hl7" and place.keys[-1:] and hl7_level(place.keys) == 1:
             keys = keys if "1" in keys else ["1", *keys]  # senders add components to any field
         elif source.format == "xml" or not keys:

@@ -69,7 +69,8 @@ def suggest_maps(
     Raises UnusableSample.
 
     It reads and changes no project. It computes for up to some seconds, and cannot be called in an event loop."""
-    make_codec, sources = open_codecs(registry, time_zone), [pair[0] for pair in pairs]
+    make_codec = open_codecs(registry, time_zone)
+    sources = [pair[0] for pair in pairs]
     source = read_side(sources, make_codec, is_wanted=False)
     wanted = read_side([pair[1] for pair in pairs], make_codec, is_wanted=True)
     source = replace(source, shape=shape.shape) if shape else source

@@ -53,7 +53,8 @@ def _begin_call(table: CodeTable) -> str:
 
 
 def _list_fitting(wanted: Wanted, scope: Scope, tables: Sequence[CodeTable]) -> Iterator[tuple[Term, CodeTable]]:
-    values, case = set(map(key_of, wanted.distinct)), wanted.probes[0]
+    values = set(map(key_of, wanted.distinct))
+    case = wanted.probes[0]
     for table in tables:
         if all(value in table.file.texts[table.value] for value in values):
             for column in scope.columns:

@@ -26,7 +26,8 @@ _MAX_JOINED_CHARS: Final = 400
 
 def list_copies(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
     """A column as it is, or in other capitals, trimmed or padded."""
-    copy, values = Term.of(column), scope.probe(column)
+    copy = Term.of(column)
+    values = scope.probe(column)
     is_text = all(isinstance(value, str) for value in values)
     if column.has_attributes and wanted.side.format == "xml":  # a copy would bring the attributes along
         copy = replace(copy, expression=compose("string({})", column.expression))
@@ -54,7 +55,8 @@ def _list_paddings(term: Term, texts: Sequence[str]) -> Iterator[Term]:
 def list_truths(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
     """True and false from words such as Y and N, and such words from one another."""
     seen = {text_of(column.values[case]) for case in scope.probes}
-    words, results = find_truths(seen), find_truths(wanted.distinct)
+    words = find_truths(seen)
+    results = find_truths(wanted.distinct)
     is_shown = len(seen) > 1 or len(wanted.filled) > 3 or column.name.has(*wanted.name.own)
     if words is None or results is None or column.is_derived or not is_shown:
         return
@@ -63,7 +65,8 @@ def list_truths(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
     is_plain = results[0] == "true" and not wanted.needs_text
     values: tuple[Any, ...] = (True, False) if is_plain else results
     values = tuple(map(int, values)) if wanted.needs_number else values
-    (yes, no), word = values, words[0]
+    yes, no = values
+    word = words[0]
     expression = test if is_plain else compose("{} ? {} : {}", test, literal(yes), literal(no))
     if words[0] != "true":  # a comparison would take each unknown text for the second word
         codes = f"{literal(words[0])}: {literal(yes)}, {literal(words[1])}: {literal(no)}"
@@ -92,10 +95,12 @@ def find_truths(values: Iterable[Any]) -> tuple[str, str] | None:
 def list_parts(column: Column, wanted: Wanted) -> Iterator[Term]:
     """The text before or behind a separator, the beginning of a text, or a text without one sign."""
     case = max(wanted.probes, key=lambda case: len(text_of(column.values[case])))
-    whole, part = text_of(column.values[case]), text_of(wanted.values[case])
+    whole = text_of(column.values[case])
+    part = text_of(wanted.values[case])
     if not part or part == whole or len(whole) > 2000 or column.is_derived:
         return
-    base, size = Term.of(column), len(part)
+    base = Term.of(column)
+    size = len(part)
     cuts = list(_cut_at_separator(base, whole, part))
     if whole.startswith(part) and len(wanted.distinct) > 1:
         cut = base.then_text("left({}, {})", lambda text: text[:size], str(size), cost=1.5)
@@ -133,7 +138,8 @@ def list_joined_lists(scope: Scope, wanted: Wanted) -> Iterator[Term]:
     """One field of all items of a list in one text."""
     for found in (found for found in scope.lists if not found.is_single):
         case = max(wanted.probes, key=lambda case: len(found.items[case]))
-        items, text = found.items[case], wanted.values[case]
+        items = found.items[case]
+        text = wanted.values[case]
         if not isinstance(text, str) or not 1 < len(items) <= len(text):
             continue
         for column in Reader(scope.source).read_item(Place(Ref("item"), found.keys), items[:2]).columns:

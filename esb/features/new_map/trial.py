@@ -114,7 +114,8 @@ class Trial(Struct, frozen=True):
                 return [replanner.plan(example_message("trial", one.content, {}, clock.now())) for one in self.sources]
 
     def _compare(self, results: Sequence[bytes]) -> Iterator[tuple[Keys, str]]:
-        wanted, make_codec = self.wanted, open_codecs(self.registry, self.time_zone)
+        wanted = self.wanted
+        make_codec = open_codecs(self.registry, self.time_zone)
         for result, tree in zip(results, wanted.trees, strict=True):
             sample = Sample(result, wanted.format, "the result")
             yield from _list_differences(
@@ -142,7 +143,8 @@ def _list_differences(got: Any, wanted: Any, path: Keys, side: Side) -> Iterator
     if got == wanted and not isinstance(got, int):
         return
     if isinstance(got, list) or isinstance(wanted, list):
-        gots, wanteds = as_items(got), as_items(wanted)
+        gots = as_items(got)
+        wanteds = as_items(wanted)
         if len(gots) != len(wanteds):
             yield path, f"its rule gives {len(gots)} items, not {len(wanteds)}"
         else:
@@ -150,7 +152,8 @@ def _list_differences(got: Any, wanted: Any, path: Keys, side: Side) -> Iterator
                 yield from _list_differences(one, other, path, side)
     elif isinstance(got, dict) or isinstance(wanted, dict):
         for key in dict.fromkeys([*keys_of([wanted, got]), *([side.text_key] if side.text_key else [])]):
-            one, other = child_of(got, key, side), child_of(wanted, key, side)
+            one = child_of(got, key, side)
+            other = child_of(wanted, key, side)
             if key != side.text_key or has_value(one) or has_value(other):
                 yield from _list_differences(one, other, (*path, key), side)
     elif has_value(got) or has_value(wanted) or side.format in ("json", "xml"):

@@ -40,9 +40,12 @@ COLUMNS: Final[Mapping[Column, tuple[int, int, int]]] = {
     "target": (924, 300, 56),
 }
 """The left edge, the width and the height of the boxes of each column."""
-_TOP, _GAP, _BAND_GAP = 44, 8, 20
-_SOURCE_CHARS, _LINE_HEIGHT = 30, 15
+_TOP = 44
+_GAP = 8
+_BAND_GAP = 20
+_SOURCE_CHARS = 30
 """A longer source gets further lines."""
+_LINE_HEIGHT = 15
 _CASE_CHARS: Final = 26
 _MAX_CASE_LINES: Final = 4
 _SERVER: Final = re.compile(r"sqlite:///|[\w+]+://[^/\s]*(/$)?")
@@ -115,7 +118,8 @@ def spread(wanted: Sequence[float], distance: float, first: float) -> list[float
 
 
 def _connect(left: Box, right: Box, per_minute: int, tone: str = "") -> Line:
-    x1, x2 = sum(COLUMNS[left.column][:2]), COLUMNS[right.column][0]
+    x1 = sum(COLUMNS[left.column][:2])
+    x2 = COLUMNS[right.column][0]
     middle = (x1 + x2) / 2
     path = f"M{x1} {left.y:.0f}C{middle} {left.y:.0f} {middle} {right.y:.0f} {x2} {right.y:.0f}"
     return Line(path, tone or ("flowing" if per_minute else "idle"), round(1.25 + math.log10(1 + per_minute) / 1.5, 1))

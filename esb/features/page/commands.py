@@ -57,7 +57,9 @@ def top(every: float, once: bool, file: Path | None) -> None:
     from esb.features.page.top_view import draw_overview
 
     config, _ = find_bus(file)
-    console, overview, failure = Console(), _read_overview(config), ""
+    console = Console()
+    overview = _read_overview(config)
+    failure = ""
     if once or not console.is_interactive:
         console.width = console.width if console.is_terminal else PIPE_COLUMNS
         for segments in console.render_lines(draw_overview(overview, console.width), pad=False):
@@ -68,7 +70,8 @@ def top(every: float, once: bool, file: Path | None) -> None:
             live.update(draw_overview(overview, console.width, console.height, failure), refresh=True)
             time.sleep(every)
             try:
-                overview, failure = _read_overview(config), ""
+                overview = _read_overview(config)
+                failure = ""
             except CommandError as error:  # a bus that restarts must not end the view
                 failure = error.message
 
@@ -92,7 +95,8 @@ def render_status_file(file: Path | None, status: BusStatus) -> str:
     recounted = to_plain(
         {**status, "totals_balance": cast("Accounting", call_api(file, "GET", "/account"))["balanced"]}
     )
-    traffic, now = cast("Traffic", call_api(file, "GET", "/traffic")), time.time()
+    traffic = cast("Traffic", call_api(file, "GET", "/traffic"))
+    now = time.time()
     overview = build_overview(recounted, traffic, {kind: found["groups"] for kind, found in held.items()}, now)
     style = read_static_files()["style.css"].decode()
     return render("status_file.html", now=now, zone=current_zone(), overview=overview, held=held, style=style)

@@ -82,7 +82,8 @@ def render_plan(
 
 async def read_plan_form(visit: Visit) -> tuple[Mapping[str, str], list[str], dict[str, Any]]:
     """The form, its moves, and the parameters that name the plan. Raises BadRequest."""
-    form, moves = await visit.form(), (await visit.form_lists()).get("move", [])
+    form = await visit.form()
+    moves = (await visit.form_lists()).get("move", [])
     if any("=" not in move for move in moves):
         raise BadRequest("a move is OLD=NEW")
     moved = dict(move.split("=", 1) for move in moves)
@@ -98,7 +99,9 @@ def describe_refusal(what: str, error: Refused) -> Notice:
 
 async def apply(visit: Visit) -> web.Response:
     form, moves, fields = await read_plan_form(visit)
-    probe, break_glass, reason = "probe" in form, "break_glass" in form, fields["reason"]
+    probe = "probe" in form
+    break_glass = "break_glass" in form
+    reason = fields["reason"]
     try:
         response = await visit.post(Applied, "/apply", **fields, probe=probe, break_glass=break_glass)
     except Refused as error:
@@ -129,7 +132,8 @@ async def show_rollback(visit: Visit) -> web.Response:
 
 
 async def roll_back(visit: Visit) -> web.Response:
-    config_hash, reason = visit.request.match_info["table"], (await visit.form()).get("reason", "").strip()
+    config_hash = visit.request.match_info["table"]
+    reason = (await visit.form()).get("reason", "").strip()
     restore = (await visit.form_lists()).get("restore", [])
     try:
         response = await visit.post(RolledBack, "/rollback", table=config_hash, reason=reason, restore=restore)
@@ -142,7 +146,8 @@ async def roll_back(visit: Visit) -> web.Response:
 async def _finish_change(visit: Visit, response: Applied, line: str) -> web.Response:
     """Updates the waiting deliveries if the form asks for it, and shows the result."""
     form = await visit.form()
-    update, reason = "update" in form, form.get("reason", "").strip()
+    update = "update" in form
+    reason = form.get("reason", "").strip()
     notice = _describe_change(response, f"{line} --update" if update and response["waiting"] else line)
     notice = await after_change(visit, response["waiting"], notice, update=update, reason=reason)
     return visit.redirect("/ui/config", notice)

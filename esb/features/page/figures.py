@@ -103,7 +103,8 @@ def build_overview(
 ) -> Overview:
     """From the responses of `/status` and `/traffic`, and the groups of `/held/{kind}` by kind."""
     problems = list_problems(status, traffic["failing"], held)
-    states, counts = _find_states(problems), _count_held(held)
+    states = _find_states(problems)
+    counts = _count_held(held)
     well = State("ok", "ok") if status["running"] else State("idle", "stopped")
     nothing: Counter[str] = Counter()
     idle: RatesJson = {"last_minute": 0, "attempts": 0, "failures": 0}
@@ -124,7 +125,8 @@ def build_overview(
     sums: RatesJson = {**idle, "minutes": minutes}
     for field in ("last_minute", "attempts", "failures"):
         sums[field] = sum(in_rows(item)[field] for item in traffic["routes"])
-    routes, rates = list_rows("route", status["routes"], traffic["routes"]), read_rates(sums, now)
+    routes = list_rows("route", status["routes"], traffic["routes"])
+    rates = read_rates(sums, now)
     targets = list_rows("target", status["targets"], traffic["targets"])
     return Overview(status, problems, routes, targets, links, counts.get("", Counter()), rates)
 

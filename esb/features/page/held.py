@@ -63,7 +63,8 @@ async def release(visit: Visit) -> web.Response:
 
 
 async def release_selection(visit: Visit, selection: HeldSelection) -> web.Response:
-    form, writes = await visit.form(), (await visit.form_lists()).get("writes")
+    form = await visit.form()
+    writes = (await visit.form_lists()).get("writes")
     choice = form.get("choice") or None
     fields = {**_change(selection), "choice": choice, "writes": writes, "keep_newer": not form.get("overwrite")}
     found = await visit.post(Released, "/held/{kind}/release", **fields, reason=form.get("reason", "").strip())
@@ -83,14 +84,16 @@ async def release_selection(visit: Visit, selection: HeldSelection) -> web.Respo
 
 
 async def discard(visit: Visit) -> web.Response:
-    selection, reason = await read_selection(visit), (await visit.form()).get("reason", "").strip()
+    selection = await read_selection(visit)
+    reason = (await visit.form()).get("reason", "").strip()
     found = await visit.post(Discarded, "/held/{kind}/discard", **_change(selection), reason=reason)
     return _report(visit, found, found["discarded"], "discarded")
 
 
 async def send_anyway(visit: Visit) -> web.Response:
     """Passes the one rule or doubt that the form names. The reason goes into the journal."""
-    selection, form = await read_selection(visit), await visit.form()
+    selection = await read_selection(visit)
+    form = await visit.form()
     if not form.get("reason", "").strip():
         raise BadRequest("sending anyway needs a reason")
     if not form.get("rule"):

@@ -48,7 +48,8 @@ async def unmask(visit: Visit) -> web.Response:
 
 async def fix(visit: Visit) -> web.Response:
     """Saves the typed body. The buttons that send post this form too, so that they send what the person sees."""
-    form, (kind, name) = await visit.form(), _item_of(visit)
+    form = await visit.form()
+    kind, name = _item_of(visit)
     if "text" not in form:
         raise BadRequest("the form has no text")
     typed = Editor(await _read_typed_text(visit, form["text"]), form.get("base", ""))

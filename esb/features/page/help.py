@@ -57,7 +57,8 @@ def render_page(name: str) -> str:
 
     parser = MarkdownIt("commonmark", {"html": False}).enable("table")
     tokens = parser.parse(_COMMENT.sub("", CONDITION.sub("", list_files()[name].read_text("utf-8"))))
-    seen, numbers = Counter[str](), count(1)
+    seen = Counter[str]()
+    numbers = count(1)
     for token, following in pairwise(tokens):
         token.attrs.pop("style", None)  # the Content-Security-Policy allows none
         if token.type == "heading_open":
@@ -89,7 +90,8 @@ async def show_search(visit: Visit) -> web.Response:
 
 
 async def show_page(visit: Visit) -> web.Response:
-    name, files = visit.request.match_info["path"] or INDEX, list_files()
+    name = visit.request.match_info["path"] or INDEX
+    files = list_files()
     if name not in files:
         raise NotFound(f"the manual has no page {name!r:.60}")
     if name.endswith(".png"):

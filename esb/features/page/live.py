@@ -85,7 +85,8 @@ class LivePages:
 
     async def _send_events(self, page: Page, request: web.Request, response: web.StreamResponse) -> None:
         # The page in the browser is newer than the present round, so that the first event is of the next one.
-        last, current = Event("same"), self._round
+        last = Event("same")
+        current = self._round
         await response.write(b": open\n\n")
         while last.name != "ended" and await self._outlast(current) and request.transport is not None:
             current, event = await self._next_event(page, request)
@@ -123,7 +124,8 @@ class LivePages:
 
     async def _call_once(self, caller: Principal, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:
         """All pages of a round get the same values. They must not change them."""
-        allowed, responses = authorize(caller, endpoint, fields), self._round.responses
+        allowed = authorize(caller, endpoint, fields)
+        responses = self._round.responses
         is_audited = endpoint.payloads != "never" and "withhold" not in allowed
         key = repr((endpoint.path, sorted(allowed.items()), caller if is_audited else caller.sees_payloads))
         if key not in responses:

@@ -43,18 +43,23 @@ MAX_RERUN_BYTES: Final = 256_000
 
 async def show_search(visit: Visit) -> web.Response:
     """The messages that meet the criteria in the address. One exact hit leads to its message."""
-    query, zone = visit.request.query, visit.site.zone()
+    query = visit.request.query
+    zone = visit.site.zone()
     typed = {name: query.get(name, "").strip() for name in _CRITERIA}
     if typed["bodies"] and not (typed["since"] or typed["until"]):
         typed["since"] = f"{datetime.fromtimestamp(visit.site.now() - BODY_SEARCH_S, zone):%Y-%m-%dT%H:%M}"
     criteria = typed | {name: with_offset(typed[name], zone) for name in ("since", "until")}
-    before, result, problem, status = query.get("before", ""), None, {}, 200
+    before = query.get("before", "")
+    result = None
+    problem = {}
+    status = 200
     try:
         result = await visit.get(SearchResult, "/search", **criteria, before=before)
     except Refused as error:
         if error.status not in (400, 403, 404):
             raise
-        problem, status = {"notice": Notice("failing", str(error))}, error.status
+        problem = {"notice": Notice("failing", str(error))}
+        status = error.status
     if result is not None and not before and (uid := single_hit(result)) is not None:
         return visit.redirect(url("/ui/messages", uid))
     known = await visit.get(BusStatus, "/status")

@@ -93,10 +93,12 @@ async def redirect_to_overview(visit: Visit) -> web.Response:
 async def show_overview(visit: Visit) -> web.Response:
     if not visit.principal.sees_routes:
         return visit.redirect(visit.list_menu()[""][0][0].address)
-    overview, query = await read_overview(visit), visit.request.query
+    overview = await read_overview(visit)
+    query = visit.request.query
     overview = replace(overview, problems=await with_answers(visit, overview.problems))
     text = query.get("filter", "")
-    routes, targets = filter_rows(overview.routes, text), filter_rows(overview.targets, text)
+    routes = filter_rows(overview.routes, text)
+    targets = filter_rows(overview.targets, text)
     return visit.render(
         "overview.html",
         overview=overview,

@@ -114,7 +114,9 @@ def parse_until(text: str, zone: tzinfo, now: float) -> datetime | None:
 
 async def pause_part(visit: Visit, scope: Scope, show: Callable[..., Awaitable[web.Response]]) -> web.Response:
     """Pauses with the reason and the end of the form, and goes back to the page. `show` draws it after a refusal."""
-    name, form, zone = visit.request.match_info["name"], await visit.form(), visit.site.zone()
+    name = visit.request.match_info["name"]
+    form = await visit.form()
+    zone = visit.site.zone()
     reason = form.get("reason", "").strip()
     try:
         until = parse_until(form.get("until", ""), zone, visit.site.now())

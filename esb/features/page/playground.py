@@ -58,7 +58,8 @@ async def try_message(visit: Visit) -> web.Response:
 
 async def _read_message(visit: Visit, form: Mapping[str, str]) -> tuple[bytes, str]:
     """The bytes and the name of a chosen file; else the pasted text, whose line ends a browser has made CRLF."""
-    upload, name = (await visit.request.post()).get("file"), form.get("name", "").strip()
+    upload = (await visit.request.post()).get("file")
+    name = form.get("name", "").strip()
     if isinstance(upload, web.FileField):
         return await asyncio.to_thread(upload.file.read, MAX_PASTED_BYTES + 1), name or upload.filename
     return form.get("body", "").replace("\r\n", "\n").encode("utf-8", "replace"), name

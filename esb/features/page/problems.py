@@ -106,7 +106,8 @@ def list_problems(
     """The worst first: by severity, then by the number of messages. `held` has the groups of each kind."""
     since = {item["name"]: item["first"] for item in failing}
     targets = {f"target.{item['name']}": item for item in status["targets"]}
-    routes, groups = _routes_by_component(status), _groups_by_component(held)
+    routes = _routes_by_component(status)
+    groups = _groups_by_component(held)
     problems: list[Problem] = []
     with_held = set()
     for incident in list_incidents(status):
@@ -185,7 +186,8 @@ def _from_incident(
         page = ("Open the table", url("/ui/tables", name, "history"))
     else:
         page = ("Open the route", url("/ui/routes", route)) if hit else _PAGES.get(kind, _SYSTEM_PAGE)
-    reason, next_command = incident.reason, incident.command
+    reason = incident.reason
+    next_command = incident.command
     if kind == "route" and incident.severity == "paused":
         next_command = command("resume", "route", name)
     elif kind == "drift":
@@ -220,7 +222,9 @@ def _with_parts(problem: Problem, parts: Sequence[Problem], targets: Mapping[str
 
 
 def _with_target(problem: Problem, target: TargetStatus) -> Problem:
-    halt, waiting, in_turn = target.get("halt"), target["waiting"], target.get("in_turn", 0)
+    halt = target.get("halt")
+    waiting = target["waiting"]
+    in_turn = target.get("in_turn", 0)
     counts = [(waiting, "delivery waits", "deliveries wait"), (in_turn, "waits for its turn", "wait for their turn")]
     cause = {"target": target["name"]}
     if halt is not None and halt["why"] == problem.reason:
@@ -242,7 +246,8 @@ def _with_target(problem: Problem, target: TargetStatus) -> Problem:
 
 def _with_held(problem: Problem, groups: Sequence[GroupJson], routes: Mapping[str, Sequence[RouteStatus]]) -> Problem:
     scope, _, name = problem.component.partition(".")
-    count, largest = sum(group["count"] for group in groups), max(groups, key=lambda group: group["count"])
+    count = sum(group["count"] for group in groups)
+    largest = max(groups, key=lambda group: group["count"])
     by_route = group_pairs((group["route"], group["count"]) for group in groups)
     others = f" (and {format_count(len(groups) - 1, 'other cause')})" if groups[1:] else ""
     cause = {"kind": largest["kind"], "group": largest["group"], "route": largest["route"], "target": name}

@@ -114,7 +114,8 @@ _HEADINGS: Final = {403: "Not allowed", 404: "Not found", 503: "The bus is not r
 
 def add_pages(app: web.Application, site: Site) -> None:
     """Adds all pages, their static files and the sign-in form to an application."""
-    live, notices = LivePages(site), dict[str, Notice]()
+    live = LivePages(site)
+    notices = dict[str, Notice]()
     app[RENDER_FORM] = lambda form: render(
         "sign_in.html", now=0, zone=UTC, environment=site.environment, **asdict(form)
     )

@@ -57,14 +57,16 @@ def describe_object(text: str) -> tuple[str, str]:
 
 
 async def show_audit(visit: Visit) -> web.Response:
-    query, zone = visit.request.query, visit.site.zone()
+    query = visit.request.query
+    zone = visit.site.zone()
     typed = {name: query.get(name, "").strip() for name in _FLAGS}
     filters = {**typed, **{name: with_offset(typed[name], zone) for name in ("since", "until")}}
     before = query.get("before", "")
     found = await visit.get(
         Journal, "/actions", **{**filters, "until": before or filters["until"]}, limit=PAGE_ROWS + 1
     )
-    actions, rest = found["actions"][:PAGE_ROWS], found["actions"][PAGE_ROWS:]
+    actions = found["actions"][:PAGE_ROWS]
+    rest = found["actions"][PAGE_ROWS:]
     # Times are given to the millisecond and `until` is exclusive: a row may be on two pages, but is never left out.
     older = url("/ui/audit", **typed, before=format_time(to_seconds(rest[0]["at"]) + 0.0015)) if rest else ""
     return visit.render(
@@ -100,7 +102,8 @@ async def show_system(visit: Visit) -> web.Response:
 
 
 async def show_log(visit: Visit) -> web.Response:
-    level, text = visit.request.query.get("level", ""), visit.request.query.get("q", "").strip()
+    level = visit.request.query.get("level", "")
+    text = visit.request.query.get("q", "").strip()
     found = await visit.get(LogLines, "/log", level=level, limit=MAX_LINES)
     lines = [item for item in found["log"] if text.casefold() in f"{item['logger']} {item['text']}".casefold()]
     return visit.render("log.html", found=found, lines=lines, level=level, text=text)

@@ -43,7 +43,8 @@ class BacklogChart(Struct, frozen=True):
 def draw_backlog(minutes: Mapping[str, int], started: float, waiting: int, now: float, wanted: str) -> BacklogChart:
     """The curve from the start of the bus, or of the range, to the present number."""
     name = wanted if wanted in RANGES else "1h"
-    span, last = RANGES[name][1], int(now // 60)
+    span = RANGES[name][1]
+    last = int(now // 60)
     known = range(min(max(last - span, int(started // 60)), last - 1), last)
     values = {minute: minutes.get(str(minute), 0) for minute in known} | {last: waiting}
     peak = max(values.values())
@@ -70,9 +71,11 @@ async def show_target(visit: Visit, **more: Any) -> web.Response:
     values, waiting = await asyncio.gather(
         read_part(visit, "target"), visit.get(WaitingList, "/waiting", target=name, limit=SHOWN_ROWS)
     )
-    part, activity = values["part"], values["activity"]
+    part = values["part"]
+    activity = values["activity"]
     visit.routes = (values["spec"] and values["spec"]["senders"]) or [ALL_ROUTES]
-    started, wanted = datetime.fromisoformat(activity["started"]).timestamp(), visit.request.query.get("range", "")
+    started = datetime.fromisoformat(activity["started"]).timestamp()
+    wanted = visit.request.query.get("range", "")
     return visit.render(
         "target.html",
         chart=draw_backlog(activity["backlog"], started, part["waiting"], visit.site.now(), wanted),

@@ -108,12 +108,14 @@ def _origin(item: TracedMessage) -> str:
 
 
 def _delivery_events(delivery: DeliveryDetails, origin: Mapping[str, str]) -> Iterator[Event]:
-    target, state = delivery["target"], delivery["state"]
+    target = delivery["target"]
+    state = delivery["state"]
     place = {**origin, "target": target}
     for attempt in delivery["history"]:
         texts = [text for key, text in attempt["said"].items() if key not in (CIRCUIT_OPEN, RETRY_AFTER)]
         detail = " ".join([f"{format_failure(attempt, target)}:", *texts])
-        title, node = f"Attempt {attempt['n']} failed", {"node": attempt["node"]}
+        title = f"Attempt {attempt['n']} failed"
+        node = {"node": attempt["node"]}
         is_question = attempt["class"] == QUESTION_CLASS
         tone, title = ("waiting", "Has it arrived?") if is_question else ("failing", title)
         yield Event(at=to_seconds(attempt["at"]), tone=tone, title=title, detail=detail, **place | node)

@@ -44,14 +44,16 @@ def _errors(rates: Rates) -> str:
 
 def _oldest(row: Row) -> str:
     """The age of the oldest item; an upper bound where only its hour is known."""
-    exact, hour = row.traffic.get("oldest") or row.target.get("oldest"), row.traffic.get("oldest_hour")
+    exact = row.traffic.get("oldest") or row.target.get("oldest")
+    hour = row.traffic.get("oldest_hour")
     if hour and (not exact or hour < exact):
         return f"≤ {format_duration(int(row.now - to_seconds(hour)))}"
     return format_duration(int(row.now - to_seconds(exact))) if exact else "-"
 
 
 def _last_message(row: Row) -> str:
-    exact, hour = row.route.get("last") or "", row.route.get("last_hour") or ""
+    exact = row.route.get("last") or ""
+    hour = row.route.get("last_hour") or ""
     return f"≤ {format_age(hour, row.now)}" if hour > exact else _age(exact, row.now)
 
 
@@ -95,7 +97,8 @@ def draw_overview(overview: Overview, width: int, height: int | None = None, fai
     """The head, the problems, and the two tables. With a `height` everything is cut to fit. `failure` says why the
     overview is not up to date."""
     lines = _draw_head(overview, failure) + _draw_problems(overview, None if height is None else MAX_PROBLEMS)
-    routes, targets = len(overview.routes), len(overview.targets)
+    routes = len(overview.routes)
+    targets = len(overview.targets)
     if height is not None:
         for line in lines:
             line.truncate(width, overflow="ellipsis")

@@ -144,7 +144,8 @@ class Visit:
         """Sends the browser to a page, which shows the notice."""
         response = web.Response(status=303, headers={"Location": address})
         if notice is not None:
-            notices, token = self._notices, secrets.token_urlsafe(16)
+            notices = self._notices
+            token = secrets.token_urlsafe(16)
             if len(notices) >= MAX_NOTICES:
                 del notices[next(iter(notices))]
             notices[token] = notice

@@ -102,7 +102,8 @@ async def update(visit: Visit) -> web.Response:
 
 async def resume(visit: Visit) -> web.Response:
     """Resumes a target. The field `update` is "yes" or "no"; without it outdated deliveries lead to that question."""
-    name, choice = visit.request.match_info["name"], (await visit.form()).get("update")
+    name = visit.request.match_info["name"]
+    choice = (await visit.form()).get("update")
     report = None
     if choice != "no" and not visit.refusal("POST", "/resume"):
         report = await request_report(visit, name, update=choice == "yes")

@@ -68,12 +68,14 @@ def read_policy(config: Config) -> Policy:
     folder = config.folder
     file = folder / POLICY_NAME
     text = _read_text(file)
-    content, diagnostics = syntax.parse(text, str(file)), Diagnostics(SourceMap())
+    content = syntax.parse(text, str(file))
+    diagnostics = Diagnostics(SourceMap())
     diagnostics.source_map.main = TomlFile(str(file), folder, text)
     for key in content.keys() - {"rule", "waive"}:
         hint = f"{POLICY_NAME} has only [rule.NAME] and [[waive]]"
         diagnostics.add((key,), "E110", f'unknown section or key "{key}"', hint, key=True)
-    sections, listed = content.get("rule", {}), content.get("waive", [])
+    sections = content.get("rule", {})
+    listed = content.get("waive", [])
     if not isinstance(sections, dict) or not all(isinstance(value, dict) for value in sections.values()):
         diagnostics.add(("rule",), "E112", "each rule must be a section with a name", "write [rule.NAME]", key=True)
     if not isinstance(listed, list) or not all(isinstance(value, dict) for value in listed):

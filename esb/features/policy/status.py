@@ -21,7 +21,10 @@ _LAST: Final[WeakKeyDictionary[Bus, tuple[object, list[ProblemJson]]]] = WeakKey
 
 async def list_breaches(control: ControlBus) -> list[ProblemJson]:
     """A rollback, an ended waiver and a new rule lead to a breach that no check has refused."""
-    bus, config, now, changed = control.bus, control.config, control.current_time, 0
+    bus = control.bus
+    config = control.config
+    now = control.current_time
+    changed = 0
     if bus is None or not has_policy(config):
         return []
     with suppress(OSError):  # the verdict reports it

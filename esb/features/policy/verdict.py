@@ -116,7 +116,8 @@ def list_worsened(config: Config, before: Config) -> list[Problem]:
         return list(error.problems)
     config = config.written
     before = before.written
-    earlier, found = {item.at: item for item in list_checked(before)}, []
+    earlier = {item.at: item for item in list_checked(before)}
+    found = []
     for item in list_checked(config):
         for rule in policy.rules:
             if rule.spec.subject == item.subject and item.at in earlier and (problem := _check_rule(rule, item)):
@@ -194,7 +195,8 @@ def _apply_waivers(policy: Policy, breaches: Mapping[tuple[str, str], Problem], 
 
 def _warn_of_waivers(policy: Policy, breaches: Mapping[tuple[str, str], Problem], today: date) -> Iterator[Problem]:
     for index, waiver in enumerate(policy.waivers):
-        name, hint = f'the waiver of the rule "{waiver.rule}" at {waiver.at}', "solve the problem, or set a later date"
+        name = f'the waiver of the rule "{waiver.rule}" at {waiver.at}'
+        hint = "solve the problem, or set a later date"
         if (waiver.rule, waiver.at) not in breaches:
             found = ("W330", f"{name} covers nothing", 'remove it, or write at = "route.NAME", "target.NAME" or "bus"')
         elif waiver.until < today:

@@ -77,7 +77,8 @@ def format_trend(days: Sequence[NamedFigures]) -> str:
     """Compares the last day with the days before it."""
     if len(days) < 2:
         return ""
-    before, last = bad_share(days[:-1]), bad_share(days[-1:])
+    before = bad_share(days[:-1])
+    last = bad_share(days[-1:])
     if abs(last - before) < max(0.005, before / 10):
         return "steady"
     return f"{'worse' if last > before else 'better'} ({before:.1%} before, {last:.1%} on {days[-1]['name']})"

@@ -22,9 +22,12 @@ class QualityCounters:
         self._counters = counters
         self._pending: Counter[tuple[str, str]] = Counter()
         self._store = store
-        self.accepted, self.delivered = counters.accepted, counters.delivered  # the hot path has no second call
-        self.delivered_all, self.failed = counters.delivered_all, counters.failed
-        self.ended, self.stalled = counters.ended, counters.stalled
+        self.accepted = counters.accepted
+        self.delivered = counters.delivered  # the hot path has no second call
+        self.delivered_all = counters.delivered_all
+        self.failed = counters.failed
+        self.ended = counters.ended
+        self.stalled = counters.stalled
 
     def duplicate(self, route: str, /) -> None:
         self.count(route, daily_figures.DUPLICATE)

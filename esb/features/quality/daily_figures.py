@@ -21,7 +21,9 @@ from esb.message.source_names import receiving_source, source_name
 
 BOOK: Final = "quality"
 """The accounting book of these counts. It is no part of the recount."""
-ACCEPTED, DUPLICATE, REFUSED = "accepted", "duplicates", "refused"
+ACCEPTED = "accepted"
+DUPLICATE = "duplicates"
+REFUSED = "refused"
 MAX_QUARANTINED: Final = 50_000
 """The newest quarantined messages whose broken rules are counted."""
 

@@ -65,7 +65,8 @@ class DriftDetector:
         """Updates the baselines, and records the deviations."""
         known = await self._store.query(field_profile.read_baselines)
         before = {route: set(item.news) for route, item in known.items()}
-        now, hour = self._clock.now(), hour_of(self._clock.now()) - 1
+        now = self._clock.now()
+        hour = hour_of(self._clock.now()) - 1
         changed = await self._learn(known, now)
         config = self._config()
         for route, baseline in known.items():
@@ -86,7 +87,8 @@ class DriftDetector:
         newest = await self._store.query(read_newest, MAX_MESSAGES, self._checked_row)
         rows = _choose_rows(newest, known)
         with_parts = {row for row, route, _ in newest if (planner := self._planner(route)) and planner.route.streaming}
-        changed, size = {}, 0
+        changed = {}
+        size = 0
         self._parts_of_check = 0
         loop = asyncio.get_running_loop()
         rested_s = 0.0

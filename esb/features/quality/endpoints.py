@@ -134,7 +134,8 @@ async def drift_information(control: ControlBus) -> list[InformationJson]:
 
 async def accept_drift(control: ControlBus, request: AcceptDriftRequest) -> DriftAccepted:
     """Accepts the drift of a route, so that it is no longer reported."""
-    route, action = request["route"], parse_action(request, "agree")
+    route = request["route"]
+    action = parse_action(request, "agree")
 
     def accept(transaction: Transaction) -> int:
         log_action(transaction, action, f"route {route}")

@@ -122,7 +122,9 @@ class Baseline(Struct, omit_defaults=True):
     def use_contract(self, contract: str) -> None:
         """Starts anew with another contract, which describes other messages."""
         if contract != self.contract:
-            self.contract, self.count, self.fields = contract, 0, {}
+            self.contract = contract
+            self.count = 0
+            self.fields = {}
 
     def learn(self, tree: Any, key: bytes, now: float) -> None:
         """Adds one message."""
@@ -205,7 +207,8 @@ class Baseline(Struct, omit_defaults=True):
         for place, field in self.fields.items():
             before = self.count - BLOCK_MESSAGES
             if known and before > 0 and field.full > field.late:  # else it is reported as new
-                was, share = 1 - (field.full - field.late) / before, 1 - field.late / BLOCK_MESSAGES
+                was = 1 - (field.full - field.late) / before
+                share = 1 - field.late / BLOCK_MESSAGES
                 text = f"{place} is missing in {share:.0%} of messages, was {was:.0%}"
                 if abs(share - was) <= MIN_SHARE_CHANGE:
                     field.reported = None
@@ -216,7 +219,8 @@ class Baseline(Struct, omit_defaults=True):
 
     def compare_volume(self, counts: Mapping[int, int], hour: int, now: float) -> None:
         """Compares the volume of the last hour with the usual one."""
-        usual, last = _usual_volume(counts, hour), counts.get(hour, 0)
+        usual = _usual_volume(counts, hour)
+        last = counts.get(hour, 0)
         if usual and 0 < self.hour < hour and not usual / VOLUME_FACTOR <= last <= usual * VOLUME_FACTOR:
             self._add_news(True, f"{last} messages arrived in an hour; usual: {usual:.0f}", now)
         self.hour = hour

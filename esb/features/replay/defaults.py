@@ -11,7 +11,8 @@ from msgspec import Struct
 
 from esb.message.causes import received_cause
 
-DEFAULT_RATE, DEFAULT_WAIT = "50/s", "30s"
+DEFAULT_RATE = "50/s"
+DEFAULT_WAIT = "30s"
 NO_IDS = ["none"]
 """Selects no item, as an empty list would select all."""
 MISSING_HINT = "--process-again sends what a target is missing"

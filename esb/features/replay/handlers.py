@@ -157,11 +157,14 @@ class ReplayStopped(WithNext):
 async def preview_replay(control: ControlBus, request: PreviewRequest) -> ReplayPreview:
     """The dry run of a replay. Nothing is changed. `selected` counts all items, `counts` the oldest ones, which are
     planned; `deliveries` shows the first planned ones."""
-    items, through = await control.query(select_items, request, MAX_ROWS), request.get("through") or "now"
-    redactor, limit = masking_redactor(control.config, request), parse_limit(request, 20)
+    items = await control.query(select_items, request, MAX_ROWS)
+    through = request.get("through") or "now"
+    redactor = masking_redactor(control.config, request)
+    limit = parse_limit(request, 20)
     trials: list[DeliveryTrial] = []
     shown: list[TrialDetails] = []
-    guard, outdated = NewerValues(control.config), list[Outdated]()
+    guard = NewerValues(control.config)
+    outdated = list[Outdated]()
     async with open_planning(control, request) as planning:
         for some in batched(items[:MAX_TRIED], BATCH_ITEMS):
             batch = await try_items(control, planning, some)
@@ -345,7 +348,8 @@ async def show_replay(control: ControlBus, request: Named) -> ReplayJson:
 
 async def stop_replay(control: ControlBus, request: StopReplayRequest) -> ReplayStopped:
     """Stops a replay: nothing more is sent. Items that were sent are still delivered. Raises NotFound."""
-    run, action = await _find_run(control, request), parse_action(request, "stop replay")
+    run = await _find_run(control, request)
+    action = parse_action(request, "stop replay")
     stopped = await control.access.commit(partial(records.stop_run, name=run.name, act=action))
     return {"stopped": int(stopped), "next": f"esb replays show {run.name}"}
 

@@ -80,7 +80,8 @@ class Ended(Exception):
     """The replay cannot go on."""
 
     def __init__(self, phase: Phase, note: str = "") -> None:
-        self.phase, self.note = phase, note
+        self.phase = phase
+        self.note = note
 
 
 class ReplayJob(ABC):
@@ -134,11 +135,13 @@ class ReplayJob(ABC):
                 await self._bus.clock.sleep(SAVE_RETRY_S)
 
     async def _send_all(self, per_second: float) -> None:
-        size, next_step = 1, 0.0
+        size = 1
+        next_step = 0.0
         async with self._open() as groups:
             while groups:
                 await self._wait_for_turn(next_step)
-                began, step = self._bus.clock.now(), _take(groups, size)
+                began = self._bus.clock.now()
+                step = _take(groups, size)
                 sent = await self._send_in_turns(step)
                 if sent:
                     next_step = began + max(1.0, sent / per_second)
@@ -147,7 +150,8 @@ class ReplayJob(ABC):
     async def _wait_for_turn(self, moment: float) -> None:
         """Waits for the time of the next step. Raises Ended when the replay has failed in another store, whose record
         has the reason."""
-        clock, name = self._bus.clock, self._name
+        clock = self._bus.clock
+        name = self._name
         while Members(self._control).exist:
             await clock.sleep(min(moment - clock.now(), ASK_OTHERS_S))
             own = await self._control.query(records.read_running, name)
@@ -204,7 +208,8 @@ class ReplayJob(ABC):
 
     async def _await_outcomes(self, sent: Sequence[str]) -> None:
         """Waits until each item has arrived or failed, or the time is over. Raises Ended unless all have arrived."""
-        clock, pending = self._bus.clock, list(sent)
+        clock = self._bus.clock
+        pending = list(sent)
         deadline = clock.now() + self._wait_s
         failed: dict[str, Setback] = {}
         late: dict[str, Setback] = {}
@@ -248,7 +253,8 @@ class Resending(ReplayJob):
 
     async def _prepare_filter(self) -> None:
         """A later message makes way for an earlier one only if it is repeated too. `strict` must know that first."""
-        config, items = self._bus.config, self._items
+        config = self._bus.config
+        items = self._items
         looks_ahead = self._planning.command is REPLAY and self._guard and any(map(config.is_strict, config.routes))
         while True:
             self._repeats = await self._control.query(RepeatFilter, config, self._request, items)

@@ -27,8 +27,10 @@ MAX_SHOWN: Final = 10
 
 
 async def send_again(visit: Visit) -> web.Response:
-    name, form = visit.request.match_info["id"], await visit.form()
-    through, reason = form.get("through") or "now", form.get("reason", "").strip()
+    name = visit.request.match_info["id"]
+    form = await visit.form()
+    through = form.get("through") or "now"
+    reason = form.get("reason", "").strip()
     address = url("/ui/messages", name[:36])
     try:
         response = await visit.post(SentAgain, "/send-again", id=name, through=through, reason=reason)
@@ -36,7 +38,8 @@ async def send_again(visit: Visit) -> web.Response:
         if error.status != 400:
             raise
         return visit.redirect(address, Notice("failing", f"Nothing was sent: {error}."))
-    trial, halts = response["trial"], response["halts"]
+    trial = response["trial"]
+    halts = response["halts"]
     text = "The running configuration processes the message again."
     if trial["target"]:
         content = "the same" if trial["verdict"] == "same" else "new"
@@ -79,7 +82,8 @@ async def _render_dry_run(
 
 
 async def start(visit: Visit) -> web.Response:
-    selection, form = await read_selection(visit), await visit.form()
+    selection = await read_selection(visit)
+    form = await visit.form()
     fields = {name: form.get(name) for name in ("name", "through", "rate", "wait", "reason", "configuration", "total")}
     is_anyway = form.get("overwrite") or await needs_consent(visit, selection, as_stored=form.get("through") == "sent")
     if is_anyway and not form.get("reason", "").strip():

@@ -218,7 +218,8 @@ def _check_halts(file: Path | None, selection: set[str]) -> None:
 
 def _resume_command(target: TargetStatus) -> str:
     """The command to run after the cause is fixed. Waiting deliveries need it too, before the target is resumed."""
-    name, halt = target["name"], target["halt"]
+    name = target["name"]
+    halt = target["halt"]
     resume = f"esb resume target {name}"
     if halt and halt["kind"] != "bus" and halt["type"] != resume:
         return halt["type"]
@@ -259,7 +260,10 @@ def _try_deliveries(
 async def _try_stores(
     planning: Planning, running: Config, request: Mapping[str, Any]
 ) -> tuple[list[DeliveryTrial], int, list[str]]:
-    config, trials, unstored, warnings = planning.config, list[DeliveryTrial](), 0, list[str]()
+    config = planning.config
+    trials = list[DeliveryTrial]()
+    unstored = 0
+    warnings = list[str]()
     only_changed = bool(request.get("changed"))
     remarks = Remarks(running.names)
     async with open_watched_replanner(config, planning.registry, SystemClock()) as replanner:

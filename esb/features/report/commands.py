@@ -55,7 +55,8 @@ def _time_to_resolve(incident: ReportedIncident) -> float:
 def compare_periods(report: Report) -> list[ComparedFigure]:
     """Each figure with its values `now` and `before`; times are in seconds, and None without a resolved incident. An
     incident belongs to the period in which it was opened."""
-    since, incidents = _seconds(report["since"]), report["incidents"]
+    since = _seconds(report["since"])
+    incidents = report["incidents"]
     begin = _seconds(report["previous"]["since"])
     now = _figures(report, [item for item in incidents if _seconds(item["opened"]) >= since])
     before = _figures(report["previous"], [item for item in incidents if begin <= _seconds(item["opened"]) < since])

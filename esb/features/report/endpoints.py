@@ -123,7 +123,8 @@ class Report(TypedDict):
 async def report_period(control: ControlBus, request: ReportRequest) -> Report:
     """Volume, failures, causes, delays and cases of the messages that were accepted since a time, with the
     incidents, the callers, and the counts of the period before."""
-    now, config = control.current_time, control.config
+    now = control.current_time
+    config = control.config
     since = period_start(_parse_since(request.get("since") or DEFAULT_PERIOD, now), now)
     found: PeriodFigures = await control.query(read_period, since, now)
     targets = [name for name in {**config.targets, **found.targets} if not is_owner_target(name)]
@@ -238,7 +239,8 @@ def _route_json(name: str, entries: Counter[str]) -> RouteReport:
 
 
 def _target_json(name: str, found: PeriodFigures) -> TargetReport:
-    entries, delays = found.targets.get(name, Counter()), found.delays.get(name, {})
+    entries = found.targets.get(name, Counter())
+    delays = found.delays.get(name, {})
     return {
         "name": name,
         "waiting": sum(entries[entry] for entry in PLANNED_ENTRIES) - sum(entries[state] for state in ENDED_STATES),

@@ -57,7 +57,8 @@ async def compare_stored(bus: Bus) -> None:
     """Compares all pairs that are complete, and removes answers of targets that are no longer compared."""
     while found := await bus.store.query(queries.read_pairs, MAX_PAIRS):
         differences = []
-        read, mask = answer_reader(bus.services.codec), build_mask(bus.config, secrets=bus.services.secrets)
+        read = answer_reader(bus.services.codec)
+        mask = build_mask(bus.config, secrets=bus.services.secrets)
         for pair in found:
             old, new = (msgspec.msgpack.decode(side, type=DeliveryAnswer) for side in (pair.old, pair.new))
             differences.append((pair, *compare_answers(old, new, read, mask)))
@@ -92,7 +93,8 @@ def _differing_places(old: DeliveryAnswer, new: DeliveryAnswer, read: TreeReader
     """Yields the places where the bodies differ. Only their content counts, not how it is written."""
     if old.body == new.body:
         return
-    before, after = read(old.body, old.media), read(new.body, new.media)
+    before = read(old.body, old.media)
+    after = read(new.body, new.media)
     if before is None or after is None or ("xml" in old.media) != ("xml" in new.media):
         yield "body"
     else:

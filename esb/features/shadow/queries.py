@@ -63,7 +63,8 @@ class Difference(Struct, frozen=True):
 
 def save_answer(transaction: Transaction, item: Settlement) -> None:
     """Saves one side's response, in the transaction of its outcome."""
-    side, message = item.shadow_answer, item.delivery.uid
+    side = item.shadow_answer
+    message = item.delivery.uid
     assert side is not None
     answer = msgspec.msgpack.encode(side.answer)
     transaction.db.execute(_SAVE_ANSWER, (side.pair, side.old, side.target, message, transaction.now, answer))

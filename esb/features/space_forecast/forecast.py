@@ -38,13 +38,15 @@ class SpaceForecast:
         self.problems: list[ProblemJson] = []
 
     async def update(self) -> None:
-        config, hour = self._bus.config, hour_of(self._bus.clock.now())
+        config = self._bus.config
+        hour = hour_of(self._bus.clock.now())
         if self._valid_for != (config.hash, hour):
             self.problems = await self._find_problems(config, hour)
             self._valid_for = (config.hash, hour)
 
     async def _find_problems(self, config: Config, hour: int) -> list[ProblemJson]:
-        store, retains = self._bus.store, retention_by_name(config)
+        store = self._bus.store
+        retains = retention_by_name(config)
         space = config.defaults.retain.space or default_space_bytes(store.folder)
         used = await store.read(count_used_bytes)
         if used < MIN_USED_SHARE * space:

@@ -103,7 +103,8 @@ def _sqlite(file: Path, sql: str, zones: DatabaseZones) -> tuple[Sequence[str], 
         found = db.execute(sql)
         if found.description is None:
             raise ValueError("the query returns no rows; write SELECT ...")
-        columns, lines = [column[0] for column in found.description], list[str]()
+        columns = [column[0] for column in found.description]
+        lines = list[str]()
         _add_rows(lines, columns, found, zones)
         return columns, lines
 
@@ -127,7 +128,8 @@ async def _postgres(
                         await db.execute("SELECT set_config('TimeZone', $1, true)", str(zones.database))
                     query = await db.prepare(sql, name=f"esb_{uuid4().hex}")
                     columns = [column.name for column in query.get_attributes()]
-                    cursor, lines = await query.cursor(), list[str]()
+                    cursor = await query.cursor()
+                    lines = list[str]()
                     while rows := await cursor.fetch(PAGE_ROWS):
                         _add_rows(lines, columns, rows, zones)
                     return columns, lines
@@ -267,7 +269,8 @@ def _check_interval(values: Mapping[str, object]) -> float:
 async def refresh(bus: Bus, query: LookupQuery, schedule: LookupSchedule) -> None:
     """Reads one lookup if it is due, and applies its rows. After an error the old rows stay in use, and status has
     the reason."""
-    name, guesses = f"lookup.{query.name}", schedule.unapplied.pop(query.name, set())
+    name = f"lookup.{query.name}"
+    guesses = schedule.unapplied.pop(query.name, set())
     why = _postpone_reason(bus)
     try:
         if why:

@@ -85,10 +85,13 @@ async def finish_change(
 ) -> tuple[list[str], list[str]]:
     """Updates or counts the waiting deliveries, and releases the messages that lacked a row. Returns notes and
     warnings. `before` has the earlier rows: the planners that ran, or else the first change that this store missed."""
-    actor, why = ", ".join(change.authors), f"{change.name}: {change.reason}"
+    actor = ", ".join(change.authors)
+    why = f"{change.name}: {change.reason}"
     try:
         table = (await read_catalog(control))[change.name]
-        targets, notes, warnings = await _changed_targets(control, table, change.id), [], []
+        targets = await _changed_targets(control, table, change.id)
+        notes = []
+        warnings = []
         if change.update:
             reports = await update_all(
                 control, targets, OperatorAction(what="replan", actor=actor, why=why), dependent_routes(table)
@@ -155,7 +158,8 @@ async def _without_resent(
 
 
 async def _find_altered(control: ControlBus, table: Table, change: str) -> HeldItems:
-    bus, selections = control.require_bus(), of_routes(table.routes)
+    bus = control.require_bus()
+    selections = of_routes(table.routes)
     content, _ = await read_contents(control, table, change)
     if not [item async for item in examine_held(control, selections, bool, 1)]:
         return []
@@ -211,7 +215,9 @@ async def update_affected(control: ControlBus, request: ChangeAction) -> Finishe
 async def replay_affected(control: ControlBus, request: ChangeAction) -> Finished:
     """Starts the replay of the held items that a change alters."""
     table = await open_for_action(control, request)
-    halts, notes, count = await control.backlog.read_halts(), set[str](), 0
+    halts = await control.backlog.read_halts()
+    notes = set[str]()
+    count = 0
     found = defaultdict[HeldQueue, list[str]](list)
     altered, reasons = await _without_resent(control, await _find_altered(control, table, request["change"]))
     notes.update(reasons)

@@ -69,7 +69,8 @@ async def submit_draft(control: ControlBus, request: SubmitRequest) -> Outcome:
     """Applies a draft, unless it must wait for an approver or for its time."""
     table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
     rights.require_editor(request, table)
-    at, reason = parse_time(request.get("at")), request.get("reason", "").strip()
+    at = parse_time(request.get("at"))
+    reason = request.get("reason", "").strip()
     if not reason:
         raise BadRequest("a change of a table needs a reason")
     if at is not None and at <= control.current_time:
@@ -174,7 +175,8 @@ async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
         table, _ = await open_draft(control, {}, draft.id, draft.revision)
         _check_rights(table, draft)
         last = max((item.at for item in await control.query(history.read_changes, table.name, 1)), default=0.0)
-        content, before = await read_rows(control, table, draft), running_replanner(bus)
+        content = await read_rows(control, table, draft)
+        before = running_replanner(bus)
         # Two members whose clocks are behind the last change must not choose the same time.
         change, contents = await asyncio.to_thread(
             _build_change, table, draft, content, max(bus.clock.now(), last + uniform(0.001, 0.01))

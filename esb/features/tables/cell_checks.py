@@ -51,7 +51,8 @@ def _describe_type(table: Table, kind: str) -> str:
 
 
 def describe_columns(table: Table) -> list[ColumnJson]:
-    options, is_routing = table.uses[0].options, table.kind == "routing"
+    options = table.uses[0].options
+    is_routing = table.kind == "routing"
     about = {name: _describe_type(table, kind) for name, kind in options.get("types", {}).items()}
     about |= _ABOUT.get(table.kind, {})
     about |= dict.fromkeys(options.get("when", ()), "a condition: DE | AT, 100-199, >= 100, or empty for any value")
@@ -128,7 +129,8 @@ class _RowCheck:
             yield self._key[0], f'"{", ".join(key):.60}" is already in row {first}; keep one of the two rows'
 
     def _check_values(self, row: Mapping[str, str]) -> Iterator[Fault]:
-        delimiter, conditions = self._table.file.delimiter, self._use.options.get("when", ())
+        delimiter = self._table.file.delimiter
+        conditions = self._use.options.get("when", ())
         for column in conditions:
             if row[column] == UNKNOWN_CELL:
                 yield column, "the message's value cannot be shown; write a condition, or empty the cell for any value"
@@ -145,7 +147,8 @@ class _RowCheck:
                 yield column, f'"{row[column]:.60}" is not {_describe_type(self._table, kind)}'
 
     def _check_case(self, row: Mapping[str, str], number: int) -> Iterator[Fault]:
-        names, maps = list(filter(None, NAME_SEPARATOR.split(row.get("to", "")))), self._table.config.maps
+        names = list(filter(None, NAME_SEPARATOR.split(row.get("to", ""))))
+        maps = self._table.config.maps
         allowed = self._use.options.get("allow")
         for name in names:
             if allowed is not None and name not in allowed:

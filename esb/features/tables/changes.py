@@ -86,7 +86,8 @@ async def read_table_file(bus: Bus, name: str, config_hash: str) -> bytes:
 async def load_changed(bus: Bus, name: str, content: bytes, folder: Path) -> tuple[Config, list[Problem]]:
     """The running configuration with another content of one table, and its warnings. It needs `folder` for as long as
     it is used. Raises ConfigError."""
-    running, registry = bus.config, bus.registry
+    running = bus.config
+    registry = bus.registry
 
     def load(definition: bytes) -> tuple[Config, list[Problem]]:
         texts = locations.restore_config(definition, folder).texts
@@ -116,14 +117,16 @@ def _at_table(name: str, problem: Problem) -> Problem:
 async def apply_change(bus: Bus, change: TableChange, contents: bytes) -> None:
     """Runs, writes and records a change. The caller holds `files_lock`. Raises TableConflict, ConfigError and
     StoreError."""
-    running, (_, content) = bus.config, await asyncio.to_thread(unpack_contents, contents)
+    running = bus.config
+    _, content = await asyncio.to_thread(unpack_contents, contents)
     version = version_of(await read_table_file(bus, change.name, running.hash))
     if version not in (change.before, change.after):
         raise TableConflict(f"{change.name} was changed meanwhile; review the draft again")
     if version == change.after:
         async with bus.change_lock:
             return await _commit(bus, running, running, change, contents)
-    folder, trial = running.data_folder / "tables" / f"{uuid4().hex}-edited", bus.parts[CanarySlot].trial
+    folder = running.data_folder / "tables" / f"{uuid4().hex}-edited"
+    trial = bus.parts[CanarySlot].trial
     try:
         with building_config():  # not for a review, whose garbage would stay for ever
             config, _ = await load_changed(bus, change.name, content, folder)
@@ -149,7 +152,8 @@ async def _commit(bus: Bus, running: Config, config: Config, change: TableChange
     if config is not running and bus.parts[CanarySlot].is_running:
         raise TableConflict("another configuration is on trial; an admin must promote or undo it first")
     notice = await asyncio.to_thread(bus.parts[ChangeState].files_notice.text_for, config.file)
-    plan, moved = config_history.actual_plan(running, config), bus.outbound.moved_targets
+    plan = config_history.actual_plan(running, config)
+    moved = bus.outbound.moved_targets
     actor = name_both(change.authors, change.approver)
     action = OperatorAction(what=TABLE_CHANGE, actor=actor, why=f"{change.name}: {change.reason}")
 
@@ -257,7 +261,8 @@ async def check_stored(bus: Bus) -> None:
     """Forgets a stored table once its file has the same content, and reports one that another file has displaced. The
     caller holds `files_lock`."""
     for name, change in (await bus.store.query(history.read_newest)).items():
-        path, trouble = bus.config.folder / LOOKUPS_FOLDER / name, ""
+        path = bus.config.folder / LOOKUPS_FOLDER / name
+        trouble = ""
         if change.replaces and path.is_file():
             version = version_of(await asyncio.to_thread(path.read_bytes))
             if version == change.after:

@@ -166,7 +166,8 @@ def export(folder: Path | None, file: Path | None, as_json: bool) -> None:
     """Write the tables whose changes are only in the store: into the configuration's folder, or a copy of it."""
     from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 
-    config, written = load_reachable_config(file)[0], []
+    config = load_reachable_config(file)[0]
+    written = []
     for name, table in _read_unexported(file, config).items():
         path = (folder or config.folder) / LOOKUPS_FOLDER / name
         if path.is_file() and version_of(path.read_bytes()) not in (*table.replaces, version_of(table.content)):
@@ -214,7 +215,8 @@ def edit(table: str, draft: str | None, revision: int | None, file: Path | None,
 @click.option("--draft", help="Replace the rows of this draft, and make no new one.")
 def upload(table: str, path: BinaryIO, draft: str | None, file: Path | None, as_json: bool) -> None:
     """Make a draft with all rows of a CSV file or a workbook."""
-    basis, content = _name_draft(file, draft, None) if draft else {}, base64.b64encode(path.read()).decode()
+    basis = _name_draft(file, draft, None) if draft else {}
+    content = base64.b64encode(path.read()).decode()
     response: Edited = _call(file, "POST", "/tables/edit", table=table, upload=content, **basis)
     _report_edit(response, as_json)
 

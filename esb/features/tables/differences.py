@@ -16,7 +16,8 @@ def align_rows(table: TableFile, old: Sequence[Row], new: Sequence[Cells], first
     ids: dict[int, int] = {}
     identities: list[Callable[[Cells], tuple[str, ...]]] = [tuple, table.key_of, table.key_by_value]
     for identity in identities:
-        taken, free = set(ids.values()), defaultdict[object, deque[int]](deque)
+        taken = set(ids.values())
+        free = defaultdict[object, deque[int]](deque)
         for id, cells in old:
             if id not in taken:
                 free[identity(cells)].append(id)
@@ -53,7 +54,8 @@ def compare_rows(table: TableFile, old: Sequence[Row], new: Sequence[Row]) -> li
     def change(number: int, id: int, cells: Cells) -> RowChange:
         return {"kind": "added", "row": id, "number": number, "key": table.label(cells), "cells": cells, "before": {}}
 
-    left, moved = dict(old), find_moved(old, new)
+    left = dict(old)
+    moved = find_moved(old, new)
     changes: list[RowChange] = []
     for number, (id, cells) in enumerate(new, 1):
         if is_blank(cells):
@@ -78,13 +80,16 @@ def merge_rows(
     table: TableFile, base: Sequence[Row], draft: Sequence[Row], other: Sequence[Cells], *, prefer_draft: bool = True
 ) -> tuple[list[Cells], list[Clash]]:
     """The rows with the changes of both sides, and the cells that they have changed differently."""
-    old, mine = dict(base), {id: cells for id, cells in draft if not is_blank(cells)}
+    old = dict(base)
+    mine = {id: cells for id, cells in draft if not is_blank(cells)}
     added = [(id, cells) for id, cells in mine.items() if id not in old]
     theirs = dict(align_rows(table, [*base, *added], other, max([0, *old, *dict(draft)]) + 1))
     merged: list[Cells] = []
     clashes: list[Clash] = []
     for id in merge_order(mine, theirs, find_moved(base, draft)):
-        was, own, their = old.get(id), mine.get(id), theirs.get(id)
+        was = old.get(id)
+        own = mine.get(id)
+        their = theirs.get(id)
         if own == their or was in (own, their):
             cells = their if own == was else own
         elif own is None or their is None:
@@ -104,7 +109,8 @@ def merge_rows(
 
 def merge_order(mine: Mapping[int, Cells], theirs: Mapping[int, Cells], moved: set[int]) -> Iterator[int]:
     """The other side's order. A row that the draft has added or moved follows the same row as in the draft."""
-    following, anchor = defaultdict[int, list[int]](list), 0
+    following = defaultdict[int, list[int]](list)
+    anchor = 0
     for id in mine:
         if id in theirs and id not in moved:
             anchor = id

@@ -100,7 +100,8 @@ async def match_values(visit: Visit) -> web.Response:
 
 async def upload(visit: Visit) -> web.Response:
     """An upload is a new draft, unless its button names the draft that it replaces."""
-    form, file = await visit.form(), (await visit.request.post()).get("file")
+    form = await visit.form()
+    file = (await visit.request.post()).get("file")
     if not isinstance(file, web.FileField):
         return visit.redirect(table_url(visit), Notice("failing", "Choose a CSV file or a workbook first."))
     with file.file:
@@ -124,7 +125,8 @@ async def add_row(visit: Visit) -> web.Response:
     found = await visit.get(Rows, "/tables/rows", table=table_of(visit), limit=1)
     cells = {column["name"]: UNKNOWN_CELL for column in found["columns"] if column["is_condition"]} | cells
     has_key = all(column["name"] in cells for column in found["columns"] if column["is_key"])
-    table, edit = found["table"], {"op": "put" if has_key else "insert", "cells": cells}
+    table = found["table"]
+    edit = {"op": "put" if has_key else "insert", "cells": cells}
     own = find_own_draft(visit, table)
     basis = {"draft": own["id"], "revision": own["revision"]} if own else {}
     edited = await visit.post(Edited, "/tables/edit", table=table["name"], **basis, edits=[edit])

@@ -116,8 +116,10 @@ class RowEditor:
         return {key_of(cells): id for key_of in keys for id, cells in reversed(self._cells.items())}
 
     def _put(self, cells: Mapping[str, str]) -> None:
-        table, filled = self._table, self._fill(cells)
-        key, by_value = table.key_of(filled), table.key_by_value(filled)
+        table = self._table
+        filled = self._fill(cells)
+        key = table.key_of(filled)
+        by_value = table.key_by_value(filled)
         if missing := [table.columns[at] for at in table.key if table.columns[at] not in self._spelled(cells)]:
             raise BadRequest(f"the row needs its key: {', '.join(missing)}")
         id = self._by_key.get(key, self._by_key.get(by_value, _END))
@@ -151,13 +153,18 @@ class RowEditor:
         return id
 
     def _unlink(self, id: int) -> None:
-        above, below = self._previous[self._require(id)], self._next[id]
-        self._next[above], self._previous[below] = below, above
+        above = self._previous[self._require(id)]
+        below = self._next[id]
+        self._next[above] = below
+        self._previous[below] = above
 
     def _link(self, id: int, before: int | None) -> None:
         below = self._require(before) if before else _END
         above = self._previous[below]
-        self._next[above], self._next[id], self._previous[id], self._previous[below] = id, below, above, id
+        self._next[above] = id
+        self._next[id] = below
+        self._previous[id] = above
+        self._previous[below] = id
 
 
 async def edit_table(control: ControlBus, request: EditRequest) -> Edited:

@@ -55,7 +55,8 @@ async def make_offers(control: ControlBus, known: Mapping[str, float]) -> list[s
     """The changes after these times, as far as they fit into one request.
 
     A member never applies a change that it took as history, so no change may come between the two readings."""
-    offers, room = list[str](), MAX_OFFER_BYTES
+    offers = list[str]()
+    room = MAX_OFFER_BYTES
     for name, after in known.items():
         async with control.require_bus().parts[ChangeState].files_lock:
             changes = await control.query(history.read_changes, name, history.MAX_CONTENTS, after)
@@ -121,7 +122,9 @@ async def _adopt_all(control: ControlBus, offers: Sequence[str]) -> Exchanged:
 
 async def _adopt(control: ControlBus, offer: Offer) -> bool:
     """Of two changes that did not know of each other the later one wins; the status then names the other one."""
-    bus, newest, trouble = control.require_bus(), offer.changes[0], ""
+    bus = control.require_bus()
+    newest = offer.changes[0]
+    trouble = ""
     own = await control.query(history.read_changes, newest.name)
     table = (await read_catalog(control)).get(newest.name) if offer.is_running else None
     if (own and own[0].at >= newest.at) or (offer.is_running and table is None):  # this member may get the table later

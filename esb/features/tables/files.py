@@ -101,7 +101,8 @@ def _line_end(line: str) -> str:
 
 def _split_file(text: str, own: CsvFile) -> tuple[str, list[_Line], str]:
     """The text above the first row, the rows, and the text below the last one."""
-    lines, rows = _split_lines(text), []
+    lines = _split_lines(text)
+    rows = []
     first = end = own.rows[0].line - 1 if own.rows else len(lines)
     for record in own.rows:
         start = record.line - 1
@@ -117,7 +118,8 @@ def _merge_lines(lines: list[_Line], rows: list[list[str]], header: _Line, diale
         places[tuple(line.cells)].append(at)
     found = [same.popleft() if (same := places.get(tuple(row))) else None for row in rows]
     unused = set(range(len(lines))).difference(found)
-    parts, following = [], 0
+    parts = []
+    following = 0
     for row, place in zip(rows, found, strict=True):
         if place is not None:
             parts += [lines[place].gap, lines[place].text]

@@ -38,8 +38,10 @@ from esb.message.masking import Mask
 from esb.message.xml.element_text import operand_text
 
 T = TypeVar("T")
-MAX_SEARCHED, MAX_EXAMPLES = 200, 5
-"""The held messages of each route and kind that are searched for missing rows, and those that are named for a row."""
+MAX_SEARCHED = 200
+"""The number of held messages of each route and kind that are searched for missing rows."""
+MAX_EXAMPLES = 5
+"""The number of messages that are named for a row."""
 
 
 async def examine_held(

@@ -16,8 +16,10 @@ from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.selects import select_value
 
-MAX_CHANGES, MAX_CONTENTS = 1000, 50
-"""The changes of one table that are retained, and those among them that can be undone."""
+MAX_CHANGES = 1000
+"""The number of changes of one table that are retained."""
+MAX_CONTENTS = 50
+"""The number of changes among them that can be undone."""
 MAX_RECORDED_ROWS: Final = 50
 """The changed rows that the history shows of one change."""
 MAX_USED_ROWS: Final = 500_000

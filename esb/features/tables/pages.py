@@ -160,7 +160,8 @@ async def show_affected(visit: Visit) -> web.Response:
         return visit.redirect(table_url(visit, "history"))
     change = visit.request.query.get("change") or found["history"][0]["id"]
     affected = await visit.get(Affected, "/tables/affected", table=table_of(visit), change=change)
-    table, delivered = found["table"], Section("")
+    table = found["table"]
+    delivered = Section("")
     may_act = table["may_edit"] or table["may_approve"] or visit.principal.has_role("operator")
     is_undo = any(entry["id"] == change and entry["undoes"] for entry in found["history"])
     is_asked = any(key in visit.request.query for key in _PREVIEW_KEYS)
@@ -209,7 +210,8 @@ async def finish_change(visit: Visit) -> web.Response:
     if "again" in form:
         change = _change_in_address(visit)
         return await _select_messages(visit, change).start(visit, replay_prefix(change))
-    path, change = "/tables/replay" if "replay" in form else "/tables/update", form.get("change", "")
+    path = "/tables/replay" if "replay" in form else "/tables/update"
+    change = form.get("change", "")
     try:
         done = await visit.post(Finished, path, table=table_of(visit), change=change, reason=form.get("reason"))
         notice = Notice("ok" if done["count"] else "attention", as_sentences(done["notes"]) or "Nothing was left.")

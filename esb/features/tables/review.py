@@ -105,7 +105,8 @@ def _at_cells(table: Table, rows: Sequence[Row], data: bytes, problems: Sequence
     """The loader's problems at their cells. Warnings about other files are left out."""
     if not problems:
         return
-    file, filled = table.read(data), [(id, number) for number, (id, cells) in enumerate(rows, 1) if not is_blank(cells)]
+    file = table.read(data)
+    filled = [(id, number) for number, (id, cells) in enumerate(rows, 1) if not is_blank(cells)]
     by_line = {record.line: (record, *row) for record, row in zip(file.rows, filled, strict=False)}
     unreachable = {item["row"]: item["text"] for item in warn_of_unreachable(table, rows)}
     for problem in problems[:100]:
@@ -139,7 +140,8 @@ async def _add_effects(
     review["summary"] = list(describe_impact(impact))
     if bus.cluster.node.is_clustered:
         review["summary"].append("messages that other machines have accepted were not tested")
-    groups, names = sorted(impact["groups"], key=lambda group: -group["count"])[:MAX_SHOWN], dict[str, str]()
+    groups = sorted(impact["groups"], key=lambda group: -group["count"])[:MAX_SHOWN]
+    names = dict[str, str]()
     for store in stores:
         with open_read_access(store) as access:
             ids = [id for group in groups for id in group["examples"]]
@@ -155,5 +157,6 @@ async def _add_effects(
         }
         for group in groups
     ]
-    waiting, targets = await asyncio.to_thread(count_waiting, stores), await asyncio.to_thread(targets_of, table)
+    waiting = await asyncio.to_thread(count_waiting, stores)
+    targets = await asyncio.to_thread(targets_of, table)
     review["waiting"] = [{"target": name, "waiting": waiting[name]} for name in targets if waiting.get(name)]

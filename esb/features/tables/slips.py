@@ -96,7 +96,8 @@ def find_taken_back(table: Table, changes: Sequence[RowChange], past: Sequence[T
     opposite = {"added": "removed", "removed": "added", "changed": "changed"}
     for applied in past:
         _, columns, rows = msgspec.json.decode(applied.summary)
-        who, reason = ", ".join(applied.authors) or "an admin", f": {applied.reason}" if applied.reason else ""
+        who = ", ".join(applied.authors) or "an admin"
+        reason = f": {applied.reason}" if applied.reason else ""
         text = f"takes back the change of {who} at {format_time(applied.at)}{reason}"
         for row in rows if columns == table.columns else ():
             if (item := by_key.get((row["key"], opposite.get(row["kind"], "")))) is None:

@@ -87,7 +87,9 @@ class TableFile:
         """The table's file with these rows. Raises DecodeError."""
         if self.kind != "holidays":
             return rewrite_table(self.file, [cells for _, cells in rows])
-        newline, known, gap = b"\r\n" if b"\r\n" in self.content else b"\n", {}, b""
+        newline = b"\r\n" if b"\r\n" in self.content else b"\n"
+        known = {}
+        gap = b""
         for line in self.content.removeprefix(_BOM).splitlines():
             if line.strip():
                 known[_holiday_cells(line)] = gap + line

@@ -69,7 +69,8 @@ async def check_tables(control: ControlBus, *, is_thorough: bool = True) -> None
 
 
 async def _check_drafts(control: ControlBus) -> None:
-    bus, drafts = control.require_bus(), await read_drafts(control)
+    bus = control.require_bus()
+    drafts = await read_drafts(control)
     for draft in sorted(drafts, key=lambda draft: draft.at or 0):
         if draft.state == "scheduled" and (draft.at or 0) <= bus.clock.now():
             await _apply_due(control, draft)

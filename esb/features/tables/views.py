@@ -71,7 +71,8 @@ class RowUses(TypedDict):
 
 
 async def describe_tables(control: ControlBus, caller: OnBehalf, tables: Sequence[Table]) -> list[TableJson]:
-    drafts, newest = await read_drafts(control), await control.query(history.read_newest)
+    drafts = await read_drafts(control)
+    newest = await control.query(history.read_newest)
     undecided = await read_undecided(control)
     stored = {(name, change.after): change.replaces for name, change in newest.items() if change.replaces}
     return [
@@ -116,7 +117,8 @@ async def _open_rows(
 async def show_rows(control: ControlBus, request: RowsRequest) -> Rows:
     """One page of the rows that a request selects."""
     table, draft, content = await _open_rows(control, request)
-    offset, limit = max(request.get("offset", 0), 0), parse_limit(request, 100)
+    offset = max(request.get("offset", 0), 0)
+    limit = parse_limit(request, 100)
     found = await asyncio.to_thread(_select_rows, content, table if draft is None else content, request)
     errors: dict[int, dict[str, str]] = {}
     for error in content.errors:
@@ -191,13 +193,17 @@ async def count_uses(control: ControlBus, request: UseRequest) -> RowUses:
 async def download_table(control: ControlBus, request: DownloadRequest) -> Download:
     """The rows for a spreadsheet, or the table's own file."""
     table, draft, content = await _open_rows(control, request)
-    format, is_file = request.get("format", "csv"), bool(table.uses[0].file)
+    format = request.get("format", "csv")
+    is_file = bool(table.uses[0].file)
     if format != "file":
-        name, media = f"{Path(table.name).stem if is_file else table.name}.{format}", MEDIA_TYPES[format]
-        rows, version = [cells for _, cells in content.rows], table.version if draft is None else draft.base
+        name = f"{Path(table.name).stem if is_file else table.name}.{format}"
+        media = MEDIA_TYPES[format]
+        rows = [cells for _, cells in content.rows]
+        version = table.version if draft is None else draft.base
         data = await asyncio.to_thread(write_download, table.file, format, rows, version)
     elif is_file:
-        name, media = table.name, "application/octet-stream"
+        name = table.name
+        media = "application/octet-stream"
         data = table.content if draft is None else await asyncio.to_thread(table.write, content.rows)
     else:
         raise BadRequest(f"{table.name} has no file: {table.read_only}")

@@ -54,9 +54,13 @@ class TracedGrouping:
     def __init__(self, grouping: Grouping, tracer: Tracer) -> None:
         self._grouping = grouping
         self._tracer = tracer
-        self.queue, self.sender = grouping.queue, grouping.sender
-        self.next, self.regroup = grouping.next, grouping.regroup
-        self.open, self.failed, self.close = grouping.open, grouping.failed, grouping.close
+        self.queue = grouping.queue
+        self.sender = grouping.sender
+        self.next = grouping.next
+        self.regroup = grouping.regroup
+        self.open = grouping.open
+        self.failed = grouping.failed
+        self.close = grouping.close
 
     @property
     def waiting(self) -> int:

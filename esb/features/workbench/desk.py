@@ -91,7 +91,8 @@ class Desk:
 
     async def open(self, request: OpenRequest) -> OpenedWork:
         """The sections of a route, or nothing for a new one. Raises BadRequest and UnknownName."""
-        texts, route = await self._read_texts(), request.get("route", "")
+        texts = await self._read_texts()
+        route = request.get("route", "")
         if route and not NAME_PATTERN.fullmatch(route):
             raise BadRequest("the name of a route has a-z 0-9 _ -, at most 48, and begins with a-z or 0-9")
         work = await asyncio.to_thread(self._cut, texts, route, request.get("file", ""))
@@ -172,7 +173,8 @@ class Desk:
 
     async def prepare_change(self, request: SaveRequest) -> Change:
         """Raises DraftOutdated when a file has changed since it was opened, ConfigError and BadRequest."""
-        texts, file = await self._read_texts(), request["file"]
+        texts = await self._read_texts()
+        file = request["file"]
         _check_work(request, texts)
         _check_version(request, file, texts[file].on_disk)
         route, text = await asyncio.to_thread(_merge, request, texts[file].shown)

@@ -38,7 +38,8 @@ _UNREACHABLE_KINDS: Final = ("auth", "secrets")
 
 
 def _hide(bus: Bus, name: str, text: str) -> FileText:
-    hidden, mask = find_hidden(bus, name, text), mask_of(bus)
+    hidden = find_hidden(bus, name, text)
+    mask = mask_of(bus)
     pairs = zip(split_sections(text), split_sections(shown := hidden.hide()), strict=True)
     tried = "".join((one if one.kind in _UNREACHABLE_KINDS else other).text for one, other in pairs)
     stand_ins = [
@@ -55,7 +56,8 @@ async def _read_hidden_texts(control: ControlBus) -> dict[str, FileText]:
     async def begin() -> dict[str, FileText]:
         return {}
 
-    bus, known = control.require_bus(), await control.remember("texts of the workbench", begin)
+    bus = control.require_bus()
+    known = await control.remember("texts of the workbench", begin)
     texts = await read_texts(bus)
     for name, text in texts.items():
         if name not in known or known[name].on_disk != text:

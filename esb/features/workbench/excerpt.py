@@ -50,7 +50,9 @@ class Section(Struct, frozen=True):
 @lru_cache(64)
 def split_sections(text: str) -> Sequence[Section]:
     """The sections of a text, which together are that text."""
-    starts, depth, comments = [(0, "")], 0, (0, 0)
+    starts = [(0, "")]
+    depth = 0
+    comments = (0, 0)
     for token in _TOKEN.finditer(text):
         above = comments[0] if comments[1] == token.start() else token.start()
         if token["comment"]:
@@ -70,7 +72,8 @@ def _make_section(key: str, text: str) -> Section:
 def follow_names(sections: Iterable[Section], names: Iterable[str]) -> list[Section]:
     """The sections with these names, those that they name, and so on."""
     by_name = group_by(sections, lambda section: section.name)
-    found, waiting = list[Section](), list(names)
+    found = list[Section]()
+    waiting = list(names)
     while waiting:
         for section in by_name.pop(waiting.pop(), ()):
             found.append(section)
@@ -123,7 +126,8 @@ def merge_excerpt(text: str, keys: Collection[str], excerpt: str) -> str:
     """The text with the excerpt in place of the sections with these keys. A changed section stays at its place, and a
     new one follows the section before it in the excerpt. The excerpt has the line ends of the text."""
     blank = "\r\n\r\n" if "\r\n" in excerpt else "\n\n"
-    old, new = _group(text), _group(excerpt)
+    old = _group(text)
+    new = _group(excerpt)
     if (head := new.pop("")) and new:
         first = next(iter(new))
         new[first] = f"{head}{blank}{new[first]}"
@@ -138,7 +142,8 @@ def merge_excerpt(text: str, keys: Collection[str], excerpt: str) -> str:
     last = {section.key: section for section in sections}
     parts: list[str] = []
     for section in sections:
-        key, content = section.key, section.text.rstrip()
+        key = section.key
+        content = section.text.rstrip()
         if not key or key not in keys:
             parts.append(section.text)
         elif section is last[key] and key in new:

@@ -137,7 +137,8 @@ async def _guard_request(request: web.Request, handler: Handler) -> web.StreamRe
 
 
 def _build_application(file: Path, route: str, process: TrialProcess) -> web.Application:
-    work, clock = FolderWork(file, process), SystemClock()
+    work = FolderWork(file, process)
+    clock = SystemClock()
     site = Site(
         name=file.absolute().parent.name, call=work.call, now=time, zone=lambda: UTC, environment=current_environment()
     )

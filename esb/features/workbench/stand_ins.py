@@ -37,7 +37,8 @@ def make_stand_in(file: str, mark: str, item: WrittenValue, masked: str) -> Stan
     """`masked` is the value as other pages show it. An address keeps its form without its login, and an expression that
     could give a secret constant becomes the constant `***`: neither needs its real value. A value that a result could
     show keeps none of its text, because the mask may have missed a part of the secret."""
-    text, is_copied = str(item.value), not _NEVER_REAL.isdisjoint(item.keys)
+    text = str(item.value)
+    is_copied = not _NEVER_REAL.isdisjoint(item.keys)
     masked, address = HIDDEN if masked == text or is_copied else masked, _ADDRESS.match(text)
     if address and masked == HIDDEN:
         masked = f"{address[0]}hidden.invalid"

@@ -50,7 +50,8 @@ def _require_room_for_migrations(data: Path) -> None:
     """The workers convert their stores at the same time. Each reports other faults of its store itself."""
     needed: dict[int, tuple[Path, int]] = {}
     for folder in find_stores(data).values():
-        uri, disk = read_only_uri(folder / DATABASE_NAME), folder.stat().st_dev
+        uri = read_only_uri(folder / DATABASE_NAME)
+        disk = folder.stat().st_dev
         with suppress(sqlite3.Error), closing(sqlite3.connect(uri, uri=True)) as db:
             first, size = needed.get(disk, (folder, 0))
             needed[disk] = (first, size + migration_bytes(db))

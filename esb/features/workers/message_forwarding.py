@@ -149,7 +149,8 @@ class MessageForwarding:
     async def _pack(self, message: Incoming, files: list[str]) -> ForwardedMessage:
         """Describes the message for the other worker. A large body is passed as a file; a file written here is added to
         `files`."""
-        body, file = b"", ""
+        body = b""
+        file = ""
         if isinstance(message.body, Path):
             file = str(message.body.absolute())
         elif isinstance(message.body, StoredBody):

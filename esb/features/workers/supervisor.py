@@ -28,8 +28,9 @@ from esb.hooks import call_hook, esb_cli
 
 log = logging.getLogger("esb")
 
-FIRST_RESTART_S, MAX_RESTART_S = 0.5, 30.0
-"""Seconds before a dead worker is restarted: at first, and at most."""
+FIRST_RESTART_S = 0.5
+"""The first pause before a dead worker is restarted."""
+MAX_RESTART_S = 30.0
 STEADY_S = 30.0
 """After so many seconds a worker counts as stable, and its next restart is quick again."""
 EXIT_INVALID_CONFIG = 2

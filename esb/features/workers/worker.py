@@ -155,15 +155,20 @@ class AllWorkers:
 
 def join_workers(setup: Setup, cluster: Cluster, context: ClusterContext) -> Cluster:
     """The cluster of a worker. With a broker each worker is a node too, and the node has the members and the state."""
-    config, services, store, group = setup.running.config, setup.running.services, setup.store, setup.parts[WorkerGroup]
+    config = setup.running.config
+    services = setup.running.services
+    store = setup.store
+    group = setup.parts[WorkerGroup]
     saved = read_saved_owners(group.folder) or Owners()
     owners = place_routes(saved, config, group.count, setup.clock.now())
     _record_owners(group, config, saved, owners)
     ownership = setup.parts.add(Ownership(config, group.count, owners))
     has_broker = config.bus.broker != "embedded"
     stores = AllWorkers(store, group)
-    services.checkpoint_reader, services.checkpoint_writer = stores.checkpoint, stores.save_checkpoint
-    services.position_reader, services.status_reader = stores.positions, stores.sender_status
+    services.checkpoint_reader = stores.checkpoint
+    services.checkpoint_writer = stores.save_checkpoint
+    services.position_reader = stores.positions
+    services.status_reader = stores.sender_status
     repeats = RepeatFinder(group, ownership, store)
     cluster = replace(
         cluster,
@@ -175,7 +180,8 @@ def join_workers(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clu
     )
     if has_broker:
         return cluster
-    member, news = local_member(store.node, config, group.own_folder), NewsSocket(group.store_folder(group.number))
+    member = local_member(store.node, config, group.own_folder)
+    news = NewsSocket(group.store_folder(group.number))
     return replace(
         cluster,
         membership=setup.parts.add(Membership(member, news, store, setup.clock, context.on_notice)),
@@ -240,10 +246,12 @@ class RefusalRequest(Struct, frozen=True, tag="refused"):
 
 def share_refusals(bus: Bus) -> None:
     """Lets a source that runs in one worker return the refused rows of all workers."""
-    group, read = bus.parts[WorkerGroup], bus.staged.splitter.next_refused
+    group = bus.parts[WorkerGroup]
+    read = bus.staged.splitter.next_refused
 
     async def read_all(source: str, returned: RefusedRows | None) -> RefusedRows | None:
-        found, request = await read(source, returned), RefusalRequest(source, returned)
+        found = await read(source, returned)
+        request = RefusalRequest(source, returned)
         for number in () if source in group.shared_sources else group.find_all_others():
             with suppress(Busy, StoreError):
                 found = await group.request(number, request, RefusedRows | None) or found  # type: ignore[arg-type]
@@ -282,7 +290,8 @@ class WorkerPlacement:
     def __call__(self, state: SourceState) -> AbstractAsyncContextManager[Share]:
         if not state.spec.runs_on_one_node:
             return nullcontext(Share())
-        workers, component = self._workers, state.spec.component
+        workers = self._workers
+        component = state.spec.component
         owner = self._ownership.group_owners.get(state.route.name)
         # With a broker each worker is a node of the group, and one of them gets the lease.
         is_placed = state.spec.placement is not None or state.spec.is_sole_reader

@@ -160,12 +160,14 @@ class SourceShare(Share):
 async def _wait_for_lock(descriptor: int, wanted: Path, is_owner: bool) -> None:
     """Returns when this process holds the lock. It polls, because a blocking flock() could not be cancelled. The owner
     comes first; the other workers wait until its heartbeats have stopped for a while."""
-    last_sign, since = _modified_at(wanted), time.monotonic()
+    last_sign = _modified_at(wanted)
+    since = time.monotonic()
     while True:
         if is_owner:
             wanted.touch()
         elif (latest := _modified_at(wanted)) != last_sign:
-            last_sign, since = latest, time.monotonic()
+            last_sign = latest
+            since = time.monotonic()
         if (is_owner or time.monotonic() - since > AWAY_AFTER_S) and try_lock(descriptor):
             return
         await asyncio.sleep(POLL_INTERVAL_S)

@@ -32,7 +32,8 @@ class BatchEnvelope(Struct, frozen=True):
         gaps = [found.span(1) for found in (_XML_GAP if is_xml else _JSON_GAP).finditer(text) if found[1]]
         if len(gaps) != 1:
             raise ValueError(f"it has {len(gaps)} places for the bodies, and needs one")
-        head, foot = text[: gaps[0][0]].encode(), text[gaps[0][1] :].encode()
+        head = text[: gaps[0][0]].encode()
+        foot = text[gaps[0][1] :].encode()
         try:
             if not is_xml:
                 msgspec.json.decode(head + foot, type=msgspec.Raw)

@@ -57,10 +57,12 @@ class BodyLines(Struct, frozen=True):
         """Ends the last line, and puts a JSON document on one line."""
         if delivery.head:
             return cls(delivery.id, _with_line_end(body, ("\n", "\r")), delivery.head)
-        media, (mark, encoding) = ContentType.parse(delivery.media_type), _mark_and_encoding(body)
+        media = ContentType.parse(delivery.media_type)
+        mark, encoding = _mark_and_encoding(body)
         if b"\n" in body[:-1] and (media.format == "json" or media.name in _UNTYPED):
             body = body[:mark] + _on_one_line(body[mark:], encoding, is_indented=delivery.joining == "indented")
-        data, is_certain = _with_line_end(body, ("\n",)), delivery.joining == "header"
+        data = _with_line_end(body, ("\n",))
+        is_certain = delivery.joining == "header"
         names = (delivery.values.get("name", ""), delivery.headers.get("x-file-name", ""))
         may_be_csv = not delivery.joining and (media.format == "csv" or any(".csv" in it.lower() for it in names))
         header = _find_header(data)[0] if is_certain or may_be_csv else 0

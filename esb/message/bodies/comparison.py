@@ -185,7 +185,8 @@ def _compare_order(wanted: Sequence[str], got: Sequence[str], path: Keys) -> Ite
 
 def _number_common(names: Sequence[str], others: Sequence[str]) -> Iterator[tuple[str, int]]:
     """Each name with its index among the equal ones, as often as the others have it."""
-    limits, seen = Counter(others), Counter[str]()
+    limits = Counter(others)
+    seen = Counter[str]()
     for name in names:
         if seen[name] < limits[name]:
             yield name, seen[name]

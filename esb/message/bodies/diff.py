@@ -28,7 +28,8 @@ def describe_changes(
 ) -> tuple[str, ...]:
     """One line for each change: changed fields when both bodies can be read, else changed text lines, else the
     sizes."""
-    old, new = read(before, media[0]), read(after, media[1])
+    old = read(before, media[0])
+    new = read(after, media[1])
     mask = mask.with_values_of(before if old is None else old, after if new is None else new)
     if old is not None and new is not None and ("xml" in media[0]) == ("xml" in media[1]):
         lines = [
@@ -52,7 +53,8 @@ def describe_placeholders(before: Mapping[str, str], after: Mapping[str, str], m
 
 def mark_lines(before: str, after: str) -> list[tuple[str, str]]:
     """The lines of both texts in one list, each with its mark: "-" removed, "+" added, " " in both."""
-    old, new = before.splitlines(), after.splitlines()
+    old = before.splitlines()
+    new = after.splitlines()
     marked: list[tuple[str, str]] = []
     for change, old_start, old_end, new_start, new_end in difflib.SequenceMatcher(None, old, new).get_opcodes():
         marked += [("-", line) for line in old[old_start:old_end] if change != "equal"]

@@ -131,7 +131,8 @@ def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False
     without an error. Also when they are no text at all. `by_line`: the caller finds the faults of single lines.
     """
     stream = iter(filter(None, chunks))
-    start, needed = b"", _WIDE_SAMPLE_BYTES if encoding.startswith(_WIDE_ENCODINGS) else SIGNATURE_BYTES
+    start = b""
+    needed = _WIDE_SAMPLE_BYTES if encoding.startswith(_WIDE_ENCODINGS) else SIGNATURE_BYTES
     while len(start) < needed and (chunk := next(stream, None)) is not None:
         start += chunk
     refuse_other_format(start)
@@ -158,7 +159,8 @@ def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False
 
 def decoding_error(error: UnicodeError, encoding: str, line: int, offset: int, *, is_ascii: bool) -> DecodeError:
     """Names the encoding that is probably right. `is_ascii`: no letter before this chunk shows the declared one."""
-    start, hint = 0, ""
+    start = 0
+    hint = ""
     if isinstance(error, UnicodeDecodeError):
         start = error.start
         line += error.object.count(b"\n", 0, start)
@@ -201,7 +203,9 @@ def _without_wide_end_mark(chunks: Iterable[bytes], mark: bytes) -> Iterator[byt
 def _reject_single_byte(chunks: Iterable[bytes]) -> Iterator[bytes]:
     """Passes on chunks that are declared as UTF-8. Raises DecodeError when the first letters that are not ASCII are
     certainly in an unusual encoding. Other wrong letters are reported by the reader, which knows the row."""
-    stream, decoder, line = iter(chunks), codecs.getincrementaldecoder("utf-8")(), 1
+    stream = iter(chunks)
+    decoder = codecs.getincrementaldecoder("utf-8")()
+    line = 1
     for chunk in stream:
         try:
             is_ascii = decoder.decode(chunk).isascii()
@@ -235,7 +239,9 @@ def _reject_utf8(chunks: Iterable[bytes], encoding: str, by_line: bool) -> Itera
 
     The first chunk with a non-ASCII character decides: text in a single-byte encoding is hardly ever valid UTF-8.
     """
-    stream, decoder, line = iter(chunks), codecs.getincrementaldecoder("utf-8")(), 1
+    stream = iter(chunks)
+    decoder = codecs.getincrementaldecoder("utf-8")()
+    line = 1
     for chunk in stream:
         if by_line and not chunk.isascii() and _is_fault_of_lines(chunk, encoding, is_first=line == 1):
             line += chunk.count(b"\n")

@@ -86,7 +86,8 @@ class CsvDialect(NamedTuple):
     def find_late_quote(self, text: str) -> int | None:
         """The index of the first cell of a record that has white space before its quote, which makes the quote a part
         of its value."""
-        quote, skipped = self.quote, " " if self.skip_spaces else ""
+        quote = self.quote
+        skipped = " " if self.skip_spaces else ""
         for index, cell in enumerate(self.split_raw(text) if self.may_have_late_quote(text) else ()):
             bare = cell.strip(_SPACES)
             is_late = bare.startswith(quote) and not cell.lstrip(skipped).startswith(quote)
@@ -225,10 +226,12 @@ class CsvReader:
 
     def __iter__(self) -> Iterator[CsvRecord]:
         parser = self._open_parser()
-        lines, dialect = self._record_lines, self._dialect
+        lines = self._record_lines
+        dialect = self._dialect
         while True:
             if self._dialect is not dialect:
-                parser, dialect = self._open_parser(), self._dialect
+                parser = self._open_parser()
+                dialect = self._dialect
             try:
                 cells = next(parser)
             except StopIteration:
@@ -303,7 +306,9 @@ class CsvReader:
 
     def _feed_parser(self) -> Iterator[str]:
         """Yields physical lines to the parser, and saves the lines of the current record."""
-        comment, max_length, lines = self._comment, self._max_length, self._record_lines
+        comment = self._comment
+        max_length = self._max_length
+        lines = self._record_lines
         length = 0
         for line in self._lines:
             self.line += 1
@@ -355,7 +360,8 @@ class CsvReader:
     def _faulty_record(self, fault: str, is_first_line: bool | None) -> CsvRecord:
         """A record that the parser refused. If only its first line is wrong, the others are read again. If that is
         unknown, it ends with its line only if it has one line and its quotes are paired."""
-        lines, quote = list(self._record_lines), self._dialect.quote
+        lines = list(self._record_lines)
+        quote = self._dialect.quote
         self._record_lines.clear()
         if is_first_line:
             self._lines_again.extendleft(reversed(lines[1:]))
@@ -452,7 +458,10 @@ def _without_formula(cell: str) -> str:
 def _decode_lines(chunks: Iterable[bytes], encoding: str, errors: str, max_length: int) -> Iterator[list[str]]:
     r"""Yields the physical lines of each chunk, with their ends (`\n`, `\r\n` or `\r`)."""
     decoder = codecs.getincrementaldecoder(encoding)(errors)
-    unfinished, line, offset, is_ascii = "", 1, 0, True
+    unfinished = ""
+    line = 1
+    offset = 0
+    is_ascii = True
     for chunk in chain(filter(None, chunks), [b""]):  # the empty chunk is the end
         try:
             text = decoder.decode(chunk, not chunk)

@@ -48,7 +48,8 @@ class Layout(Struct, frozen=True, array_like=True):
         """The body of each row. Raises BodyDamaged for other bytes than those that were joined."""
         if zlib.crc32(joined) != self.checksum:
             raise BodyDamaged("the body of a part of many rows has changed, so its rows cannot be told apart")
-        head, gap = joined[: self.head], int(self.is_array)
+        head = joined[: self.head]
+        gap = int(self.is_array)
         starts = accumulate([size + gap for size in self.sizes], initial=self.head + gap)
         return [head + joined[at : at + size] for at, size in zip(starts, self.sizes, strict=False)]
 

@@ -43,7 +43,8 @@ def find_fault(text: str, *, is_read: bool) -> Fault | None:
     form = parse_format(text)
     if not form.letters and "%%" not in text:
         return Fault(f'the date format "{text:.60}" has no directive with %', _hint_for_pattern(text))
-    reasons, meant = list[str](), text
+    reasons = list[str]()
+    meant = text
     while len(reasons) < 5 and (found := next(_mistakes(parse_format(meant), is_read), None)) is not None:
         reasons.append(found[0])
         meant = found[1]
@@ -61,7 +62,8 @@ def _hint_for_pattern(text: str) -> str:
         meant = found[1]
     if "%p" not in meant:
         meant = meant.replace("%I", "%H").replace("%-I", "%-H")
-    form, runs = parse_format(meant), {run[0] for run in _PATTERN_RUN.finditer(text)}
+    form = parse_format(meant)
+    runs = {run[0] for run in _PATTERN_RUN.finditer(text)}
     is_unclear = (runs & _NEEDS_MONTH and form.letters.isdisjoint(_MONTHS)) or runs >= {"HH", "MI"}  # Oracle: 1 to 12
     if not meant or is_unclear or next(_mistakes(form, is_read=False), None):
         return _GENERAL_HINT
@@ -70,7 +72,8 @@ def _hint_for_pattern(text: str) -> str:
 
 def _translate(text: str) -> str:
     """A pattern with the directive for each run of letters; "" when a run is not known."""
-    meant, end = "", 0
+    meant = ""
+    end = 0
     for run in _PATTERN_RUN.finditer(text):
         is_fraction = "%S" in meant and re.fullmatch("S{1,9}|f{1,9}", run[0])
         directive = f"%{len(run[0])}f" if is_fraction else run[1] or run[2] or _OTHER_PRODUCTS.get(run[0])
@@ -131,7 +134,8 @@ def _misplaced(form: ParsedFormat) -> Iterator[tuple[str, str]]:
 
 
 def _reading_fault(form: ParsedFormat) -> Fault | None:
-    shown, seen = f'the date format "{form.text:.60}"', set[str]()
+    shown = f'the date format "{form.text:.60}"'
+    seen = set[str]()
     for part in (part for part in form.parts if part.letter):
         meaning = "Y" if part.letter == "y" else meaning_of(part)
         if meaning in seen:

@@ -210,7 +210,8 @@ def _counted_day(fields: Mapping[str, str], year: int, language: Language) -> da
 
 
 def _hour(fields: Mapping[str, str]) -> int:
-    hour, half = int(fields.get("H") or fields.get("I") or 0), fields.get("p", "").lower()
+    hour = int(fields.get("H") or fields.get("I") or 0)
+    half = fields.get("p", "").lower()
     if "H" not in fields and "I" in fields and not 1 <= hour <= 12:
         raise ValueError(fields["I"])
     if "H" in fields and (half, hour > 12, hour == 0) in (("am", True, False), ("pm", False, True)):

@@ -154,7 +154,9 @@ class Unescaped:
     def __init__(self, escaped: str) -> None:
         self._starts = [0]
         self._escapes = [(0, 0, 0)]  # the length of the characters, and the span of their escape
-        pieces, length, done = [], 0, 0
+        pieces = []
+        length = 0
+        done = 0
         for found in _ESCAPE.finditer(escaped):
             characters = _unescape(found[0])
             self._starts.append(length := length + found.start() - done)

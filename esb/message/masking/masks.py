@@ -93,7 +93,8 @@ class KnownValues:
         """The text with the alias of each value in its place. Base64 that contains a value is replaced as a whole."""
         if not self._origins:
             return text
-        pieces, done = [], 0
+        pieces = []
+        done = 0
         for start, end, origin in sorted(find_encoded(text, self._find_plain), key=lambda hit: (hit[0], -hit[1])):
             if start >= done:
                 pieces += [text[done:start], alias(*origin)]

@@ -86,7 +86,8 @@ class NamedFields:
         out: list[str] = []
         done = at = 0
         while found := _PART.search(text, at):
-            at, named = found.end(), _PART_NAME.search(found[2])
+            at = found.end()
+            named = _PART_NAME.search(found[2])
             if named and (name := self._hidden_key(named[1] or named[2] or "")):
                 end = text.find(f"\n{found[1]}", at)
                 value = text[at : len(text) if end < 0 else end].removesuffix("\r")

@@ -93,7 +93,8 @@ class SecretSearch:
             if seen.isdisjoint(edges := {(start, secret), (end - 1, secret)}):
                 seen |= edges
                 spans.append((start, end))
-        pieces, done = [], 0
+        pieces = []
+        done = 0
         for start, end in sorted(spans):
             if start >= done:
                 pieces += [text[done:start], mark]
@@ -103,7 +104,8 @@ class SecretSearch:
     def _find_plain(self, text: str) -> Iterator[tuple[int, int, str]]:
         text = fold_signs(with_single_bytes(text))
         for secret in self._folded:
-            head, start = secret[: self._min_cut_chars], -1
+            head = secret[: self._min_cut_chars]
+            start = -1
             while (start := text.find(head, start + 1)) >= 0:
                 end = start + count_equal(secret, text[start : start + len(secret)])
                 if end - start == len(secret) or _CUT.match(text, end):

@@ -110,7 +110,8 @@ class _JsonShapes:
         )
 
     def _fields(self, schema: Mapping[str, Any], base: str) -> Mapping[str, Field]:
-        properties, required = schema.get("properties", {}), schema.get("required")
+        properties = schema.get("properties", {})
+        required = schema.get("required")
         required = required if isinstance(required, list) else []
         names = dict.fromkeys([*properties, *required])
         return {name: self._field(name, properties.get(name), base, name in required) for name in names}

@@ -117,7 +117,8 @@ def _combined(combine: Callable[[Sequence[Shape]], Shape], shapes: Iterable[Shap
     parts = tuple(dict.fromkeys(shapes))
     if len(parts) < 2 or UNKNOWN_SHAPE in parts:
         return parts[0] if len(parts) == 1 else UNKNOWN_SHAPE
-    known, key = parts[0].combinations, (combine, *parts)
+    known = parts[0].combinations
+    key = (combine, *parts)
     return known.get(key) or known.setdefault(key, combine(parts))
 
 
@@ -174,7 +175,8 @@ def _by_name(parts: Sequence[Shape]) -> Mapping[str, Sequence[Field]]:
 
 def either_field(same: Sequence[Field]) -> Field:
     """One field for several declarations of a name, of which one holds."""
-    least, most = min(field.least for field in same), max(field.most for field in same)
+    least = min(field.least for field in same)
+    most = max(field.most for field in same)
     return replace(same[0], find_shape=partial(_shape_of_fields, either, same), least=least, most=most)
 
 

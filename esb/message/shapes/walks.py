@@ -31,7 +31,8 @@ def _fields_below(shape: Shape, above: Keys, present: Collection[Keys]) -> Itera
 
 def first_paths(shape: Shape) -> Iterator[Keys]:
     """Each field of each type once, by its shortest path."""
-    seen, waiting = {shape.fields}, deque[tuple[Shape, Keys]]([(shape, ())])
+    seen = {shape.fields}
+    waiting = deque[tuple[Shape, Keys]]([(shape, ())])
     while waiting:
         owner, above = waiting.popleft()
         for name, field in owner.fields().items():

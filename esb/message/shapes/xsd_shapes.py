@@ -125,9 +125,11 @@ class _XsdShapes:
         return replace(shape, description=_description(node), subtypes=cache(partial(self._subtypes, node)))
 
     def _complex_type(self, node: Node, depth: int) -> Shape:
-        content, derivation = self._contents.content_of(node), _derivation(node)
+        content = self._contents.content_of(node)
+        derivation = _derivation(node)
         assert content is not None
-        text, is_open = UNKNOWN_SHAPE, ANY in content.particle.names
+        text = UNKNOWN_SHAPE
+        is_open = ANY in content.particle.names
         if derivation is not None and kind_of(derivation.getparent()) == "simpleContent":
             text = _restricted(self._type_in(derivation, "base", depth), derivation)
         elif derivation is not None and kind_of(derivation) == "extension":

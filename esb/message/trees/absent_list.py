@@ -58,7 +58,8 @@ def _is_child(key: str) -> bool:
 def is_misspelling(name: str, other: str) -> bool:
     """Whether a name may be another one with a typing error, or with other capitals, prefix or `@`. `Line1` and `Line2`
     are two fields."""
-    one, two = _letters(name.removeprefix("@")), _letters(other.removeprefix("@"))
+    one = _letters(name.removeprefix("@"))
+    two = _letters(other.removeprefix("@"))
     has_same_digits = list(filter(str.isdigit, one)) == list(filter(str.isdigit, two))
     return one == two or (has_same_digits and not one.isdigit() and _is_typo(two, one))
 

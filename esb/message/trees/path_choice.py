@@ -41,7 +41,9 @@ class PathChoice(Struct, frozen=True):
     @classmethod
     def read(cls, found: re.Match[str]) -> PathChoice | None:
         """The choice of a match of `CHOICE`; None when it is not valid."""
-        text, field, value = found[0][1:-1], found[1], next(one for one in found.groups()[2:] if one is not None)
+        text = found[0][1:-1]
+        field = found[1]
+        value = next(one for one in found.groups()[2:] if one is not None)
         if field is not None:
             return cls(text, None, tuple(field.split(".")), value, found[2] == "!=")
         if value == "*":
@@ -106,7 +108,8 @@ class PathChoice(Struct, frozen=True):
         """Like `matches`, and values with the same key are equal too: 100, "100.0" and " 100". It refuses no value."""
         if self.value is None:
             return True
-        wanted, values = key_of(self.value), _values(item, self.field, numbered)
+        wanted = key_of(self.value)
+        values = _values(item, self.field, numbered)
         return self.negated != any(key_of(one, decimal_mark) == wanted or _is_equal(one, self.value) for one in values)
 
     def keys_of(self, item: Any, decimal_mark: str = "", *, numbered: bool = False) -> set[str]:

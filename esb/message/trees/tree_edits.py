@@ -126,12 +126,15 @@ class TreeEdit(Struct, frozen=True):
     def _not_a_map(self, value: Any, depth: int) -> MessageError:
         place = self._place(depth)
         if isinstance(value, bytes):
-            found, hint = "bytes", "add a read before it"
+            found = "bytes"
+            hint = "add a read before it"
         elif isinstance(value, list):
             rest = spell_steps(self.steps[depth:])
-            found, hint = "a list", f"write {place}[*]{rest} for every item, or {place}[0]{rest} for the first"
+            found = "a list"
+            hint = f"write {place}[*]{rest} for every item, or {place}[0]{rest} for the first"
         else:
-            found, hint = "a single value", "use a map for what is inside it"
+            found = "a single value"
+            hint = "use a map for what is inside it"
         return MessageError(f"{self.text} cannot be reached: {place} is {found}; {hint}", code="M282", place=place)
 
     def _nothing_chosen(self, choice: PathChoice, count: int, depth: int) -> MessageError:

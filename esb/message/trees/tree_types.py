@@ -108,10 +108,8 @@ class TreeTypes:
     ) -> TreeTypes:
         """The place of the whole body. `contract` is that of `shape`, or None."""
         shape, has_counts = (UNKNOWN_SHAPE, False) if contract is None else (contract.shape, contract.kind != "toml")
-        keeps_spelling, prefixes = (
-            not (has_numbers and (types or arrays)),
-            {uri: key for key, uri in namespaces.items()},
-        )
+        keeps_spelling = not (has_numbers and (types or arrays))
+        prefixes = {uri: key for key, uri in namespaces.items()}
         reading = Reading(format, convert, has_numbers, keeps_spelling, has_counts, arrays == "shape", prefixes)
         return reading.place(shape, tuple(types.items()), arrays=Arrays.of(() if arrays == "shape" else arrays))
 
@@ -126,7 +124,8 @@ class TreeTypes:
 
     def keys_of_paths(self) -> dict[str, set[tuple[str, ...]]]:
         """Each path of `types` that no codec checks, with the keys at which a tree may have it."""
-        rows, found = self._rules.messages or "rows", {}
+        rows = self._rules.messages or "rows"
+        found = {}
         for path in (path for path, kind in self._paths if kind is not None):
             bare = re.sub(r"(?<=\d)(\.1)+$|\.#text$", "", path)  # a single text has no parts
             found[path] = {(*above, *keys) for above in ((), (rows,)) for keys in (bare.split("."), [path])}
@@ -161,7 +160,8 @@ class TreeTypes:
             first = self._field("1") if self._rules.numbered and self._type is None else None
             return self._typed(value, path) if first is None else first.apply(value, path)
         place = self._of_element(value) if self._rules.xml else self
-        fields, typed = place._fields, {}
+        fields = place._fields
+        typed = {}
         for key, item in value.items():
             if (field := fields.get(key) or place._field(key)) is None:
                 typed[key] = item
@@ -190,7 +190,9 @@ class TreeTypes:
     @cached_property
     def _lists(self) -> list[str]:
         """The fields that are lists. A format with only texts has no empty list, so there an absent one is empty."""
-        fields, content, prefixes = self._shape.fields(), self._shape.content, self.reading.prefixes
+        fields = self._shape.fields()
+        content = self._shape.content
+        prefixes = self.reading.prefixes
         if not self.reading.has_one_form:
             return [keys[0] for keys in self._arrays.paths if len(keys) == 1]
         names = [name for name, field in fields.items() if field.most > 1 or field.shape.is_list]

@@ -91,7 +91,8 @@ def read_number(value: Any) -> int | float | Decimal | None:
     if not isinstance(value, str):
         is_finite_double = isinstance(value, float) and value - value == 0
         return Decimal(repr(float(value))) if is_finite_double else value if is_number(value) else None
-    text, mark = value.strip().replace("\u2212", "-"), decimal_mark_of(value)
+    text = value.strip().replace("\u2212", "-")
+    mark = decimal_mark_of(value)
     if len(text) > _MAX_CHARS:
         return None
     if mark in ("", ".") and _PLAIN_NUMBER.fullmatch(text):

@@ -261,7 +261,8 @@ def plain_tree(tree: Any) -> Any:
         items = list(map(plain_tree, tree))
         return tree if all(map(is_, items, tree)) else items
     if type(tree) is dict:
-        keys, items = list(map(plain_text, tree)), list(map(plain_tree, tree.values()))
+        keys = list(map(plain_text, tree))
+        items = list(map(plain_tree, tree.values()))
         return tree if all(map(is_, [*keys, *items], [*tree, *tree.values()])) else dict(zip(keys, items, strict=True))
     return plain_text(tree)
 

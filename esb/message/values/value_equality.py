@@ -36,7 +36,8 @@ class UnclearValue(ExpressionError):
 def are_equal(left: Any, right: Any, zone: tzinfo = UTC) -> bool:
     """Whether two texts, numbers, days or booleans are one value. Raises ExpressionError for a text that resembles the
     other value, and has no single reading."""
-    one, other = letters_of(left), letters_of(right)
+    one = letters_of(left)
+    other = letters_of(right)
     if one == other and {decimal_mark_of(left), decimal_mark_of(right)} != {",", "."}:
         return True
     if not one or not other:
@@ -101,7 +102,8 @@ def _are_equal_truths(boolean: Any, other: Any) -> bool:
 
 
 def _are_equal_readings(left: Any, right: Any, zone: tzinfo) -> bool:
-    one, other = read_number(left), read_number(right)
+    one = read_number(left)
+    other = read_number(right)
     if one is not None and other is not None:
         if one == other and _may_be_codes(left, right):
             raise UnclearValue(
@@ -111,7 +113,8 @@ def _are_equal_readings(left: Any, right: Any, zone: tzinfo) -> bool:
     for value, number in ((left, right), (right, left)) if one is not None or other is not None else ():
         if read_number(value) is None and _may_be_number(letters_of(value), number):
             raise UnclearValue("a string", "the other number", _AS_NUMBER)
-    day, other_day = read_day(left), read_day(right)
+    day = read_day(left)
+    other_day = read_day(right)
     if day is not None and other_day is not None:
         is_equal = (
             day == other_day
@@ -145,7 +148,8 @@ def _significant_digits(text: str) -> str:
 def equal_among(values: Iterable[T], is_equal: Callable[[T], bool]) -> Iterator[T]:
     """The values that are equal. Raises the ExpressionError of an unclear one only if there are none: `"X"` is in
     `[true, "X"]`."""
-    unclear, is_found = None, False
+    unclear = None
+    is_found = False
     for value in values:
         try:
             if is_equal(value):
@@ -182,7 +186,8 @@ class ValueIndex:
             return {text}
         if text.isdecimal() and len(text) < 5 and int(text) > 1:
             return {("digits", text.strip("0"))}  # the usual number is no day and no boolean
-        number, day = read_number(value), read_day(value)
+        number = read_number(value)
+        day = read_day(value)
         traces: set[Hashable] = {text, read_clock(value) or text}
         if number is not None or readings.resembles_amount(text) or readings.has_unit(text):
             traces.add(("digits", _significant_digits(text if number is None else key_of(number))))

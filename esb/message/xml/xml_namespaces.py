@@ -93,7 +93,9 @@ class Renamer:
     ) -> tuple[str, Node | None]:
         """The right tag of the element at an offset, and the complex type that its attribute `type` names. `content` is
         that of its parent. Raises EncodeError if the schema has the name in several namespaces there."""
-        parent, given, name = self._open[-1], _namespace_of(tag), local_name(tag)
+        parent = self._open[-1]
+        given = _namespace_of(tag)
+        name = local_name(tag)
         if len(self._open) == 1:
             self._end_of_root_name = start_tag(self._document, at).end(1)
             wanted = given if declared_as else self._of_root(name, given)
@@ -115,7 +117,8 @@ class Renamer:
 
     def edited(self, declared: bytes = b"") -> bytes:
         """The document with the edits, and with these declarations at its root."""
-        pieces, done = [], 0
+        pieces = []
+        done = 0
         for start, end, text in sorted([*self.edits, (self._end_of_root_name, self._end_of_root_name, declared)]):
             pieces += [self._document[done:start], text]
             done = end
@@ -131,7 +134,8 @@ class Renamer:
         return wanted if self._is_active else given
 
     def _of_child(self, at: int, name: str, given: str, content: Content | None) -> str:
-        parent, declarations = self._open[-1], {} if content is None else content.declarations
+        parent = self._open[-1]
+        declarations = {} if content is None else content.declarations
         tags = [tag for tag in declarations if tag == name or tag.endswith(f"}}{name}")]
         if len(tags) == 1 and self._contents.may_inherit_namespace(declarations[tags[0]]):
             return given or parent.wanted
@@ -177,7 +181,8 @@ class Renamer:
 
     def _rewrite(self, at: int, name: str, attributes: Mapping[str, str], scope: Scope) -> None:
         """Writes the start tag of the innermost element again."""
-        (parent, element), found = self._open[-2:], start_tag(self._document, at)
+        parent, element = self._open[-2:]
+        found = start_tag(self._document, at)
         if b":" in found[1] and element.wanted == element.given:
             name = found[1].decode()
         elif element.wanted in ("", element.default, self._open[1].wanted):

@@ -52,8 +52,10 @@ class Sorter:
         self._parser = expat.ParserCreate("utf-8", "}")
 
     def run(self) -> bytearray:
-        parser, prefixes = self._parser, self._prefixes
-        parser.StartElementHandler, parser.EndElementHandler = self._start, self._end
+        parser = self._parser
+        prefixes = self._prefixes
+        parser.StartElementHandler = self._start
+        parser.EndElementHandler = self._end
         parser.StartNamespaceDeclHandler = lambda prefix, uri: prefixes.setdefault(prefix, []).append(uri)
         parser.EndNamespaceDeclHandler = lambda prefix: prefixes[prefix].pop()
         parser.EntityDeclHandler = _refuse_entity
@@ -65,7 +67,8 @@ class Sorter:
 
     def _start(self, name: str, attributes: dict[str, str]) -> None:
         tag = f"{{{name}" if "}" in name else name
-        start, named = self._parser.CurrentByteIndex, None
+        start = self._parser.CurrentByteIndex
+        named = None
         if self._renamer is not None:
             content = self._open[-1].content if self._open else None
             tag, named = self._renamer.start(start, tag, attributes, content, self._prefixes, self._declared_as)
@@ -118,7 +121,8 @@ class Sorter:
 
     def _move(self, parent: _Element, order: list[int]) -> None:
         """Each child takes along the white space and the comments before it."""
-        result, pieces = self._result, []
+        result = self._result
+        pieces = []
         first = position = start_tag(self._document, parent.start).end()
         for child in parent.children:
             if not NO_TEXT.fullmatch(result, position, child.start):

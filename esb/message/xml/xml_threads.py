@@ -21,7 +21,8 @@ def prepare_lxml() -> None:
     from lxml import etree  # `import esb` does not load lxml
 
     parse: Any = etree.parse  # the stubs ask for a whole file object
-    first_reads, second_reads = Event(), Event()
+    first_reads = Event()
+    second_reads = Event()
 
     def in_first() -> None:
         first_reads.set()

@@ -158,7 +158,8 @@ def _is_qualified(node: Node) -> bool:
 
 
 def _occurrences(node: Node) -> tuple[int, float]:
-    least, most = node.get("minOccurs", "1").strip(), node.get("maxOccurs", "1").strip()
+    least = node.get("minOccurs", "1").strip()
+    most = node.get("maxOccurs", "1").strip()
     return int(least) if least.isdecimal() else 1, int(most) if most.isdecimal() else inf
 
 

@@ -151,7 +151,8 @@ def _by_name(children: list[Child]) -> dict[str, list[Child]]:
 
 def _ends(particle: Particle, names: Sequence[str], starts: set[int]) -> set[int]:
     """The positions in `names` at which the particle can end, when it begins at one of `starts`."""
-    ends, count = set(starts if particle.least == 0 else ()), 0
+    ends = set(starts if particle.least == 0 else ())
+    count = 0
     while starts and count < particle.most:
         before, starts, count = starts, _ends_once(particle, names, starts), count + 1
         if count >= particle.least or starts == before:

@@ -76,7 +76,8 @@ class Directory:
         ProviderUnavailable."""
         if (login := credentials.basic) is None:
             raise NoCredentials("no user and password were sent", is_usual="authorization" not in credentials.headers)
-        name, password = login[0].rpartition("\\")[2].strip(), login[1]
+        name = login[0].rpartition("\\")[2].strip()
+        password = login[1]
         # A server takes a bind without a password as an anonymous one, and reports success (RFC 4513, 5.1.2).
         if not is_caller_id(name) or not password.strip() or "\0" in password or len(password) > MAX_PASSWORD_CHARS:
             raise WrongLogin
@@ -99,7 +100,8 @@ class Directory:
         return tuple(dict.fromkeys(scope for group, scopes in self._scopes if group in own for scope in scopes))
 
     def _read_account(self) -> tuple[str, str] | None:
-        user, password = self._settings.user, self._settings.password
+        user = self._settings.user
+        password = self._settings.password
         if user is None or password is None:
             return None
         return self._secret(user) if user.startswith("secret:") else user, self._secret(password)

@@ -220,7 +220,8 @@ class Gate:
         return wait
 
     def _record(self, component: str, address: str, code: str, reason: str) -> None:
-        route, now = _route_of(component), self._clock.now()
+        route = _route_of(component)
+        now = self._clock.now()
         self.refusals[route] += 1
         self.count_refusal(route, code)
         self.journal_refusal(route, code, address or "the socket", reason)

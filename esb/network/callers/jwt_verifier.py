@@ -104,12 +104,14 @@ class KeySet:
             self._endpoint.fail('its response has no list "keys"; the URL must be the jwks_uri of the provider')
             return False
         if published != self._published:
-            self.keys, self._published = tuple(_signing_keys(published)), published
+            self.keys = tuple(_signing_keys(published))
+            self._published = published
         if not self.keys:
             self._fetched_at = -math.inf
             self._endpoint.fail("it has no public key for signatures; an RSA key needs 2048 bits")
             return False
-        self._fetched_at, self._answered = self._asked_at, self.requests
+        self._fetched_at = self._asked_at
+        self._answered = self.requests
         self._endpoint.succeed()
         return True
 

@@ -44,7 +44,8 @@ class GroupSearch:
 
     def list_groups(self) -> list[str]:
         """The groups of the person, and the groups of those groups."""
-        person, rules = self._person, self._rules
+        person = self._person
+        rules = self._rules
         direct = person.values.get("memberof", ())
         takes_both = rules.format.applies("groups by members")
         if direct and person.values.get("objectsid"):  # in Active Directory, memberOf is complete
@@ -75,7 +76,8 @@ class GroupSearch:
 
     def _counts(self, group: Entry) -> bool:
         """The members of a distribution group are often chosen by its owner, or by themselves."""
-        kind, rules = next(iter(group.values.get("grouptype", ())), ""), self._rules
+        kind = next(iter(group.values.get("grouptype", ())), "")
+        rules = self._rules
         if not kind.removeprefix("-").isdecimal() or int(kind) & _SECURITY_FLAG:
             return True
         if rules.counts_distribution is not None:

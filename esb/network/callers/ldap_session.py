@@ -22,7 +22,9 @@ TIMEOUT_S: Final = 5
 """For the connection, and for each response."""
 DN_ATTRIBUTES: Final = ("distinguishedName", "entryDN")
 """The attributes by which a filter finds an entry by its name: that of Active Directory, and that of RFC 5020."""
-_SIZE_LIMIT, _REFERRAL, _NO_SUCH_OBJECT = 4, 10, 32
+_SIZE_LIMIT = 4
+_REFERRAL = 10
+_NO_SUCH_OBJECT = 32
 _CLOSED_ROOT: Final = (_SIZE_LIMIT, 11, _NO_SUCH_OBJECT, 50, 53)
 """The results of a search that the server's limits or access rules do not allow."""
 _REFUSALS: Final = frozenset({19, 48, 49, 50, 53})
@@ -64,7 +66,9 @@ class Session:
     def bind(self, name: str, password: str) -> None:
         """Raises WrongLogin. The password is sent as bytes, because ldap3 would change a text (SASLprep)."""
         connection = self._connection
-        connection.authentication, connection.user, connection.password = ldap3.SIMPLE, name, password.encode()
+        connection.authentication = ldap3.SIMPLE
+        connection.user = name
+        connection.password = password.encode()
         if connection.bind(read_server_info=False):
             return
         if connection.result["result"] not in _REFUSALS:
@@ -102,7 +106,8 @@ class Session:
             found = self._search(root, any_of([dn_attribute], names), attributes, tolerated=(_REFERRAL, *_CLOSED_ROOT))
             if self._connection.result["result"] == _REFERRAL:
                 return []
-        known, absent = {comparable_dn(item.dn) for item in found}, (_REFERRAL, _NO_SUCH_OBJECT)
+        known = {comparable_dn(item.dn) for item in found}
+        absent = (_REFERRAL, _NO_SUCH_OBJECT)
         for name in (name for name in names if comparable_dn(name) not in known):
             found += self._search(name, "(objectClass=*)", attributes, scope=ldap3.BASE, tolerated=absent)
         return found

@@ -128,7 +128,8 @@ class OpenIdClient:
     async def finish(self, attempt: Attempt, code: str, issuer: str) -> Caller:
         """The person to whom the provider has given this code. `issuer` came with the code, and keeps the code of one
         provider from being sent to another (RFC 9207). Raises Unauthorized."""
-        provider, client = await self._discover(DISCOVERY_S), self._resolve(self._settings.id)
+        provider = await self._discover(DISCOVERY_S)
+        client = self._resolve(self._settings.id)
         discovery = provider.discovery
         if issuer != discovery.issuer and (issuer or discovery.authorization_response_iss_parameter_supported):
             raise Unauthorized("the response is of another issuer")
@@ -164,7 +165,8 @@ class OpenIdClient:
 
     async def _read_signed(self, provider: _Provider, endpoint: ProviderEndpoint, text: str) -> dict[str, Any]:
         """A signed response may lack `iss` and `aud` (OpenID Connect Core, 5.3.2)."""
-        issuer, client = provider.discovery.issuer, self._resolve(self._settings.id)
+        issuer = provider.discovery.issuer
+        client = self._resolve(self._settings.id)
         try:
             claims = await provider.id_tokens.read_signed(text)
             ClaimRules(issuer=(issuer,), audience=(client,)).check(
@@ -177,7 +179,8 @@ class OpenIdClient:
     async def _redeem(self, provider: _Provider, attempt: Attempt, code: str) -> Mapping[str, Any]:
         """Raises Unauthorized for a refusal that concerns this sign-in only."""
         endpoint = provider.tokens
-        client, secret = self._resolve(self._settings.id), self._resolve(self._settings.secret)
+        client = self._resolve(self._settings.id)
+        secret = self._resolve(self._settings.secret)
         form = {
             "grant_type": "authorization_code",
             "code": code,
@@ -204,7 +207,8 @@ class OpenIdClient:
     def _read_groups(self, claims: Mapping[str, Any]) -> Any:
         """None when the claims say nothing about groups. Raises Unauthorized where the provider has left them out."""
         name = self._settings.groups_claim or "groups"
-        groups, left_out = claim_at(claims, name), claims.get("_claim_names")
+        groups = claim_at(claims, name)
+        left_out = claims.get("_claim_names")
         is_left_out = (isinstance(left_out, dict) and name in left_out) or (name == "groups" and "hasgroups" in claims)
         if groups is None and is_left_out:
             raise Unauthorized("the person is in more groups than the provider puts into a token")
@@ -256,7 +260,8 @@ class OpenIdClient:
         return found
 
     def _open_provider(self, discovery: Discovery) -> _Provider:
-        settings, client = self._settings, self._resolve(self._settings.id)
+        settings = self._settings
+        client = self._resolve(self._settings.id)
         issuers = (discovery.issuer, *filter(None, [discovery.access_token_issuer]), *settings.access_token_issuer)
         return _Provider(
             discovery,

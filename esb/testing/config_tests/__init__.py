@@ -162,7 +162,8 @@ async def dry_run_messages(
     """Runs messages of one route, with today's date. They share a bus for as long as they leave it unchanged."""
     outcomes: list[MessageOutcome] = []
     while waiting := messages[len(outcomes) :]:
-        only, clock = restrict_to_routes(config, [waiting[0][0].route]), VirtualClock(time.time())
+        only = restrict_to_routes(config, [waiting[0][0].route])
+        clock = VirtualClock(time.time())
         async with _open_harness(only, registry, clock=clock) as harness:
             first_state = await _read_bus_state(harness)
             for spec, body in waiting:

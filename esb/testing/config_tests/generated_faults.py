@@ -186,7 +186,8 @@ def _change_type(tree: Any, place: BodyPath) -> None:
 
 def _format_test(spec: TestSpec, body: bytes, outcome: MessageOutcome) -> str:
     """The test as a `[[test]]` section."""
-    given, expect = {"text": body.decode(errors="ignore"), **spec.given}, current_outcome(outcome)
+    given = {"text": body.decode(errors="ignore"), **spec.given}
+    expect = current_outcome(outcome)
     values = {"name": spec.name, "route": spec.route, "given": given, "answers": spec.answers, "expect": expect}
     return "[[test]]\n" + "".join(f"{key} = {format_value(value)}\n" for key, value in values.items() if value)
 

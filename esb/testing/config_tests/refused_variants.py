@@ -90,7 +90,8 @@ def find_refused_variants(
     replanner: Replanner, route: str, samples: Sequence[Given], tests: Sequence[Given], now: float
 ) -> Variants:
     """Varies the samples that the route takes. A cause for which one of the `tests` is refused has been decided on."""
-    compiled, config = replanner.planners[route].route, replanner.config
+    compiled = replanner.planners[route].route
+    config = replanner.config
     leading = list(takewhile(lambda step: step.effect.body not in ("mapped", "parts"), compiled.steps))
     read = next((step for step in leading if step.effect.body == "read"), None)
     if read is None or not ("json" in read.step.codec.media_type or TreeRules.of(read.step.format).xml):
@@ -107,7 +108,9 @@ def find_refused_variants(
     small = [one for one in distinct if len(one.body) <= MAX_VARIED_BYTES]
     if not (usable := [sample for sample in small if refusal(sample) is None]):
         return Variants(f"Variants need a sample of at most {MAX_VARIED_BYTES // 1000} kB that the route takes.")
-    varier, count, by_cause = _Varier(compiled, read, contract), 0, dict[Hashable, RefusedVariant]()
+    varier = _Varier(compiled, read, contract)
+    count = 0
+    by_cause = dict[Hashable, RefusedVariant]()
     for sample in usable:
         for name, body in varier.vary(sample.body):
             count += 1
@@ -140,7 +143,8 @@ class _Varier:
     """Makes the valid variants of the fields that a route reads. A change is tried in the first sample that has it."""
 
     def __init__(self, route: CompiledRoute, read: CompiledStep, contract: Contract) -> None:
-        self._read, self.contract = read.step, contract
+        self._read = read.step
+        self.contract = contract
         self._is_read = _reads_path(route)
         self._done: set[tuple[Keys, str]] = set()
         self.invalid: set[tuple[Keys, str]] = set()
@@ -166,7 +170,8 @@ class _Varier:
             self.has_invalid_sample = True
 
     def _open(self, body: bytes) -> XmlSample | JsonSample:
-        shape, is_xml = self.contract.shape, TreeRules.of(self._read.format).xml
+        shape = self.contract.shape
+        is_xml = TreeRules.of(self._read.format).xml
         return XmlSample(body, shape) if is_xml else JsonSample(body, shape, self._read.codec)
 
     def _faults(self, body: bytes) -> set[tuple[str, str]]:

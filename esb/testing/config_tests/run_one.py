@@ -138,14 +138,18 @@ async def _collect_outcome(
     harness: Harness, sender: asyncio.Future[Accepted], last_row: int, is_finished: bool, seconds: float
 ) -> MessageOutcome:
     store = harness.bus.store
-    status, reply_body, journey = 0, b"", None
+    status = 0
+    reply_body = b""
+    journey = None
     if sender.done():
         try:
             accepted = sender.result()
         except Invalid as refusal:
-            status, reply_body = refusal.status, str(refusal).encode()
+            status = refusal.status
+            reply_body = str(refusal).encode()
         except Conflict as refusal:
-            status, reply_body = 409, str(refusal).encode()
+            status = 409
+            reply_body = str(refusal).encode()
         else:
             journey = await store.query(read_journey, accepted.id)
             assert journey is not None

@@ -87,7 +87,8 @@ class XmlSample:
     def _example(self, field: Field, depth: int) -> Any:
         """An element with its required parts. A sample of another version has another namespace than the schema."""
         is_main = self._field is not None and field.namespace == self._field.namespace
-        shape, namespace = field.shape, self._name.namespace if is_main else field.namespace
+        shape = field.shape
+        namespace = self._name.namespace if is_main else field.namespace
         element = etree.Element(etree.QName(namespace or None, field.name))
         element.text = _as_text(_example_value(shape, self._texts)) if shape.type else None
         for own in (own for own in shape.fields().values() if own.least and own.name.startswith("@")):
@@ -110,7 +111,8 @@ def _double(elements: Sequence[Any]) -> None:
 
 
 def _make_nil(element: Any) -> None:
-    element[:], element.text = [], None
+    element[:] = []
+    element.text = None
     element.set(_NIL, "true")
 
 
@@ -137,7 +139,8 @@ class JsonSample:
     """Changes the tree that the codec of the route reads."""
 
     def __init__(self, body: bytes, shape: Shape, codec: Codec) -> None:
-        self._shape, self._codec = shape, codec
+        self._shape = shape
+        self._codec = codec
         self._holder = [codec.decode(body).tree]
         self._texts = [value for _, value in leaves(self._holder) if isinstance(value, str)]
 
@@ -151,7 +154,8 @@ class JsonSample:
     def _changes(self, owner: Any, key: str | int, shape: Shape, path: Keys, along: Keys) -> Iterator[Change]:
         if along and path != along[: len(path)]:
             return
-        value, put = owner[key], partial(owner.__setitem__, key)
+        value = owner[key]
+        put = partial(owner.__setitem__, key)
         if isinstance(value, list):
             if value:
                 yield Change(path, "is empty", partial(put, []))

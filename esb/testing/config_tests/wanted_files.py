@@ -28,7 +28,8 @@ def folder_of_test(config: Config, spec: ScenarioSpec) -> Path:
 
 def with_wanted_files(config: Config, spec: T) -> T:
     """The test with the content of each wanted file that exists. Raises OSError."""
-    folder, expect = folder_of_test(config, spec), dict(spec.expect)
+    folder = folder_of_test(config, spec)
+    expect = dict(spec.expect)
     if "bodies" in expect:
         expect["bodies"] = {
             target: [_with_content(item, folder) for item in (wanted if isinstance(wanted, list) else [wanted])]

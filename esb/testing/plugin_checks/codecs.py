@@ -31,7 +31,8 @@ MAX_ODD_PLACES: Final = 30
 
 async def check_codec(trial: Trial) -> None:
     """Tries the rules for codecs."""
-    report, sample = trial.report, trial.sample
+    report = trial.report
+    sample = trial.sample
     with report.rule(OPENS) as seen:
         codec = _open(trial)
         seen.append(codec.media_type)
@@ -152,7 +153,8 @@ def _read_parts(codec: Codec, chunks: list[bytes], path: str) -> list[Any]:
 
 
 def _try_parts(trial: Trial, codec: Codec) -> None:
-    body, path = trial.sample.body, trial.sample.parts
+    body = trial.sample.body
+    path = trial.sample.parts
     if path is None:
         raise NotTried("its sample names no parts")
     whole = _read_parts(codec, [body], path)

@@ -98,9 +98,11 @@ def _run_step(step: Any, message: Message, now: float) -> Any:
 
 def _run_fold(step: Fold, message: Message, now: float) -> Sequence[Message]:
     """Aggregates two messages of one group, and ends the group. The state must be reproducible and survive encoding."""
-    state, key = None, step.key(message)
+    state = None
+    key = step.key(message)
     for _ in range(2):
-        folded, again = step.fold(state, message, now), step.fold(state, message, now)
+        folded = step.fold(state, message, now)
+        again = step.fold(state, message, now)
         if folded != again:
             raise TypeError(f"fold returned {folded!r:.80}, then {again!r:.80} for the same state and message")
         state = msgspec.msgpack.decode(msgspec.msgpack.encode(folded.state))
@@ -129,7 +131,8 @@ _RULES_OF_KIND: Final = {"source": check_source, "target": check_target, "codec"
 def check_function(name: str, registry: Registry, report: Report) -> None:
     """The rules for functions of expressions: they can be called there, and the same arguments give the same result.
     Calls the function with a text, a number, a list and an object, until it takes one of them."""
-    function, count = registry.functions[name], None
+    function = registry.functions[name]
+    count = None
     with report.rule("an expression can call it"):
         if not callable(function) or inspect.iscoroutinefunction(function):
             raise Violation("it must be a plain function: an expression does not wait")

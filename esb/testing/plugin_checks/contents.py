@@ -20,7 +20,8 @@ from esb.testing.plugin_checks.waiting import END_S, QUIET_S, wait_until
 
 UNDERSTOOD: Final = "nothing is acknowledged that was not understood"
 ENCODING: Final = "a letter in another encoding is not replaced or dropped"
-HEADER, MARK = "x-check", "header-8Zr4"
+HEADER = "x-check"
+MARK = "header-8Zr4"
 _LATIN_1: Final = "ü".encode("latin-1")
 _LAST_LETTER: Final = re.compile(rb"[A-Za-z](?=[^A-Za-z]*\Z)")
 

@@ -127,7 +127,8 @@ class Report:
     def rule(self, rule: str, *, is_basic: bool = False) -> Iterator[list[str]]:
         """Tries a rule in the block, which may append its observations to the list. Raises Abandoned after Stuck.
         Later rules build on one that `is_basic`, so it is always tried."""
-        self.current, self._is_basic = rule, is_basic
+        self.current = rule
+        self._is_basic = is_basic
         self._emit(Begun(self._component, rule))
         seen: list[str] = []
         try:

@@ -48,7 +48,8 @@ class Observer(logging.Handler):
         def measured(handle: Any) -> None:
             if handle._context.get(_SIDE) != "component":
                 return run(handle)
-            modules, begun = len(sys.modules), _own_seconds()
+            modules = len(sys.modules)
+            begun = _own_seconds()
             run(handle)
             if (held := _own_seconds() - begun) > NOTABLE_HOLD_S and len(sys.modules) == modules:  # imports happen once
                 self.holds.append(held)
@@ -118,7 +119,8 @@ def _own_seconds() -> float:
     """A clock that stands still while this thread waits for a processor."""
     with suppress(OSError):
         for _ in range(3):
-            waited, now = _waited_seconds(), time.monotonic()
+            waited = _waited_seconds()
+            now = time.monotonic()
             if waited == _waited_seconds():
                 return now - waited
         return time.monotonic() - _waited_seconds()

@@ -101,7 +101,10 @@ def _started(request: Request, output: Path) -> Iterator[int]:
 def _read_events(pipe: int) -> Iterator[Event]:
     """Yields the events up to `Finished`. Raises Unresponsive. Only time in which this process waits is counted."""
     decoder: msgspec.json.Decoder[Event] = msgspec.json.Decoder(Event)
-    rest, silent_s, rule_s, has_loop = b"", 0.0, 0.0, False
+    rest = b""
+    silent_s = 0.0
+    rule_s = 0.0
+    has_loop = False
     while rule_s < RULE_S:
         if not select.select([pipe], [], [], POLL_S)[0]:
             silent_s, rule_s = silent_s + POLL_S, rule_s + POLL_S

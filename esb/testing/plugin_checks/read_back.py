@@ -50,14 +50,17 @@ async def check_read_back(trial: Trial) -> None:
     if (source := trial.registry.components.get(("source", trial.component.name))) is None:
         return
     with trial.report.rule(RULE) as seen:
-        reader, target = _reader(trial, source), trial.component
+        reader = _reader(trial, source)
+        target = trial.component
         spec = trial.spec(trial.configure(trial.new_folder()).config)
         sent: dict[str, Any] = {"media type": MEDIA_TYPE}
         options: dict[str, Any] = {}
         if "pass_headers" in _option_names(target):
-            options["pass_headers"], sent["header"] = [HEADER], MARK
+            options["pass_headers"] = [HEADER]
+            sent["header"] = MARK
         if key_option := target.key_option and target.key_option(spec.options):
-            options[key_option], sent["key"] = KEY, KEY
+            options[key_option] = KEY
+            sent["key"] = KEY
         async with targets.open_target_session(trial, options=options) as sender:
             sent["body"], message = await _relay(sender, reader, is_queue=bool(spec.option("queue")))
         arrived = _parts_of(message, reader)
@@ -73,7 +76,8 @@ def _option_names(component: Component[Any]) -> set[str]:
 
 def _reader(trial: Trial, source: Component[Any]) -> Trial:
     """The trial of the source, with the options of the target that it knows too. Raises NotTried."""
-    target, names = Example(trial.component), _option_names(source)
+    target = Example(trial.component)
+    names = _option_names(source)
     own = tomli.loads(trial.request.server).get(READ_BACK, {})
     if own is False:
         raise NotTried(f"{READ_BACK} is false")
@@ -95,7 +99,8 @@ def _reader(trial: Trial, source: Component[Any]) -> Trial:
 
 async def _relay(sender: targets.Session, reader: Trial, *, is_queue: bool) -> tuple[bytes, Incoming]:
     """A body that was sent, and its message at the source. A queue must keep it until the source connects."""
-    inbox, bodies = Inbox(reader), await _send(sender, reader.sample.body)
+    inbox = Inbox(reader)
+    bodies = await _send(sender, reader.sample.body)
     async with source_session.open_session(reader, accept=inbox) as session:
         for _ in range(ROUNDS):
             await wait_until(lambda: bodies.keys() & inbox.by_tag, END_S)
@@ -123,7 +128,8 @@ async def _send(sender: targets.Session, sample: bytes) -> dict[bytes, bytes]:
 
 def _parts_of(message: Incoming, reader: Trial) -> dict[str, Any]:
     """The parts of a message, as a route would read them."""
-    services, source = reader.configure(reader.new_folder()), reader.component
+    services = reader.configure(reader.new_folder())
+    source = reader.component
     headers = Headers({name.lower(): value for name, value in message.headers.items()})
     expression = source.key and source.key(reader.spec(services.config).options)
     try:

@@ -147,7 +147,8 @@ class Session:
 
     async def run(self, services: BusServices) -> None:
         """Runs the source as the bus does."""
-        self.healths, self._task = services.healths, asyncio.current_task()
+        self.healths = services.healths
+        self._task = asyncio.current_task()
         self.rereads = self._trial.spec(services.config).rereads
         while not self.is_stopping and self.violation is None:
             if self._older_checkpoint is not None:
@@ -256,7 +257,8 @@ async def open_session(
 ) -> AsyncIterator[Session]:
     """The source against a new peer, or with its example when it has none."""
     trial.report.require_chosen()
-    folder, start = trial.new_folder(), trial.sample.source_peer
+    folder = trial.new_folder()
+    start = trial.sample.source_peer
     async with trial.peer(partial(start, folder)) if start else nullcontext() as peer:
         session = Session(trial, peer, accept or ScriptedAccept())
         if wrong_login:

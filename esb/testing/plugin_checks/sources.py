@@ -60,7 +60,8 @@ def _count_stored(session: Session) -> int:
 
 async def _try_partly_refused(session: Session) -> None:
     """A batch gathers at the broker while the first message is held. There is room for only one message of it."""
-    accept, sendings = session.accept, session.sendings
+    accept = session.accept
+    sendings = session.sendings
     accept.gate.clear()
     await session.offered(session.send())
     for _ in range(BATCH):
@@ -279,7 +280,8 @@ async def _try_refusal(trial: Trial, error: EsbError) -> str:
         await session.offered(sending)
         await session.expect(lambda: accept.refused, "it does not wait for accept")
         await wait_until(sending.done, QUIET_S)
-        verdict, accept.error = session.verdict(sending), None
+        verdict = session.verdict(sending)
+        accept.error = None
         if verdict is None and isinstance(error, Closing):
             return "it waits"  # the bus cancels the source next
         if verdict is None:

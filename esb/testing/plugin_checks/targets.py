@@ -72,7 +72,8 @@ class Session:
 
     def new_delivery(self) -> Delivery:
         """The next delivery, with a body of the sample and an id of its own."""
-        now, body = time.time(), self._trial.body(self.count)
+        now = time.time()
+        body = self._trial.body(self.count)
         uid, self.count = new_uid(now), self.count + 1
         return Delivery(
             id=f"{uid}.{self._spec.name}",
@@ -110,7 +111,8 @@ class Session:
 
     async def call(self, call: Coroutine[Any, Any, Any], delivery: Delivery, seconds: float = WORK_S) -> Any:
         """The result or the error of a call of the target."""
-        seen, before = self.script.seen, len(self.script.seen)
+        seen = self.script.seen
+        before = len(self.script.seen)
         task = self._trial.observer.start(call)
         if await wait_until(lambda: task.done() or any(move in UNANSWERED for _, move in seen[before:]), seconds):
             await wait_until(task.done, QUIET_S)
@@ -141,7 +143,8 @@ class Session:
 
     async def deliver_accepted(self) -> None:
         """Delivers a message that the peer accepts. A target may fail a few times before it sends it."""
-        delivery, before = self.new_delivery(), len(self.script.seen)
+        delivery = self.new_delivery()
+        before = len(self.script.seen)
         for attempt in range(1, 20):
             error = await self.deliver(replace(delivery, attempt=attempt, exchange=Exchange()))
             if not isinstance(error, Unavailable) or len(self.script.seen) > before:
@@ -166,7 +169,8 @@ async def open_target_session(
     """The target against a new peer, or with its example when it has none. With `refused` no connection succeeds, and
     the list gets the addresses. `options` are set too."""
     trial.report.require_chosen()
-    script, peer = Script(trial.new_folder(), *moves), trial.sample.target_peer
+    script = Script(trial.new_folder(), *moves)
+    peer = trial.sample.target_peer
     async with trial.peer(partial(peer, script)) if peer else nullcontext() as of_peer:
         if wrong_login:
             trial.spoil_login(script.folder)
@@ -346,7 +350,8 @@ async def _try_restart(trial: Trial) -> None:
         if (server := session.script.server) is None:
             raise NotTried(NO_SERVER)
         await asyncio.gather(*(session.deliver() for _ in range(min(AT_ONCE, session.concurrency))))
-        connections, before = trial.observer.connections, len(session.script.seen)
+        connections = trial.observer.connections
+        before = len(session.script.seen)
         await server.stop()
         await server.start()
         delivery = session.new_delivery()

@@ -72,7 +72,8 @@ class Anonymizer:
 
     def text(self, text: str) -> str:
         """A text without the learnt words, e-mail addresses and IBANs."""
-        parts, at = [], 0
+        parts = []
+        at = 0
         for found in _EMAIL_OR_IBAN.finditer(text):
             parts += [_WORD.sub(self._replace_known, text[at : found.start()]), self._invent_text(found[0])]
             at = found.end()

@@ -28,7 +28,10 @@ from esb import check_egress, connect_socket
 
 M = TypeVar("M", bound=Frame)
 
-METHOD, HEADER, BODY, HEARTBEAT = 1, 2, 3, 8
+METHOD = 1
+HEADER = 2
+BODY = 3
+HEARTBEAT = 8
 FRAME_END: Final = b"\xce"
 HEARTBEAT_FRAME: Final = b"\x08\0\0\0\0\0\0" + FRAME_END
 MAX_SILENT_BEATS: Final = 4
@@ -147,7 +150,8 @@ class Client(asyncio.Protocol):
         self._last_publish = 0
         self._write_buffer: list[bytes] = []
         self._writable = asyncio.Event()
-        self._beat_interval, self._is_open = 0.0, False
+        self._beat_interval = 0.0
+        self._is_open = False
         self._silent_beats = 0
         self._heartbeat_timer: asyncio.TimerHandle | None = None
         self._max_frame_bytes = 131_072
@@ -179,7 +183,8 @@ class Client(asyncio.Protocol):
         heartbeat = min(login.heartbeat, tune.heartbeat) if tune.heartbeat else login.heartbeat
         self._write(frame.marshal(commands.Connection.TuneOk(1, self._max_frame_bytes, heartbeat), 0))
         await self._request(frame.marshal(commands.Connection.Open(login.vhost), 0), commands.Connection.OpenOk)
-        self._beat_interval, self._is_open = heartbeat / 2, True
+        self._beat_interval = heartbeat / 2
+        self._is_open = True
         self._send_heartbeat()
         await self.call(commands.Channel.Open(), commands.Channel.OpenOk)
 
@@ -280,7 +285,8 @@ class Client(asyncio.Protocol):
 
     def publish(self, messages: Sequence[OutgoingMessage]) -> Confirms:
         """Sends one message or more."""
-        pack, max_chunk = _FRAME_HEADER.pack, self.max_payload_bytes
+        pack = _FRAME_HEADER.pack
+        max_chunk = self.max_payload_bytes
         frames: list[bytes] = []
         message_ids = []
         for method, header, body, message_id in messages:
@@ -366,8 +372,10 @@ class Client(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self._silent_beats = 0
         data = self._unparsed + data if self._unparsed else data
-        at, size = 0, len(data)
-        has_ended, unpack = self.ended.done, _FRAME_HEADER.unpack_from
+        at = 0
+        size = len(data)
+        has_ended = self.ended.done
+        unpack = _FRAME_HEADER.unpack_from
         while size - at > 7 and not has_ended():
             kind, _, length = unpack(data, at)
             end = at + 7 + length
@@ -440,7 +448,8 @@ class Client(asyncio.Protocol):
                 return
 
     def _on_confirm(self, tag: int, multiple: bool, accepted: bool) -> None:
-        unconfirmed, returned = self._unconfirmed, self._returned
+        unconfirmed = self._unconfirmed
+        returned = self._returned
         # The delivery tag 0 with `multiple` means all outstanding messages (AMQP 0-9-1, basic.ack).
         for number in list(takewhile((tag or self._last_publish).__ge__, unconfirmed)) if multiple else (tag,):
             confirms = unconfirmed.pop(number, None)

@@ -33,7 +33,8 @@ def type_of(field: bytes, text: str, *, is_header: bool) -> HeaderType:
     """The type of a received field, with `is_header` one that the message has as `text`."""
     if (found := _TYPES.get(field[0])) is not None:
         return found if is_header else HeaderType(found.kind, found.native, text)
-    native, data = f"amqp:{chr(field[0])}", field[5:]
+    native = f"amqp:{chr(field[0])}"
+    data = field[5:]
     is_exact = is_header and PassedHeader("", text, "escaped bytes").data == data
     return HeaderType("escaped bytes", native) if is_exact else as_bytes(data, native)
 

@@ -58,7 +58,8 @@ def unpack(body: bytes, coding: str) -> bytes:
     ValueError."""
     if coding != "deflate" and not b"\x1f\x8b".startswith(body[:2]):
         return body
-    pieces, size = [], 0
+    pieces = []
+    size = 0
     for piece in Decompressor(coding).unpack([body]):
         pieces.append(piece)
         size += len(piece)
@@ -78,7 +79,9 @@ def to_incoming(
 ) -> Incoming:
     """Converts a received message. One with a message id gets a source message id, made of queue, message id and body,
     so that a redelivery is recognised as a duplicate. `is_repeat`: it was submitted before."""
-    properties, claim, digest = message.properties, None, b""
+    properties = message.properties
+    claim = None
+    digest = b""
     if properties.message_id:
         digest = hashlib.sha256(message.body).digest()
         claim = f"{queue}/{properties.message_id}/{digest.hex()}"
@@ -123,7 +126,8 @@ def _still_packed(incoming: Incoming, content_encoding: str) -> Incoming:
     """The message with its compression in a header, where a target finds it."""
     if not (coding := split_encoding(content_encoding)[0]):
         return incoming
-    headers, types = {**incoming.headers, ENCODING_HEADER: coding}, {**incoming.header_types, ENCODING_HEADER: PROPERTY}
+    headers = {**incoming.headers, ENCODING_HEADER: coding}
+    types = {**incoming.header_types, ENCODING_HEADER: PROPERTY}
     return replace(incoming, headers=headers, header_types=types)
 
 
@@ -158,7 +162,8 @@ def _headers(queue: str, properties: Properties) -> tuple[dict[str, str], dict[s
     contain a line break or NUL are only there for `pass_headers`, because other protocols could not carry them."""
     headers: dict[str, str] = {}
     types: dict[str, HeaderType] = {}
-    dropped, fields = list(properties.unreadable), properties.fields
+    dropped = list(properties.unreadable)
+    fields = properties.fields
     for name, value in properties.headers.items():
         text = value if isinstance(value, str) else _encode(value).decode()
         if len(text) <= MAX_HEADER_CHARS and not _LINE_BREAKS.search(name) and not _LINE_BREAKS.search(text):

@@ -53,7 +53,8 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
         async for received in _frames(reader, writer):
             if not isinstance(received, body.ContentBody):
                 continue
-            move, tag = await next_move(script, received.value), next(tags)
+            move = await next_move(script, received.value)
+            tag = next(tags)
             if move == "close":
                 return
             if move == "no":

@@ -57,7 +57,8 @@ class TooLong(ValueError):
 
 def encode_content_header(size: int, properties: Properties) -> bytes:
     """Encodes a content header for a body of this size. A header is a string, or an encoded field. Raises TooLong."""
-    flags, parts = 0, []
+    flags = 0
+    parts = []
     for (flag, name), value in zip(_FIELDS, astuple(properties), strict=False):
         if not value and value != 0:
             continue
@@ -88,7 +89,8 @@ class HeaderPattern:
         encoded_id = message_id.encode("utf-8", "backslashreplace")
         if len(encoded_id) > MAX_SHORT_BYTES:
             raise TooLong("message_id", message_id)
-        before, after = self._before, self._after
+        before = self._before
+        after = self._after
         pack = _header_layout(len(before), len(encoded_id), len(after))
         return pack(_BASIC_CLASS, size, self._flags, before, encoded_id, timestamp, after)
 

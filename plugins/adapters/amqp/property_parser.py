@@ -46,9 +46,11 @@ def parse_content_header(data: bytes) -> tuple[int, Properties]:
                 if end > at + 4:
                     values[place], values[_UNREADABLE], values[_FIELDS] = _parse_headers(data, at + 4, end)
             elif place in (_MODE, _PRIORITY):
-                values[place], end = data[at], at + 1
+                values[place] = data[at]
+                end = at + 1
             elif place == _TIMESTAMP:
-                values[place], end = _LONG.unpack_from(data, at)[0], at + 8
+                values[place] = _LONG.unpack_from(data, at)[0]
+                end = at + 8
             else:
                 end = at + 1 + data[at]
                 values[place] = data[at + 1 : end].decode("utf-8", "backslashreplace")
@@ -83,7 +85,8 @@ def _parse_headers(data: bytes, at: int, end: int) -> tuple[dict[str, Any], tupl
             value, behind = _parse_value(data, at, 1)
             if data[at] != _TEXT or ("\\" in value and value.encode() != data[at + 5 : behind]):
                 fields[name] = data[at:behind]
-            headers[name], at = value, behind
+            headers[name] = value
+            at = behind
         except _MALFORMED:
             unreadable.append(name)
             if data[at : at + 1] not in (b"F", b"A"):

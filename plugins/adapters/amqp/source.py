@@ -242,7 +242,8 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         return others
 
     def to_incoming(self, message: ReceivedMessage, /) -> Incoming:
-        options, is_repeat = self._options, message.tag <= self._submitted_tag
+        options = self._options
+        is_repeat = message.tag <= self._submitted_tag
         if not is_repeat:
             self._submitted_tag = message.tag
         incoming = to_incoming(
@@ -265,7 +266,8 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         self.window.acknowledge(messages)
 
     async def refuse(self, message: ReceivedMessage, error: MessageError, /) -> None:
-        queue, reason = f"queue {self._options.queue}", f"{error.code} {error}"
+        queue = f"queue {self._options.queue}"
+        reason = f"{error.code} {error}"
         if self._options.refused == "reject":
             self._context.logger("amqp").warning("a message of %s is rejected: %s", queue, reason)
             self._client.reject(message.tag)
@@ -433,7 +435,8 @@ class Queue:
 
     async def _declare(self, client: Client, *, create: bool) -> None:
         """Creates the queue, or else checks that it exists, and binds it."""
-        options, arguments = self._options, QUEUE_ARGUMENTS if create else None
+        options = self._options
+        arguments = QUEUE_ARGUMENTS if create else None
         queue = DeclareQueue(queue=options.queue, passive=not create, durable=create, arguments=arguments)
         await client.call(queue, commands.Queue.DeclareOk)
         for key in options.bindings:
@@ -497,7 +500,8 @@ def _locations(options: AmqpSource) -> list[Location]:
 def _leftovers(options: AmqpSource) -> list[Leftover]:
     """esb never unbinds: AMQP does not tell who has made a binding, and others may need it."""
     host, port, vhost = split_url(options.url)
-    server, queue = f"{host}:{port}", f'the queue "{options.queue}" in the virtual host "{vhost}"'
+    server = f"{host}:{port}"
+    queue = f'the queue "{options.queue}" in the virtual host "{vhost}"'
     whole = f"{queue} stays bound and goes on filling; if nobody else reads it, delete it with rabbitmqctl delete_queue"
     bound = [f'{queue} stays bound to "{options.exchange}" with "{key}"' for key in options.bindings]
     effect = ", so these messages still arrive; unbind it at the broker (esb docs amqp)"

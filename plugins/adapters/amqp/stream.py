@@ -30,8 +30,11 @@ NOTICE_LIFETIME_S: Final = 86_400.0
 """A gap, or a stream that was made again, is shown as a problem for this long."""
 EMPTY_AFTER_S: Final = 2.0
 """A stream that sends nothing for this long is shown as empty."""
-SMALL_JUMP, JUMP_CHECK_INTERVAL_S = 10, 60.0
-"""The broker's own entries take offsets too. Jumps of their size are checked once an interval."""
+
+# The broker's own entries take offsets too. Jumps of their size are checked once an interval.
+SMALL_JUMP = 10
+JUMP_CHECK_INTERVAL_S = 60.0
+
 CLOCK_MARGIN_S: Final = 2
 """The broker takes times in whole seconds, and its clock may be a little ahead."""
 DIGEST_LETTERS: Final = 16
@@ -175,7 +178,8 @@ class Stream:
 
     @property
     def _partition(self) -> str:
-        queue, generation = self._options.queue, self._memory.generation
+        queue = self._options.queue
+        generation = self._memory.generation
         return f"{queue}#{generation}" if generation else queue
 
     async def _load(self) -> int | None:
@@ -193,7 +197,8 @@ class Stream:
         memories = {**self._memories, self._options.queue: memory}
         if memories != self._memories and not self._context.is_spare_worker:
             await self._context.save_checkpoint(msgspec.json.encode(memories))
-        self._memories, self._memory = memories, memory
+        self._memories = memories
+        self._memory = memory
 
     async def _report(self, memory: Memory, notice: str) -> None:
         self._context.logger("amqp").warning("%s", notice)
@@ -214,10 +219,13 @@ class Stream:
     async def find_start(self) -> StreamOffset:
         """The offset for a new consumer. Raises DeliveryError, and NotAStream."""
         self._check_placement()
-        self._next_offset, self._checkpoints, self._shown_notice = None, {}, ""
+        self._next_offset = None
+        self._checkpoints = {}
+        self._shown_notice = ""
         if self._context.is_spare_worker:
             return "next"
-        position, memory = await self._load(), self._memory
+        position = await self._load()
+        memory = self._memory
         start = parse_start(self._options.start) if not memory.generation else _parse_reset(memory.start or "earliest")
         if position is None and isinstance(start, int) and start:
             position = start - 1  # the stream must reach the offset of a reset too
@@ -236,7 +244,8 @@ class Stream:
         raise Unavailable(self._describe_doubt(position, verdict), code="D552")
 
     def _describe_doubt(self, position: int, doubt: Doubt) -> str:
-        memory, name = self._memory, self._context.name.removeprefix("route.")
+        memory = self._memory
+        name = self._context.name.removeprefix("route.")
         when = f" at {datetime.fromtimestamp(memory.read_at, UTC):%Y-%m-%dT%H:%M:%SZ}" if memory.read_at else ""
         return (
             f"D552 the stream was left at offset {position}{when}, but {doubt.reason}. It has lost messages, or was "
@@ -246,7 +255,8 @@ class Stream:
 
     async def _examine(self, position: int) -> Verdict:
         """Asks the broker for evidence. The messages that it sends become the witnesses."""
-        memory, now = self._memory, self._context.clock.now()
+        memory = self._memory
+        now = self._context.clock.now()
         witnesses = {offset: digest for offset, digest in memory.witnesses.items() if offset <= position}
         after = datetime.fromtimestamp(int(memory.read_at or now) + CLOCK_MARGIN_S, UTC)
         empty = f"D552 the stream {self._options.queue} is empty: it was made again, or retention has deleted all"
@@ -270,7 +280,9 @@ class Stream:
         """The offset and the digest of the first message from each start on where there is any, also from "first".
         Waits while the stream is empty. The broker serves the consumers of a channel together, so all answers are there
         one round trip after that of the last consumer."""
-        queue, found, arrived = self._options.queue, dict[str, tuple[int, str]](), asyncio.Event()
+        queue = self._options.queue
+        found = dict[str, tuple[int, str]]()
+        arrived = asyncio.Event()
         async with open_client(self._options, self._context) as client:
 
             def receive(message: ReceivedMessage) -> None:
@@ -294,7 +306,8 @@ class Stream:
         self._is_proven = True
         self._check_placement()
         for message in messages:
-            expected, offset = self._next_offset, offset_of(message) or 0
+            expected = self._next_offset
+            offset = offset_of(message) or 0
             if expected is not None and offset > expected and await self._is_gap(expected, offset):
                 gap = f"the offsets {expected} to {offset - 1} were deleted before they were read"
                 await self._report(self._memory, f"D912 the stream {self._options.queue} has a gap: {gap}")

@@ -223,7 +223,8 @@ class AmqpPublisher:
     def _encode(self, client: Client, delivery: Delivery, body: bytes) -> tuple[Envelope, OutgoingMessage]:
         """Records the request, and encodes it. Deliveries in a row usually share their envelope. Raises Rejected for
         values that AMQP cannot carry, because the broker would close the connection."""
-        envelope, exchange = self._last_envelope, delivery.exchange
+        envelope = self._last_envelope
+        exchange = delivery.exchange
         attributes = _NO_ATTRIBUTES
         if mode := self._options.cloudevents:
             delivery, attributes = to_binary(delivery, body, KNATIVE if mode == "knative" else AMQP)
@@ -243,7 +244,8 @@ class AmqpPublisher:
         )
         try:
             if envelope is not None and envelope.made_of == made_of:
-                exchange.address, exchange.headers = envelope.address, envelope.shown_headers
+                exchange.address = envelope.address
+                exchange.headers = envelope.shown_headers
             else:
                 envelope = self._last_envelope = self._make_envelope(delivery, attributes, packing or {}, made_of)
             header = envelope.header.encode(len(body), delivery.id, envelope.timestamp or int(delivery.created))
@@ -292,7 +294,8 @@ class AmqpPublisher:
         )
 
     def _own_headers(self, delivery: Delivery, attributes: Mapping[str, str]) -> dict[str, str]:
-        options, values = self._options, delivery.values
+        options = self._options
+        values = delivery.values
         headers = {name: values.get(f"headers.{name}", text) for name, text in options.headers.items()}
         headers.update(attributes)
         for name, value in delivery.trace_headers.items():
@@ -308,7 +311,8 @@ class AmqpPublisher:
         if passed:
             values = {name.replace("-", "_"): text for name, text in passed.items()} | dict(values)
         try:
-            priority, expiration = _priority(values.get("priority", "")), _expiration(values.get("expiration", ""))
+            priority = _priority(values.get("priority", ""))
+            expiration = _expiration(values.get("expiration", ""))
         except OptionError as error:
             raise Rejected(f"{error.option} {error.problems[0].message}", code="D486") from error
         return Properties(

@@ -14,7 +14,9 @@ from esb_plugins.adapters.amqp.methods import Consume, DeclareQueue
 from pamqp import commands
 
 WINDOW_BYTES: Final = 8_000_000
-MIN_PREFETCH, FIRST_PREFETCH, MAX_PREFETCH = 2, 100, 1000
+MIN_PREFETCH = 2
+FIRST_PREFETCH = 100
+MAX_PREFETCH = 1000
 RESIZE_INTERVAL_S = 5.0
 """The pause after each attempt to change the prefetch."""
 HOLD_TIMEOUT_S = 2.0
@@ -137,12 +139,14 @@ class Window:
 
     def _release(self) -> None:
         acknowledge(self._client, self._stored_tags, self.open_tags)
-        self._stored_tags, self._is_holding = [], False
+        self._stored_tags = []
+        self._is_holding = False
 
     async def _resize(self) -> None:
         with suppress(ConnectionEnded, TimeoutError):  # the session reports the end of its connection
             queue = await self._client.call(DeclareQueue(queue=self._queue, passive=True), commands.Queue.DeclareOk)
-            ready, consumers = queue.message_count or 0, queue.consumer_count or 0
+            ready = queue.message_count or 0
+            consumers = queue.consumer_count or 0
             wanted = choose_prefetch(self.prefetch, self._sizes.fitting_prefetch, ready=ready, consumers=consumers)
             if wanted != self.prefetch and not self.is_fixed:
                 await self._replace_consumer(wanted)

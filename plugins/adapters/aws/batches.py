@@ -125,7 +125,8 @@ class EntryTarget:
                 _settle(key, outcome, waiting, results)
 
     async def _entries(self, deliveries: Mapping[int, Delivery], results: dict[int, Result]) -> dict[int, Entry]:
-        entries, limit = {}, self._batches.max_bytes
+        entries = {}
+        limit = self._batches.max_bytes
         for key, delivery in deliveries.items():
             try:
                 if delivery.size > limit:

@@ -184,8 +184,10 @@ class Client:
         try:
             yield
         except ClientError as error:
-            details, status = error.response["Error"], error.response["ResponseMetadata"].get("HTTPStatusCode", 0)
-            name, reason = details.get("Code") or "", details.get("Message") or ""
+            details = error.response["Error"]
+            status = error.response["ResponseMetadata"].get("HTTPStatusCode", 0)
+            name = details.get("Code") or ""
+            reason = details.get("Message") or ""
             raise answered_error(str(self.place), name, reason, status) from None
         except ParamValidationError as error:
             raise Unavailable(f"no request to {self.place} can be made: {' '.join(str(error).split())}") from error
@@ -196,7 +198,8 @@ class Client:
 
     def _connection_error(self, cause: BaseException | None) -> DeliveryError:
         """The library has one class for a connection that was refused and one that was reset, so its cause decides."""
-        name, options = str(self.place), self._options
+        name = str(self.place)
+        options = self._options
         match cause:
             case aiohttp.ClientConnectorCertificateError() if isinstance(cause.certificate_error, OSError):
                 return unreachable(cause.certificate_error, name, options.connect)

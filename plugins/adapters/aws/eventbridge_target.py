@@ -20,8 +20,12 @@ MAX_BYTES: Final = 999_999
 MAX_CHARS: Final = {"source": 256, "detail_type": 128}
 MAX_DEPTH: Final = 1000
 BUS_CHECK_INTERVAL_S: Final = 60.0
-ID_RESOURCE, HOPS_RESOURCE, PROBE_RESOURCE = "esb:delivery:", "esb:hops:", "esb:probe:"
-"""An event has no headers, so these values are among its `resources`."""
+
+# An event has no headers, so these values are among its `resources`.
+ID_RESOURCE = "esb:delivery:"
+HOPS_RESOURCE = "esb:hops:"
+PROBE_RESOURCE = "esb:probe:"
+
 _TOO_DEEP: Final = "the body is nested too deep for EventBridge"
 _BUS: Final = re.compile(r"(arn:aws[\w-]*:events:[\w-]+:\d{12}:event-bus/)?[\w./-]{1,256}", re.ASCII)
 _TRACEPARENT: Final = re.compile(r"00-([0-9a-f]{8})([0-9a-f]{24})-([0-9a-f]{16})-([0-9a-f]{2})")
@@ -93,7 +97,8 @@ class PutBatches:
     async def send(self, entries: Sequence[Entry], /) -> Sequence[Result]:
         """The results have the order of the entries, and no ids of them."""
         response = await self._service.call("put_events", Entries=[entry.fields for entry in entries])
-        results, where = response.get("Entries", ()), f'the event bus "{self._options.bus}"'
+        results = response.get("Entries", ())
+        where = f'the event bus "{self._options.bus}"'
         failures = sum(bool(result.get("ErrorCode")) for result in results)
         if len(results) != len(entries) or response.get("FailedEntryCount", 0) > failures:
             raise MaybeSent(f"{where} has not named the result of each event")
@@ -127,7 +132,8 @@ def _detail(body: bytes) -> str:
 
 
 def _depth(tree: Any) -> int:
-    depth, level = 0, [tree]
+    depth = 0
+    level = [tree]
     while level := [node for node in level if isinstance(node, dict | list)]:
         depth += 1
         level = [child for node in level for child in (node.values() if isinstance(node, dict) else node)]

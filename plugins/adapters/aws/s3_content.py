@@ -84,7 +84,8 @@ class DescribingAccept(Struct, frozen=True):
 
     def _unpacks(self, path: str) -> bool:
         """A name such as `a.csv.gz` would be wrong for the unpacked content."""
-        accepted, format = self.context.accepted_format(), self.context.config_format
+        accepted = self.context.accepted_format()
+        format = self.context.config_format
         if accepted.has_own_reader:
             return False
         if accepted.media_type:
@@ -97,7 +98,9 @@ class DescribingAccept(Struct, frozen=True):
 
 def _unpacked(message: Incoming, spool: IO[bytes], max_size: Size) -> Incoming:
     """Writes the content into `spool`. A body that is called gzip and is not packed stays as it is."""
-    body, coding, digest = message.body, message.about["content_encoding"], hashlib.sha256()
+    body = message.body
+    coding = message.about["content_encoding"]
+    digest = hashlib.sha256()
     assert isinstance(body, bytes | Path)
     with body.open("rb") if isinstance(body, Path) else io.BytesIO(body) as packed:
         if coding != "deflate" and not b"\x1f\x8b".startswith(packed.read(2)):

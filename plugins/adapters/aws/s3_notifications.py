@@ -96,7 +96,8 @@ def _paths(notification: Any) -> list[str]:
             return []
         if kind != "Object Created":
             raise UnknownEvent(str(kind))
-        bucket, key = notification["detail"]["bucket"]["name"], notification["detail"]["object"]["key"]
+        bucket = notification["detail"]["bucket"]["name"]
+        key = notification["detail"]["object"]["key"]
         return [f"/{bucket}/{spelling}" for spelling in dict.fromkeys([unquote_plus(key), key])]  # both occur
     if not notification["Records"]:
         raise ValueError("no records")
@@ -197,7 +198,8 @@ class NotifiedSource:
             paths = announced_paths(message["Body"])
         except ValueError as error:
             return await _quarantine(queue, message, str(error), accept)
-        problems, gone = Problems(), []
+        problems = Problems()
+        gone = []
         for path in paths:
             if not self._reads(path):
                 self._log.info("%s was announced, and is not for this source", one_line(path, len(path)))
@@ -234,7 +236,8 @@ class NotifiedSource:
             self._problems[""] = (self._context.clock.now(), text)
 
     def _reads(self, path: str) -> bool:
-        options, (folder, _, name) = self._options, path.rpartition("/")
+        options = self._options
+        folder, _, name = path.rpartition("/")
         if not f"{folder}/".startswith(f"{self._root}/") or "//" in path or not name:
             return False
         while folder != self._root:
@@ -246,7 +249,8 @@ class NotifiedSource:
 
     async def _store_object(self, path: str, problems: Problems, accept: Accept, is_urgent: bool) -> bool:
         """Returns whether the object is there. The id of its message recognises a second notification."""
-        options, session = self._options, self._session
+        options = self._options
+        session = self._session
         session.forget()
         if (entry := await session.entry(path)) is None:
             return False

@@ -50,7 +50,8 @@ def check_bucket(options: BucketOptions) -> None:
 
 def bucket_warnings(options: BucketOptions) -> Iterator[OptionError]:
     """With the bucket in `endpoint`, the server takes its name in the path for the first folder of each key."""
-    found, endpoint = _URL.fullmatch(fixed_folder(options.url)), _ENDPOINT.fullmatch(options.endpoint or "")
+    found = _URL.fullmatch(fixed_folder(options.url))
+    endpoint = _ENDPOINT.fullmatch(options.endpoint or "")
     if found and endpoint:
         host, path = endpoint.groups()
         if path.endswith(f"/{found[1]}") or (host.startswith(f"{found[1]}.") and host.count(".") > 2):

@@ -43,7 +43,8 @@ class MemoryBucket:
 
     async def answer(self, request: Request) -> Answer | None:
         quoted_path, _, query = request.target.partition("?")
-        path, parameters = unquote(quoted_path), dict(parse_qsl(query))
+        path = unquote(quoted_path)
+        parameters = dict(parse_qsl(query))
         if "list-type" in parameters:
             return self._page(f"{path}/", parameters.get("prefix", ""), parameters.get("continuation-token", ""))
         if "x-amz-copy-source" in request.headers:
@@ -87,7 +88,8 @@ def target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]
 
 @asynccontextmanager
 async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
-    bucket, numbers = MemoryBucket(), count(1)
+    bucket = MemoryBucket()
+    numbers = count(1)
 
     async def send(message: bytes) -> Verdict:
         name = f"{next(numbers)}.json"

@@ -117,7 +117,8 @@ class S3Session:
         return {"IfMatch": f'"{listed.version}"'} if listed is not None and listed.version else {}
 
     def _check_version(self, path: str, response: Response) -> None:
-        listed, etag = self._listed.get(path), _etag(response)
+        listed = self._listed.get(path)
+        etag = _etag(response)
         if listed is not None and listed.version and etag and etag != listed.version:
             raise Changed("it has changed since it was listed")
 

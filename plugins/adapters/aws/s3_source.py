@@ -106,7 +106,8 @@ async def open_source(options: S3SourceOptions, context: Context) -> AsyncIterat
     async def begin_poll() -> Session:
         return session
 
-    rules, queue = _as_file_options(options), options.notifications
+    rules = _as_file_options(options)
+    queue = options.notifications
     async with (
         open_objects(options, context) as objects,
         file_source.open_source(rules, begin_poll, context) as listing,

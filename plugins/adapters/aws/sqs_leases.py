@@ -135,7 +135,8 @@ class Leases:
             AttributeNames=["All"],
             MessageSystemAttributeNames=["All"],
         )
-        fresh, now = [], self._clock.now()
+        fresh = []
+        now = self._clock.now()
         for message in response.get("Messages", ()):
             if not all(name in message for name in ("MessageId", "ReceiptHandle", "Body")):
                 raise Unavailable(f"{self.queue.service.place} has sent a message without id, handle or body")

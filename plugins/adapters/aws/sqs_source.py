@@ -88,14 +88,16 @@ class SqsSession(BrokerSession[SqsMessage]):
 def to_incoming(queue: str, message: SqsMessage) -> Incoming:
     """A message that another esb has sent is known by its delivery id, so that a repeated send is a duplicate too.
     An attribute with a line break is no header, because other protocols could not carry it."""
-    body, system = message["Body"].encode(errors="surrogatepass"), message.get("Attributes", {})
+    body = message["Body"].encode(errors="surrogatepass")
+    system = message.get("Attributes", {})
     attributes = {name: _text(value) for name, value in message.get("MessageAttributes", {}).items()}
     headers = {name.lower(): value for name, value in attributes.items() if not LINE_BREAKS.search(name + value)}
     digest = hashlib.sha256(body).digest()
     known_as = message["MessageId"]
     if sent_id := attributes.get(ID_ATTRIBUTE):
         known_as = f"{sent_id}/{lasting_digest(attributes.items())}/{digest.hex()}"
-    media_type, sent_ms = headers.get("content-type", ""), system.get("SentTimestamp", "")
+    media_type = headers.get("content-type", "")
+    sent_ms = system.get("SentTimestamp", "")
     return Incoming(
         body=body,
         headers=headers,
@@ -134,7 +136,8 @@ def _types(attributes: SqsMessage, headers: Mapping[str, str]) -> dict[str, Head
         if name.lower() not in headers:
             types[name] = as_bytes(_text(attribute).encode(errors="surrogatepass"), f"sqs:{own}")
         elif own != "String" or name not in headers:
-            is_number, is_binary = own.startswith("Number"), own.startswith("Binary")
+            is_number = own.startswith("Number")
+            is_binary = own.startswith("Binary")
             types[name] = HeaderType("number" if is_number else "bytes" if is_binary else "text", f"sqs:{own}")
     return types
 

@@ -91,7 +91,8 @@ class SendBatches:
         await self._queue.find()
 
     def to_entry(self, delivery: Delivery, body: bytes, /) -> Entry:
-        options, attributes = self._options, self._attributes(delivery)
+        options = self._options
+        attributes = self._attributes(delivery)
         room = MAX_ATTRIBUTES - len(attributes)
         passed = self._passing.select(delivery, attributes, room) if options.pass_headers else _NONE_PASSED
         shown = {**passed.texts, **attributes, **passed.remark} if options.pass_headers else attributes

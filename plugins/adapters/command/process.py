@@ -127,7 +127,8 @@ def _collect_output(process: subprocess.Popen[bytes], limits: ProgramLimits) -> 
     started = read_clock()
     deadline = started + limits.seconds
     assert process.stdout is not None and process.stderr is not None
-    output, stderr = bytearray(), bytearray()
+    output = bytearray()
+    stderr = bytearray()
 
     def check_deadline() -> None:
         if limits.stopping.is_set():

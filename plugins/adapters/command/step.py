@@ -86,7 +86,8 @@ class CommandFilter:
     def _run_until_settled(self, argv: Sequence[str], body: bytes, environment: dict[str, str]) -> ProgramResult:
         """Runs the program until it does not fail with a transient exit code, or the timeout would pass. The pause
         doubles after each run."""
-        left_s, pause = float(self._options.timeout), 0.1
+        left_s = float(self._options.timeout)
+        pause = 0.1
         while True:
             limits = ProgramLimits(left_s, int(self._options.max_output), only_own_time=True)
             result = run_program(argv, body, environment, limits)

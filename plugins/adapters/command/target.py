@@ -103,7 +103,8 @@ class CommandRunner:
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         """Returns when the exit code means "delivered". Raises the DeliveryError of any other outcome."""
-        options, values = self._options, delivery.values
+        options = self._options
+        values = delivery.values
         secrets = {name: self._context.secret(reference) for name, reference in options.secrets.items()}
         environment = {name: values.get(f"env.{name}", text) for name, text in options.env.items()} | secrets
         if self._context.id_header:

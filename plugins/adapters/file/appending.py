@@ -100,7 +100,8 @@ class AppendingTarget:
         """Gives each item its result, in order. Raises the error of all remaining ones."""
         self._require_share(name)
         durable_files.make_parents(self._folder, name, self._mode)
-        journal, now = self._journal(name), self._context.clock.now()
+        journal = self._journal(name)
+        now = self._context.clock.now()
         with journal.lock():
             written = journal.written({item.delivery.id: item.delivery.created for item in items})
             left = deque(items)

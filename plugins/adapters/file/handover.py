@@ -124,7 +124,8 @@ class EarlyFiles:
             return
         self._read_folders.add(bad)
         for path in islice(bad.glob(f"*{_REASON_ENDING}"), MAX_REASONS) if bad.is_dir() else ():
-            file, reason = path.with_name(path.name.removesuffix(_REASON_ENDING)), path.read_text("utf-8", "replace")
+            file = path.with_name(path.name.removesuffix(_REASON_ENDING))
+            reason = path.read_text("utf-8", "replace")
             if reason.startswith(_REASON_BEGIN) and file.exists():
                 self.in_bad[file] = reason.strip()
 
@@ -375,7 +376,8 @@ class Handover:
 
     async def recheck_bad(self) -> None:
         """Ends the problems of the files that have left `bad`, or were corrected."""
-        base, thread = self._context.folder, self._context.thread
+        base = self._context.folder
+        thread = self._context.thread
         await self._bad_files.recheck(
             lambda path: thread(os.path.lexists, base / path),
             lambda origin, path: thread(self._has_later_in_done, base / origin, base / path),

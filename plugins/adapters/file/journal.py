@@ -70,7 +70,8 @@ class WrittenIds:
         if stamp != self._stamp:
             self.close()
             self._stamp = stamp
-        ids, found = {_digest(name): name for name in created}, []
+        ids = {_digest(name): name for name in created}
+        found = []
         with self._open() as db:
             for digests in _in_chunks(list(ids)):
                 marks = ", ".join("?" * len(digests))
@@ -191,7 +192,9 @@ class Journal:
             for entry in _parse_entries(text):
                 self._entries[entry.delivery_id] = self._last_entry = entry
             return
-        self._entries, self._last_entry, self._unfinished = {}, None, None
+        self._entries = {}
+        self._last_entry = None
+        self._unfinished = None
         self.close_index()  # a network file system shows the writes of other nodes only after a new open
         self._load()
         if not is_confirmed:
@@ -347,7 +350,9 @@ def _lay_out(
     """The entries and the bytes of one write behind `last`, in a file with this beginning. It ends in front of
     another header, a repeated id, and lines for which the file is too full."""
     entries: dict[str, JournalEntry] = {}
-    pieces, limit, heads = [], last.end + MAX_WRITE_BYTES, (b"", codecs.BOM_UTF8, first.data[: first.head])
+    pieces = []
+    limit = last.end + MAX_WRITE_BYTES
+    heads = (b"", codecs.BOM_UTF8, first.data[: first.head])
     for item in chain([first], following):
         count = item.count
         is_full = last.end > limit or (names is not None and names.is_full(last.lines, count))

@@ -36,7 +36,8 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
 @asynccontextmanager
 async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
     """Drops a file for each message, and waits until it is moved to `done` or `bad`."""
-    drop, numbers = folder / "drop", count()
+    drop = folder / "drop"
+    numbers = count()
     drop.mkdir()
 
     async def send(message: bytes) -> Verdict:

@@ -31,7 +31,8 @@ class RolledNames:
         self._zone = zone
         self._stem, dot, ending = name.partition(".")
         self._ending = dot + ending
-        front, back = re.escape(self._stem), re.escape(self._ending)
+        front = re.escape(self._stem)
+        back = re.escape(self._ending)
         self._pattern = re.compile(rf"{front}-(?:(\d{{8}}(?:T\d{{4}})?)-)?(\d{{4,}}){back}", re.DOTALL)
 
     def period(self, now: float) -> str:
@@ -39,7 +40,8 @@ class RolledNames:
         `every`."""
         if self._roll.every is None:
             return ""
-        moment, every = datetime.fromtimestamp(now, self._zone), int(self._roll.every)
+        moment = datetime.fromtimestamp(now, self._zone)
+        every = int(self._roll.every)
         if every >= _DAY_S:
             days = every // _DAY_S
             return f"{date.fromordinal((moment.toordinal() - 1) // days * days + 1):%Y%m%d}"

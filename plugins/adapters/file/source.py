@@ -208,7 +208,8 @@ class FileSource:
         claimed: dict[Path, list[Path]] = {folder: [] for folder in ready if ready[folder]}
         for folder, paths in claimed.items():
             with self._skipping(folder):
-                on_error, listed = partial(self._block, folder), (present[folder], ready[folder])
+                on_error = partial(self._block, folder)
+                listed = (present[folder], ready[folder])
                 for release in await self._context.thread(find_releases, trigger, folder, *listed):
                     paths += await self._context.thread(claim_release, folder, folder / "work", release, on_error)
         return claimed
@@ -383,7 +384,8 @@ class FileSource:
         return hidden or self._done.matches(folder, parent) or self._bad.matches(folder, parent)
 
     def _list_files(self, folder: Path) -> list[FileState]:
-        takes, pass_over = partial(self._takes, folder), partial(self._pass_over, folder)
+        takes = partial(self._takes, folder)
+        pass_over = partial(self._pass_over, folder)
         found = claimed_files.scan_folder(folder, self._options.match, takes, pass_over)
         return [item for item in found if not (self._trigger and self._trigger.is_marker(item.name))]
 

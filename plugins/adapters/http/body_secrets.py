@@ -85,7 +85,8 @@ def _write_json(text: bytes, path: Sequence[str], value: str) -> bytes:
     if not path:
         return msgspec.json.encode(value)
     if text.startswith(b"[") and path[0].isdecimal():
-        items, at = _JSON_LIST.decode(text), int(path[0])
+        items = _JSON_LIST.decode(text)
+        at = int(path[0])
         if at >= len(items):
             raise ValueError(f"a list has no item {at}")
         items[at] = msgspec.Raw(_write_json(bytes(items[at]), path[1:], value))
@@ -105,7 +106,8 @@ def _write_xml(body: bytes, values: Mapping[str, str]) -> bytes:
         first, *names = (name.rpartition(":")[2] for name in path.split("."))
         if first != etree.QName(root).localname or not names:
             raise ValueError(f'"{path}" is no field within its root "{etree.QName(root).localname:.60}"')
-        element, attribute = root, names.pop()[1:] if names[-1].startswith("@") else ""
+        element = root
+        attribute = names.pop()[1:] if names[-1].startswith("@") else ""
         for name in names:
             if (child := element.find(f"{{*}}{name}")) is None:
                 child = etree.SubElement(element, etree.QName(etree.QName(element).namespace, name))

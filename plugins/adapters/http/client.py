@@ -98,7 +98,8 @@ async def open_tunnel(
     """Opens a TLS connection through a proxy with CONNECT. The proxy sees only host and port, never the request.
     Connects `protocol` to `origin` by TLS, through the proxy that `reader` is connected to. `login` is a header line or
     "". Raises Unavailable when the proxy refuses, and OSError (also SSLError) when connecting fails."""
-    loop, transport = asyncio.get_running_loop(), reader.transport
+    loop = asyncio.get_running_loop()
+    transport = reader.transport
     address = f"[{origin.host}]:{origin.port}" if ":" in origin.host else f"{origin.host}:{origin.port}"
     try:
         transport.write(f"CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{login}\r\n".encode())
@@ -274,7 +275,8 @@ class Client:
                     await self._open(peer, connection)
                     return connection
                 login = "".join(f"{key}: {value}\r\n" for key, value in self._proxy_login().items())
-                reader, context = ConnectReply(), self._tls_context()
+                reader = ConnectReply()
+                context = self._tls_context()
                 await self._open(proxy, reader)
                 name = origin.authority
                 await open_tunnel(reader, proxy, origin, login, connection, context)

@@ -144,9 +144,11 @@ class ClientConnection(asyncio.Protocol):
         future: asyncio.Future[Response] = self._loop.create_future()
         if self.transport is None or self.transport.is_closing():
             raise Unavailable(f"{self.name} closed the connection before anything was sent", code="D411")
-        self._response, self._is_sent = future, False
+        self._response = future
+        self._is_sent = False
         self._reset(limit, bodyless)
-        self._seconds, self._deadline = seconds, self._loop.time() + seconds
+        self._seconds = seconds
+        self._deadline = self._loop.time() + seconds
         if self._timer is None or self._timer_due > self._deadline:
             self._set_timer()
         try:
@@ -262,7 +264,9 @@ class ClientConnection(asyncio.Protocol):
                     raise
                 self._is_irregular = True
         if (normal := normalize_response(self._received)) is not None:
-            self._headers, self._cookies, self._head_size = {}, (), 0
+            self._headers = {}
+            self._cookies = ()
+            self._head_size = 0
             self._parser = httptools.HttpResponseParser(self)
             self._parser.feed_data(normal)
 
@@ -352,7 +356,9 @@ class ClientConnection(asyncio.Protocol):
         if status == 101:
             raise ValueError("another protocol")
         if status < 200:
-            self._headers, self._cookies, self._head_size = {}, (), 0
+            self._headers = {}
+            self._cookies = ()
+            self._head_size = 0
             return
         self._status = status
         if self._is_bodyless:

@@ -138,7 +138,8 @@ def _name_status(status: int) -> str:
 
 def delivery_error(response: Response, outcome: OutcomeClass, now: float) -> DeliveryError:
     """Returns the DeliveryError for an outcome."""
-    reason, evidence = f"answered {_name_status(response.status)}", response.body[:MAX_EVIDENCE_BYTES]
+    reason = f"answered {_name_status(response.status)}"
+    evidence = response.body[:MAX_EVIDENCE_BYTES]
     match outcome:
         case "throttled":
             return Throttled(reason, after=seconds_to_wait(response, now), evidence=evidence)
@@ -312,10 +313,12 @@ class OutcomeClassifier:
         """Applies `ok`. True means delivered. False keeps the outcome of an error status, and turns a success into a
         rejection."""
         try:
-            is_ok, cause = self._evaluate(ok, response, outcome), "`ok` is false"
+            is_ok = self._evaluate(ok, response, outcome)
+            cause = "`ok` is false"
         except ExpressionError as error:
             media = response.headers.get("content-type", "none")[:80]
-            is_ok, cause = False, f"`ok` cannot be decided: {error} (Content-Type: {media})"
+            is_ok = False
+            cause = f"`ok` cannot be decided: {error} (Content-Type: {media})"
         if is_ok:
             return "delivered"
         if outcome == "delivered":

@@ -37,8 +37,10 @@ def _with_own_secrets(address: str, own: str) -> str:
     """A stored response has `***` for each secret of its request. The target's own URL has them at the same places."""
     if _HIDDEN not in address:
         return address
-    (path, mark, query), (own_path, _, own_query) = address.partition("?"), own.partition("?")
-    own_segments, own_fields = own_path.split("/"), {field.partition("=")[0]: field for field in own_query.split("&")}
+    path, mark, query = address.partition("?")
+    own_path, _, own_query = own.partition("?")
+    own_segments = own_path.split("/")
+    own_fields = {field.partition("=")[0]: field for field in own_query.split("&")}
     segments = [
         own_segments[at] if _HIDDEN in segment and at < len(own_segments) else segment
         for at, segment in enumerate(path.split("/"))

@@ -89,7 +89,8 @@ def next_address(url: str, address: Any) -> str:
         raise Rejected(f"the next page is {type(address).__name__}, not an address", code="D445")
     try:
         joined = quote(urljoin(url, address.strip()), safe=punctuation)
-        current, (next_origin, path) = split_url(url)[0], split_url(joined)
+        current = split_url(url)[0]
+        next_origin, path = split_url(joined)
     except ValueError as error:
         raise Rejected(f"the next page cannot be called: {error}", code="D445") from error
     if current.host != next_origin.host:

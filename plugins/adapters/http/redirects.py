@@ -53,7 +53,8 @@ class Call(Struct, frozen=True, kw_only=True):
 def next_call(call: Call, response: Response, hosts: Collection[str]) -> Call:
     """The request that a redirect asks for. Raises ValueError with the reason for not sending it."""
     url = _resolve(call.url, response.headers["location"])
-    origin, new = split_url(call.url)[0], split_url(url)[0]
+    origin = split_url(call.url)[0]
+    new = split_url(url)[0]
     if origin.scheme == "https" and new.scheme == "http":
         raise ValueError("it leads from https to http")
     if new.host != origin.host and not is_listed(new.host, hosts):
@@ -81,7 +82,8 @@ def _has_moved(call: Call, url: str) -> bool:
     """Whether a 302 asks for the same request at `url`, and does not name its result. Servers use it for both, although
     only a POST may become a GET (RFC 9110, 15.4.3). Raises ValueError where a guess could lose a write, repeat it, or
     apply it to something else."""
-    old, new = _segments(call.url), _segments(url)
+    old = _segments(call.url)
+    new = _segments(url)
     if _gains_slash(call.url, url):
         return True
     if call.method != "POST" or (old[-1:] == new[-1:] and not call.only_reads):
@@ -99,7 +101,8 @@ def _has_moved(call: Call, url: str) -> bool:
 
 def _gains_slash(old: str, new: str) -> bool:
     """Servlet containers add a slash to the root of an application, before the application sees the request."""
-    before, after = urlsplit(old), urlsplit(new)
+    before = urlsplit(old)
+    after = urlsplit(new)
     return (f"{before.path}/", before.query) == (after.path.partition(";")[0], after.query)
 
 
@@ -161,7 +164,9 @@ class Redirects:
 
     async def follow(self, call: Call, response: Response, steps: list[str]) -> Response:
         """Returns the last response. `steps` gets a description of each redirect. Raises DeliveryError."""
-        hosts, seen, is_result = (*self._hosts, split_url(call.url)[0].host), {(call.method, call.url)}, False
+        hosts = (*self._hosts, split_url(call.url)[0].host)
+        seen = {(call.method, call.url)}
+        is_result = False
         method = call.method
         while self.applies_to(response):
             steps.append(_describe(call, response))

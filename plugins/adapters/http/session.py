@@ -143,7 +143,8 @@ class Session:
         return response
 
     async def _exchange(self, connection: ClientConnection, request: Request, login: str = "") -> Response:
-        headers, jar = request.headers, self._jar_of(request)
+        headers = request.headers
+        jar = self._jar_of(request)
         if login:
             headers = {name: value for name, value in headers.items() if name.lower() != "authorization"}
             headers["Authorization"] = login
@@ -167,7 +168,8 @@ class Session:
         a server that needs no login carries it out."""
         from esb_plugins.adapters.http.ntlm import Handshake, offers
 
-        scheme, origin = self._scheme, parse_url(request.url)[0]
+        scheme = self._scheme
+        origin = parse_url(request.url)[0]
         certificate = connection.server_certificate() if origin.scheme == "https" else None
         handshake = Handshake(*login.credentials(), origin.host, certificate)
         self._logged_in.discard(connection)

@@ -66,7 +66,8 @@ class SourceClient:
         self, method: str, url: str, headers: Mapping[str, str], body: bytes = b"", *, seconds: float, limit: int
     ) -> Response:
         """As `Client.send`. Also raises Rejected for a success that is not the whole, or cannot be unpacked."""
-        sent, deadline = SentSecrets(), asyncio.get_running_loop().time() + seconds
+        sent = SentSecrets()
+        deadline = asyncio.get_running_loop().time() + seconds
         for template, quote in self._templates:
             template.with_secrets(sent, quote)
         if sent.in_url:

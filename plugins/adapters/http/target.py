@@ -180,7 +180,8 @@ class HttpCaller:
         attributes: dict[str, str] = {}
         if self._options.cloudevents:
             delivery, attributes = to_binary(delivery, await delivery.body(), HTTP)
-        headers, exchange = self._headers(delivery, method) | attributes, delivery.exchange
+        headers = self._headers(delivery, method) | attributes
+        exchange = delivery.exchange
         seconds = self._seconds
         logins: tuple[str, ...] = ()
         if self._auth is not None:
@@ -327,7 +328,8 @@ class HttpCaller:
         root = ROOT.match(url)
         if root is None or "{" in root[0]:
             return False, await self.check_connection()
-        sent, context = SentSecrets(), self._context
+        sent = SentSecrets()
+        context = self._context
         url = with_secrets(fixed_part(url), "url", context, sent)
         method = "OPTIONS" if own_method in ("GET", "HEAD") else "HEAD"  # a server runs its GET for a HEAD
         headers = {

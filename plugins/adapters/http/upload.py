@@ -37,7 +37,8 @@ class Upload(Struct, frozen=True, forbid_unknown_fields=True):
 
 async def as_form(upload: Upload, delivery: Delivery) -> tuple[bytes | AsyncIterator[bytes], int, str]:
     """The form, its size and its media type. A large body is streamed. Raises Rejected."""
-    name, values = delivery.values["upload.name"], delivery.values
+    name = delivery.values["upload.name"]
+    values = delivery.values
     if not name:
         raise Rejected("the name of the upload is empty", code="D442")
     fields = [FormField(key, values[f"upload.fields.{key}"].encode()) for key in upload.fields]

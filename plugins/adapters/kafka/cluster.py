@@ -66,7 +66,9 @@ class Faults:
             self.last = text
 
     def clear(self) -> None:
-        self.refusal, self.last, self.is_all_down = None, "", False
+        self.refusal = None
+        self.last = ""
+        self.is_all_down = False
 
 
 class Cluster:
@@ -92,7 +94,8 @@ class Cluster:
                 await self.log_in()
 
     async def _create_client(self) -> None:
-        options, context = self._options, self._context
+        options = self._options
+        context = self._context
         if options.extensions and context.auth is None:
             raise Unauthorized(f'{context.name} has extensions, which need auth = "NAME"', code="D910")
         if options.user is not None and context.auth is not None:
@@ -221,7 +224,9 @@ class Cluster:
 
     async def _answers(self, futures: Iterable[Future[Any]], subject: str) -> list[Any]:
         answers = asyncio.gather(*map(asyncio.wrap_future, futures), return_exceptions=True)
-        waited_s, step_s, faults = 0.0, 0.05, self._faults
+        waited_s = 0.0
+        step_s = 0.05
+        faults = self._faults
         try:
             while not (await asyncio.wait([answers], timeout=step_s))[0]:
                 waited_s += step_s
@@ -246,7 +251,8 @@ class Cluster:
 
     async def _use_tokens(self) -> None:
         """The clients ask for the token in any thread, and cannot wait for the event loop. So it is kept at hand."""
-        context, tls = self._context, self._options.tls if isinstance(self._options.tls, Tls) else None
+        context = self._context
+        tls = self._options.tls if isinstance(self._options.tls, Tls) else None
         token = await access_token(context, tls)
 
         async def renew() -> None:
@@ -288,7 +294,8 @@ def _settings(options: Connection, context: Context) -> dict[str, Any]:
     }
     if options.password is not None:
         settings["sasl.mechanism"] = (options.mechanism or PASSWORD_MECHANISMS[0]).upper()
-        settings["sasl.username"], settings["sasl.password"] = options.user, context.secret(options.password)
+        settings["sasl.username"] = options.user
+        settings["sasl.password"] = context.secret(options.password)
     elif has_login:
         settings["sasl.mechanism"] = "OAUTHBEARER"
     if isinstance(tls := options.tls, Tls):

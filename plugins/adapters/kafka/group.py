@@ -22,7 +22,8 @@ LEAVE_TIMEOUT_S: Final = 10
 
 async def read_facts(cluster: Cluster, options: KafkaSource, context: Context, topic: Topic) -> Facts:
     """Asks for the offsets of the group before the ends, which are then never behind them."""
-    commits, numbers = await cluster.commits(options.group, topic), range(topic.partitions)
+    commits = await cluster.commits(options.group, topic)
+    numbers = range(topic.partitions)
     positions = {int(name): offset for name, offset in (await context.positions()).items() if name.isdecimal()}
     return Facts(
         topic=topic,
@@ -88,7 +89,8 @@ async def seek(options: KafkaSource, context: Context, wanted: Seek) -> dict[str
 
 
 async def _check_offset(cluster: Cluster, topic: str, numbers: list[int], offset: int) -> None:
-    first, end = await cluster.offsets(topic, numbers, "earliest"), await cluster.offsets(topic, numbers, "written")
+    first = await cluster.offsets(topic, numbers, "earliest")
+    end = await cluster.offsets(topic, numbers, "written")
     for number in numbers:
         if not first[number] <= offset <= end[number]:
             hint = f"write one from {first[number]} to {end[number]}"

@@ -111,7 +111,8 @@ class Member(BrokerSession[Message]):
         self._owned: dict[int | None, Partition] = {}
         self._granted: list[int] = []
         self._records: list[Message] = []
-        self._has_records, self._is_taken = asyncio.Event(), asyncio.Event()
+        self._has_records = asyncio.Event()
+        self._is_taken = asyncio.Event()
         self._is_held = self._is_leaving = False
         self._tasks: list[asyncio.Task[None]] = []
         self._failure: BaseException | None = None
@@ -188,7 +189,9 @@ class Member(BrokerSession[Message]):
     async def _take_over(self, topic: Topic) -> None:
         """Commits the start of each granted partition before its first record is read: the next owner must give the
         records the same ids."""
-        options, context, cluster = self._options, self._context, self._cluster
+        options = self._options
+        context = self._context
+        cluster = self._cluster
         facts = await read_facts(cluster, options, context, await self._watch.same_topic(cluster, topic))
         starts = await find_starts(cluster, options, facts, self._granted)
         await save_beginnings(context, facts, starts)
@@ -197,7 +200,8 @@ class Member(BrokerSession[Message]):
             self._owned.update(
                 {number: Partition(options, number, start.mark, self._prefix) for number, start in starts.items()}
             )
-            self._granted, self._is_held = [], True
+            self._granted = []
+            self._is_held = True
 
     async def _hold_while_full(self) -> None:
         """Pauses by an empty assignment: the library's own pause outlives a rebalance, and can lose the offset."""
@@ -215,7 +219,9 @@ class Member(BrokerSession[Message]):
     def _receive(self, polled: list[Message]) -> None:
         """Keeps the records for `fetch`. Raises the error among them before any offset moves, so that the next
         membership reads them again. After a rebalance no partition is owned."""
-        records, ends, owned = [], [], self._owned
+        records = []
+        ends = []
+        owned = self._owned
         for record in polled:
             if (error := record.error()) is None:
                 records.append(record)

@@ -133,7 +133,9 @@ def _any_mark(commit: Commit) -> Mark | None:
 
 def choose_start(number: int, facts: Facts, begin: Place, new_generation: str) -> Start:
     """The start of a partition. `begin` is used only where nothing is known of an earlier reading."""
-    topic, commit, memory = facts.topic, facts.commits.get(number), facts.memory
+    topic = facts.topic
+    commit = facts.commits.get(number)
+    memory = facts.memory
     counts = (mark.partitions for mark in map(decode_mark, facts.commits.values()) if mark is not None)
     fresh = Mark(topic.id, FIRST_GENERATION, min(counts, default=topic.partitions), facts.first[number])
     if commit is None:
@@ -147,7 +149,8 @@ def choose_start(number: int, facts: Facts, begin: Place, new_generation: str) -
         return Start(fresh, None if is_added or begin == "earliest" else begin, notice)
     if (own := decode_mark(commit)) is None:
         moved = replace(fresh, generation=new_generation, offset=min(commit.offset, facts.end[number]))
-        start, copied = _within_limits(number, moved, facts, new_generation), _any_mark(commit)
+        start = _within_limits(number, moved, facts, new_generation)
+        copied = _any_mark(commit)
         if copied is not None and copied.topic_id != topic.id and not start.notice:
             return replace(start, notice=_other_topic(topic, "at the offsets that were copied for its group"))
         return start
@@ -161,7 +164,9 @@ def _other_topic(topic: Topic, where: str) -> str:
 
 
 def _within_limits(number: int, mark: Mark, facts: Facts, new_generation: str) -> Start:
-    first, end, name = facts.first[number], facts.end[number], f"partition {number} of {facts.topic.name}"
+    first = facts.first[number]
+    end = facts.end[number]
+    name = f"partition {number} of {facts.topic.name}"
     if mark.offset > end:
         # Other records may have the offsets of the lost ones by now. They are younger than the last stored record.
         notice = f"D913 {name} ends at offset {end}, but was read up to {mark.offset}: the broker has lost records"

@@ -122,7 +122,8 @@ class Topics:
 
     async def _source_of(self, topic: str) -> tuple[KafkaSource, Context]:
         """A topic that was made after the source began is read from its first record."""
-        known, options = await self.memories(), self._options
+        known = await self.memories()
+        options = self._options
         is_added = known.pattern == options.topic and topic not in known.first
         context = TopicContext(**asdict(self._context), topic=topic, topics=self)
         return replace(options, topic=topic, start="earliest" if is_added else options.start), context
@@ -141,7 +142,8 @@ class TopicContext(Context, frozen=True, kw_only=True):
         await self.topics.save(self.topic, checkpoint)
 
     async def positions(self) -> Mapping[str, int]:
-        found, prefix = await super().positions(), f"{self.topic}/"
+        found = await super().positions()
+        prefix = f"{self.topic}/"
         return {name.removeprefix(prefix): offset for name, offset in found.items() if name.startswith(prefix)}
 
     def health(self, state: State, reason: str = "", *, code: str = "") -> None:

@@ -16,8 +16,19 @@ from esb_plugins.adapters.peer_moves import next_move
 
 from esb import Script, SourcePeer, Verdict, serve_stand_in
 
-PRODUCE, FETCH, LIST_OFFSETS, METADATA, COMMIT, COMMITTED, COORDINATOR = 0, 1, 2, 3, 8, 9, 10
-JOIN, HEARTBEAT, LEAVE, SYNC, API_VERSIONS, PRODUCER_ID = 11, 12, 13, 14, 18, 22
+PRODUCE = 0
+FETCH = 1
+LIST_OFFSETS = 2
+METADATA = 3
+COMMIT = 8
+COMMITTED = 9
+COORDINATOR = 10
+JOIN = 11
+HEARTBEAT = 12
+LEAVE = 13
+SYNC = 14
+API_VERSIONS = 18
+PRODUCER_ID = 22
 MAX_VERSIONS: Final = {
     PRODUCE: 3,
     FETCH: 4,
@@ -69,7 +80,9 @@ class _Request(BytesIO):
         return self.read(max(self.number(2), 0))
 
     def varint(self) -> int:
-        value, shift, byte = 0, 0, 0x80
+        value = 0
+        shift = 0
+        byte = 0x80
         while byte & 0x80:
             byte = self.read(1)[0]
             value, shift = value | (byte & 0x7F) << shift, shift + 7
@@ -94,7 +107,8 @@ class _Broker:
 
     def __init__(self, script: Script) -> None:
         self.log: list[bytes] = []
-        self.offset, self._metadata = -1, b""
+        self.offset = -1
+        self._metadata = b""
         self.has_committed = asyncio.Event()
         self._script = script
         self._refused: set[bytes] = set()
@@ -105,7 +119,10 @@ class _Broker:
         with suppress(ConnectionError):
             while True:
                 request = _Request(await reader.readexactly(int.from_bytes(await reader.readexactly(4))))
-                key, _, correlation, _ = request.number(2), request.number(2), request.read(4), request.text()
+                key = request.number(2)
+                _ = request.number(2)
+                correlation = request.read(4)
+                _ = request.text()
                 if key == FETCH:
                     await asyncio.sleep(0.02)
                 answer = await self._produce(request) if key == PRODUCE else self._answer(key, request, node)
@@ -124,7 +141,8 @@ class _Broker:
         if key == COMMITTED:
             return _PARTITION + _pack("q", self.offset) + _sized("h", self._metadata) + _pack("h", 0)
         if key == COMMIT:
-            self.offset, self._metadata = request.at_partition().number(8), request.text()
+            self.offset = request.at_partition().number(8)
+            self._metadata = request.text()
             self.has_committed.set()
             return _PARTITION + _pack("h", 0)
         if key == FETCH:

@@ -38,9 +38,12 @@ from esb import (
 
 MAX_RECORD_BYTES: Final = 50_000_000
 """A broker closes the connection at a request of 100 MB, and names no reason."""
-FIRST_POLL_S, MAX_POLL_S = 0.001, 0.05
-"""The pause between two polls grows from the first to the second value while no report comes. A thread that waits for
-the reports would need the interpreter's lock once for each of them."""
+
+# The pause between two polls grows from the first to the second value while no report comes. A thread that waits for
+# the reports would need the interpreter's lock once for each of them.
+FIRST_POLL_S = 0.001
+MAX_POLL_S = 0.05
+
 _SETTINGS: Final = {
     "enable.idempotence": True,
     "acks": "all",
@@ -114,7 +117,8 @@ class Producer:
 
     def send(self, records: Mapping[int, Record]) -> Reports:
         reports = Reports(len(records))
-        add, [client] = reports.add, self._clients
+        add = reports.add
+        [client] = self._clients
         if not self._pending:
             self._poll_client()
             self.faults.clear()
@@ -156,10 +160,12 @@ class Producer:
             if pause_s >= self._pause_s:
                 return
             self._timer.cancel()
-        self._pause_s, self._timer = pause_s, asyncio.get_running_loop().call_later(pause_s, self._poll)
+        self._pause_s = pause_s
+        self._timer = asyncio.get_running_loop().call_later(pause_s, self._poll)
 
     def _poll(self) -> None:
-        self._timer, served = None, self._poll_client()
+        self._timer = None
+        served = self._poll_client()
         if self.faults.refusal is not None:
             self._abandon()  # the records would wait until their timeout
         self._pending = [reports for reports in self._pending if not reports.complete.is_set()]
@@ -208,7 +214,8 @@ class Publisher:
         make_filter = partial(
             HeaderFilter, options.pass_headers, context.logger("kafka"), repeats=True, properties=[TIME_PROPERTY]
         )
-        self._restoring, self._plain = make_filter(), make_filter(restores=False)
+        self._restoring = make_filter()
+        self._plain = make_filter(restores=False)
         self._id_header = context.id_header or ID_HEADER
         self._link: Link | None = None
         self._lock = asyncio.Lock()
@@ -246,7 +253,9 @@ class Publisher:
             delivery, attributes = to_binary(delivery, body, KAFKA)
             body = delivery.content or b""
         values = delivery.values
-        topic, key, deletes = values["topic"], values.get("key", ""), values.get("tombstone")
+        topic = values["topic"]
+        key = values.get("key", "")
+        deletes = values.get("tombstone")
         if deletes not in (None, "true", "false"):
             raise Rejected(f"tombstone is {quoted(deletes)}, neither true nor false", code="D916")
         is_marked = delivery.media_type == TOMBSTONE
@@ -254,7 +263,8 @@ class Publisher:
         own = self._own_headers(delivery, "" if is_marked or is_tombstone else delivery.media_type)
         own |= packing_headers(delivery, body, self._context)
         exchange = delivery.exchange
-        exchange.address, exchange.headers = f'{self._options.brokers} topic "{topic}"', own
+        exchange.address = f'{self._options.brokers} topic "{topic}"'
+        exchange.headers = own
         encoded: RecordHeaders = [(name, header_bytes(text)) for name, text in own.items()]
         time_ms = 0
         if self._options.pass_headers:
@@ -270,7 +280,8 @@ class Publisher:
         return Record(topic, None if is_tombstone else body, key_bytes(key), encoded, partition, time_ms)
 
     def _passed(self, delivery: Delivery, own: Mapping[str, str]) -> PassedHeaders:
-        config_format, passed = self._context.config_format, self._restoring.select(delivery, own)
+        config_format = self._context.config_format
+        passed = self._restoring.select(delivery, own)
         if config_format.applies("passed_names") or "esb-header-forms" not in delivery.headers:
             return passed
         if (plain := self._plain.select(delivery, own)).texts != passed.texts:

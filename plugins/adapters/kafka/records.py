@@ -77,7 +77,10 @@ def passed_bytes(header: PassedHeader) -> bytes | None:
 
 
 def to_incoming(record: Message, topic: str, partition: str, id_prefix: str) -> Incoming:
-    value, key, offset, time_ms = record.value(), record.key(), record.offset() or 0, record.timestamp()[1]
+    value = record.value()
+    key = record.key()
+    offset = record.offset() or 0
+    time_ms = record.timestamp()[1]
     try:
         pairs: Any = _read_headers(record)
     except (UnicodeDecodeError, SystemError):
@@ -115,8 +118,10 @@ def message_headers(pairs: Sequence[tuple[str, bytes | None]]) -> dict[str, str]
     headers = {name.lower(): BINARY if value is None else to_text(value) for name, value in pairs}
     if len(headers) == len(pairs) and all(name in headers and name.isprintable() for name, _ in pairs):
         return headers
-    totals, seen = Counter(name.lower() for name, _ in pairs), Counter[str]()
-    headers, names = {}, {}
+    totals = Counter(name.lower() for name, _ in pairs)
+    seen = Counter[str]()
+    headers = {}
+    names = {}
     for name, value in pairs:
         own = name.lower()
         seen[own] += 1

@@ -19,7 +19,8 @@ _BINARY: Final = frozenset({"jpegphoto", "thumbnailphoto", "photo", "usercertifi
 _GUIDS: Final = frozenset({"objectguid", "ms-ds-consistencyguid"})
 _SIDS: Final = frozenset({"objectsid", "sidhistory", "tokengroups"})
 _GUID_IN_FILTER: Final = re.compile(r"(\(objectGUID=)\{?([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})\}?\)", re.I)
-_GUID_BYTES, _SID_HEAD_BYTES = 16, 8
+_GUID_BYTES = 16
+_SID_HEAD_BYTES = 8
 
 
 def with_binary_guids(query: str) -> str:

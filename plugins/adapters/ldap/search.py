@@ -69,7 +69,8 @@ class DirectorySearch:
             if password is not None:
                 if not password:  # a server takes such a bind for an anonymous one (RFC 4513, 5.1.2)
                     raise Unauthorized("the password for the directory is empty")
-                connection.authentication, connection.user = "SIMPLE", options.user
+                connection.authentication = "SIMPLE"
+                connection.user = options.user
                 connection.password = password.encode()  # ldap3 would change a text (SASLprep)
                 connection.bind(read_server_info=False)
                 _check_result(connection.result, "the login")
@@ -77,7 +78,10 @@ class DirectorySearch:
 
     def _find(self, query: str, password: str | None) -> tuple[list[dict[str, Any]], int]:
         """The entries in the order of their names, and the number of references to other servers. Blocks."""
-        options, entries, others, cookie = self._options, [], 0, None
+        options = self._options
+        entries = []
+        others = 0
+        cookie = None
         names = (*options.attributes, *options.lists)
         paging = {"paged_size": min(PAGE_ENTRIES, self._limit + 1)}
         with self._connect(password) as connection:
@@ -101,7 +105,8 @@ class DirectorySearch:
         waiting = list(entry["raw_attributes"].items())
         while waiting:
             described, found = waiting.pop()
-            name, ranged = described.partition(";")[0].lower(), _RANGE.search(described)
+            name = described.partition(";")[0].lower()
+            ranged = _RANGE.search(described)
             if found and (ranged or described.lower() in (name, f"{name};binary")):  # not `cn;lang-de`
                 values.setdefault(name, []).extend(found)
                 if ranged and ranged[1] != "*":

@@ -28,7 +28,8 @@ class Address(Struct, frozen=True):
 
 def parse_address(text: str) -> Address:
     """Reads `ann@example.org` or `Ann Lee <ann@example.org>`."""
-    name, mailbox = "", text.strip()
+    name = ""
+    mailbox = text.strip()
     if mailbox.endswith(">") and "<" in mailbox:
         name, _, mailbox = (part.strip() for part in mailbox[:-1].rpartition("<"))
     mailbox = _with_ascii_domain(mailbox)

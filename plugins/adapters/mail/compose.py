@@ -112,7 +112,8 @@ class Composer:
     def _content(self, delivery: Delivery, body: bytes) -> tuple[bytes, list[str]]:
         """The parts of the mail, and the names that its HTML shows in vain."""
         boundary = "=_" + hashlib.sha256(delivery.id.encode()).hexdigest()[:24]  # no transfer encoding writes "=_"
-        texts, files = _texts(delivery, body), list(self._attachments(delivery, body))
+        texts = _texts(delivery, body)
+        files = list(self._attachments(delivery, body))
         shown = shown_names(texts.get("html", ""))
         pictures = {file.name: file for file in files if file.name in shown}
         forms = [_text(texts["plain"], "plain")] if "plain" in texts else []
@@ -126,7 +127,8 @@ class Composer:
         return content, [name for name in shown if name not in pictures]
 
     def _attachments(self, delivery: Delivery, body: bytes) -> Iterator[File]:
-        values, unknown = delivery.values, ContentType.parse("")
+        values = delivery.values
+        unknown = ContentType.parse("")
         if "attachment" in values:
             yield File(values["attachment"], ContentType.parse(delivery.media_type), body)
         for number, item in enumerate(self._options.attachments):
@@ -141,7 +143,8 @@ class Composer:
 
 def _texts(delivery: Delivery, body: bytes) -> dict[str, str]:
     """The forms of the text by their subtypes; one at least."""
-    values, media = delivery.values, ContentType.parse(delivery.media_type)
+    values = delivery.values
+    media = ContentType.parse(delivery.media_type)
     texts = {kind: values[name] for name, kind in (("text", "plain"), ("html", "html")) if name in values}
     if texts or "attachment" in values:
         return texts or {"plain": ""}
@@ -205,7 +208,9 @@ def _text(text: str, kind: str) -> bytes:
 
 
 def _attachment(part: File, *, is_shown: bool = False) -> bytes:
-    name, media, body = part.name, part.media, part.content
+    name = part.name
+    media = part.media
+    body = part.content
     if not 0 < len(name.encode()) <= MAX_NAME_BYTES:
         raise ValueError(f"the name of the attachment is empty, or has over {MAX_NAME_BYTES} bytes")
     is_untyped = not media.name or (is_shown and media.name == "application/octet-stream")

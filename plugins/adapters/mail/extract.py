@@ -70,7 +70,8 @@ async def with_members(found: list[Incoming], content: MailContent, context: Con
         yield found
         return
     async with AsyncExitStack() as stack:
-        taken, others = [], []
+        taken = []
+        others = []
         for message in found:
             if not is_unpacked(message.about["name"], content.unpack):
                 taken.append(message)
@@ -90,7 +91,8 @@ async def with_members(found: list[Incoming], content: MailContent, context: Con
 def _media_type(part: Part, body: bytes) -> str:
     """The media type of an attachment. application/octet-stream does not count: mail programs give it to any unknown
     file."""
-    kind, charset = part.kind, part.charset
+    kind = part.kind
+    charset = part.charset
     if "content-type" not in part.headers or kind == "application/octet-stream" or not re.fullmatch(r"[!-~]+", kind):
         return ""
     if not re.fullmatch(r"[\w.:-]+", charset, re.ASCII) or charset == "us-ascii":
@@ -100,7 +102,8 @@ def _media_type(part: Part, body: bytes) -> str:
 
 def _true_charset(label: str, body: bytes) -> str:
     """The label, or the encoding that it stands for when the bytes are not in the charset of that name."""
-    declared, encodings = ContentType.parse(f"text/plain; charset={label}").encoding, encodings_of(label)
+    declared = ContentType.parse(f"text/plain; charset={label}").encoding
+    encodings = encodings_of(label)
     if encodings in ((), (declared,)) or (declared and _is_in(declared, body)):
         return label
     return next((encoding for encoding in encodings if _is_in(encoding, body)), label)

@@ -112,7 +112,8 @@ def parameters(header: str) -> dict[str, str]:
 
 
 def _join_sections(sections: list[tuple[bool, str]]) -> str:
-    label, (is_encoded, first) = "", sections[0]
+    label = ""
+    is_encoded, first = sections[0]
     if is_encoded and first.count("'") >= 2:
         label, _, first = first.split("'", 2)
     pieces = [(is_encoded, first), *sections[1:]]

@@ -136,7 +136,8 @@ class FolderReader:
     async def _read_folder(self, session: Session, accept: Accept) -> float:
         """Returns the seconds after which the limit of the source lets the remaining mails pass; infinite if it holds
         none back."""
-        mailbox, wait_s = session.mailbox, math.inf
+        mailbox = session.mailbox
+        wait_s = math.inf
         self._problems = {}
         await self._finish_deletions(session)
         waiting = await session.call(mailbox.waiting)
@@ -182,7 +183,8 @@ class FolderReader:
             await self._read_batch(session, batch, accept)
 
     async def _read_batch(self, session: Session, batch: list[int], accept: Accept) -> None:
-        found, ready = await self._fetch(session, batch), {}
+        found = await self._fetch(session, batch)
+        ready = {}
         async with AsyncExitStack() as stack:
             for uid, item in found.items():
                 try:
@@ -286,7 +288,8 @@ def _batches(sizes: Mapping[int, int]) -> Iterator[list[int]]:
     for uid, size in sorted(sizes.items()):
         if batch and total + size > BATCH_BYTES:
             yield batch
-            batch, total = [], 0
+            batch = []
+            total = 0
         batch.append(uid)
         total += size
     if batch:

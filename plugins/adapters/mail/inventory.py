@@ -17,7 +17,13 @@ from esb import DecodeError, one_line
 
 _SIGNED_DATA: Final = bytes.fromhex("06092a864886f70d010702")
 """The object identifier 1.2.840.113549.1.7.2 in BER."""
-_OCTETS, _OCTET_PIECES, _OID, _INTEGER, _SEQUENCE, _SET, _EXPLICIT = 0x04, 0x24, 0x06, 0x02, 0x30, 0x31, 0xA0
+_OCTETS = 0x04
+_OCTET_PIECES = 0x24
+_OID = 0x06
+_INTEGER = 0x02
+_SEQUENCE = 0x30
+_SET = 0x31
+_EXPLICIT = 0xA0
 _CONSTRUCTED: Final = 0x20
 
 MAX_PARTS: Final = 1000
@@ -44,7 +50,8 @@ class _BerReader:
 
     def enter(self, *tags: int) -> int | None:
         """Moves into a value with one of the tags, or with any. Returns its end; None when it has no length."""
-        tag, size = self._data[self._at], self._data[self._at + 1]
+        tag = self._data[self._at]
+        size = self._data[self._at + 1]
         self._at += 2
         if tags and tag not in tags:
             raise ValueError("another tag")
@@ -64,7 +71,8 @@ class _BerReader:
         self._at = end or self._at
 
     def copy_octets(self, output: io.BytesIO) -> None:
-        has_pieces, end = self._data[self._at] == _OCTET_PIECES, self.enter(_OCTETS, _OCTET_PIECES)
+        has_pieces = self._data[self._at] == _OCTET_PIECES
+        end = self.enter(_OCTETS, _OCTET_PIECES)
         while has_pieces and self._has_more(end):
             self.copy_octets(output)
         if not has_pieces and end is not None:
@@ -85,7 +93,8 @@ def is_signed_data(data: bytes) -> bool:
 def signed_content(data: bytes) -> bytes:
     """Takes the content out of the signed data of S/MIME (RFC 5652, 5), without verifying the signature. Raises
     DecodeError for signed data that is damaged or has no content."""
-    reader, content = _BerReader(data), io.BytesIO()
+    reader = _BerReader(data)
+    content = io.BytesIO()
     try:
         for tag in (_SEQUENCE, _OID, _EXPLICIT, _SEQUENCE, _INTEGER, _SET, _SEQUENCE, _OID, _EXPLICIT):
             (reader.enter if tag in (_SEQUENCE, _EXPLICIT) else reader.skip)(tag)
@@ -235,7 +244,8 @@ class _Walk:
 
     def _signed(self, part: Part, depth: int) -> list[Entry]:
         """A signed file, such as an invoice, is an ordinary attachment: its content has no headers."""
-        data, is_wrapper = bytes(self._open(part)), part.name.lower() in ("", "smime.p7m", "smime.p7z")
+        data = bytes(self._open(part))
+        is_wrapper = part.name.lower() in ("", "smime.p7m", "smime.p7z")
         if not is_signed_data(data):
             if part.kind in _SMIME and (is_wrapper or "enveloped" in part.options.get("smime-type", "").lower()):
                 raise DecodeError("the mail is encrypted or compressed by S/MIME")

@@ -145,7 +145,8 @@ class Mailbox:
             raise Rejected(f"done and bad need folders of their own; at {self._server} the folders are {names}")
         self._call(f'open the folder "{options.folder}"', "select", self._names[options.folder])
         self.validity = self._response("UIDVALIDITY")
-        flags, flag = self._response("PERMANENTFLAGS").lower().strip("()").split(), self._options.flag
+        flags = self._response("PERMANENTFLAGS").lower().strip("()").split()
+        flag = self._options.flag
         if self._options.after == "mark" and flags and "\\*" not in flags and flag.lower() not in flags:
             raise Rejected(f"{self._server} cannot keep the flag {flag}; write flag = '\\Seen', or after = \"move\"")
 
@@ -159,7 +160,8 @@ class Mailbox:
         return placed
 
     def _connect(self) -> None:
-        server, tls = self._server, self._options.tls or Tls()
+        server = self._server
+        tls = self._options.tls or Tls()
         name = tls.server_name or server.host
         secure = None if server.security == "none" else tls.client(self._context.folder)
         check_egress(server.host, server.port)
@@ -178,7 +180,8 @@ class Mailbox:
             self._client.starttls(secure)
 
     def _log_in(self, token: str) -> None:
-        user, password = self._options.user, token or self._context.secret(self._options.password or "")
+        user = self._options.user
+        password = token or self._context.secret(self._options.password or "")
         try:
             with self._errors(f"accept the login of {user}"):
                 if token:
@@ -204,7 +207,8 @@ class Mailbox:
 
     def waiting(self) -> list[int]:
         """The UIDs of the mails that are not done, the oldest first."""
-        flag, criteria = self._options.flag, ["UNDELETED"]
+        flag = self._options.flag
+        criteria = ["UNDELETED"]
         if self._options.after == "mark":
             criteria.append(f"UN{flag[1:].upper()}" if flag.startswith("\\") else f"UNKEYWORD {flag}")
         criteria += [f"({self._options.search})"] if self._options.search else []
@@ -229,7 +233,8 @@ class Mailbox:
     def _with_rest(self, uid: int, begin: bytes) -> bytes:
         """Reads on while a mail is shorter than its reported size. That may be an estimate, as with Exchange, so the
         mail ends where the server has no more."""
-        pieces, size = [begin], len(begin)
+        pieces = [begin]
+        size = len(begin)
         while pieces[-1] and size < self._sizes.get(uid, 0):
             try:
                 pieces.append(self._fetch_from([uid], size).get(uid, b""))

@@ -62,8 +62,10 @@ def parse_part(data: bytes | memoryview, default_kind: str = "text/plain") -> Pa
     view = view[3:] if bytes(view[:3]) == b"\xef\xbb\xbf" else view
     head, body = _divide(view)
     headers = _read_headers(head)
-    media, disposition = headers.get("content-type", ""), headers.get("content-disposition", "")
-    kind, options = re.split(r"[;\s(]", media)[0].lower(), parameters(media)
+    media = headers.get("content-type", "")
+    disposition = headers.get("content-disposition", "")
+    kind = re.split(r"[;\s(]", media)[0].lower()
+    options = parameters(media)
     return Part(
         kind=kind if kind.count("/") == 1 else default_kind,
         body=body,
@@ -85,7 +87,8 @@ def _divide(view: memoryview) -> tuple[memoryview, memoryview]:
     other = _NO_FIELD.search(view)
     if other is None:
         return view, view[:0]
-    at, empty = other.start(), _EMPTY_LINE.search(view, other.start())
+    at = other.start()
+    empty = _EMPTY_LINE.search(view, other.start())
     if empty is not None and (empty.start() == at or (at and _is_within_headers(view[at : empty.start()]))):
         return view[: empty.start()], view[empty.end() :]
     return view[:at], view[at:]
@@ -112,7 +115,8 @@ def split_parts(part: Part) -> Iterator[Part]:
     """The parts of a multipart. Text behind the last one comes as a part without a `kind`."""
     boundary = re.escape(part.options.get("boundary", "").rstrip().encode())
     default_kind = "message/rfc822" if part.kind == "multipart/digest" else "text/plain"
-    body, start = part.body, None
+    body = part.body
+    start = None
     for line in re.finditer(rb"--%s(--)?[ \t]*\r?(?:\n|\Z)" % boundary, body) if boundary else ():
         if line.start() and body[line.start() - 1] != ord("\n"):
             if _hides_part(body, line):
@@ -159,7 +163,8 @@ def _from_base64(body: memoryview) -> bytes:
     """Allows white space, missing padding at the end, and padding after each line. Raises ValueError."""
     if _PROSE.search(body):
         raise ValueError("not Base64")
-    decoded, rest = io.BytesIO(), b""
+    decoded = io.BytesIO()
+    rest = b""
     for at in range(0, len(body), _CHUNK_BYTES):
         letters = rest + bytes(body[at : at + _CHUNK_BYTES]).translate(None, b" \t\r\n")
         if letters.translate(None, _BASE64_LETTERS):
@@ -174,7 +179,8 @@ def _from_base64(body: memoryview) -> bytes:
 
 def _from_uuencode(body: memoryview) -> bytes:
     """Raises ValueError."""
-    decoded, begin = io.BytesIO(), _UUENCODED.search(body)
+    decoded = io.BytesIO()
+    begin = _UUENCODED.search(body)
     for found in re.finditer(rb"[^\r\n]+", body[begin.end() :]) if begin else ():
         line = found[0]
         if line.strip() == b"end":
@@ -198,10 +204,12 @@ def text_of(part: Part) -> str:
 
 def _unflow(text: str, *, deletes_space: bool) -> str:
     """Joins the lines that the sender's program has wrapped (RFC 3676, 4)."""
-    joined, open_quote = io.StringIO(), None
+    joined = io.StringIO()
+    open_quote = None
     for line in io.StringIO(text, newline="\n"):
         unquoted = line.lstrip(">")
-        quote, content = line[: len(line) - len(unquoted)], unquoted.removeprefix(" ")
+        quote = line[: len(line) - len(unquoted)]
+        content = unquoted.removeprefix(" ")
         if quote != open_quote:
             joined.write(("" if open_quote is None else "\n") + (line[: len(line) - len(content)] if quote else ""))
         is_flowed = content.endswith(" \n") and content != "-- \n"

@@ -70,7 +70,8 @@ class ClientOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
             raise OptionError(protocol, "the URL has a login", 'write user = "NAME" and password = "secret:NAME"')
         try:
             parts = urlsplit(url.strip())
-            host, port = parts.hostname, parts.port
+            host = parts.hostname
+            port = parts.port
         except ValueError as error:
             raise OptionError(protocol, f'"{url}" is not a URL: {error}', hint) from error
         if parts.scheme not in (protocol, f"{protocol}s") or not host or parts.query or parts.fragment:

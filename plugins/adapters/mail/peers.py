@@ -89,7 +89,8 @@ class _Folder:
         self._uids = itertools.count(1)
 
     async def send(self, body: bytes) -> Verdict:
-        uid, deleted = next(self._uids), asyncio.Event()
+        uid = next(self._uids)
+        deleted = asyncio.Event()
         self.mails[uid] = _mail_with(body, uid), deleted
         await deleted.wait()
         return "yes"

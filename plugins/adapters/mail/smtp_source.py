@@ -130,7 +130,8 @@ class MailPort:
             await self._end_connections()
 
     async def _listen(self) -> asyncio.Server:
-        options, context = self.options, self._context
+        options = self.options
+        context = self._context
         tls = self._tls = None if options.tls is None else options.tls.server(context.folder, context.clock)
         host, port = split_address(self._port.address)
         settings: dict[str, Any] = {"reuse_port": context.shares_ports or None}
@@ -175,7 +176,8 @@ class MailPort:
         self._context.health("degraded" if problem else "up", problem)
 
     def check_login(self, server: Any, session: Session, envelope: Envelope, mechanism: str, given: Any) -> AuthResult:
-        user, password = self.options.user, self.options.password
+        user = self.options.user
+        password = self.options.password
         if user is None or password is None or not isinstance(given, LoginPassword):
             return AuthResult(success=False, handled=False)
         server.tried_user = given.login.decode("latin-1")
@@ -257,7 +259,8 @@ class MailPort:
 
     async def _store_messages(self, session: Session, envelope: Envelope, found: Sequence[Incoming]) -> list[str]:
         """A single invalid message refuses the mail; among several it is quarantined."""
-        sender, recipients = _clean(envelope.mail_from or "").strip("<>"), list(map(_clean, envelope.rcpt_tos))
+        sender = _clean(envelope.mail_from or "").strip("<>")
+        recipients = list(map(_clean, envelope.rcpt_tos))
         messages = [
             replace(
                 message,
@@ -362,7 +365,8 @@ class _Connection(SMTP):
             self._note_size()
             self.received = 0
         begins_content = isinstance(status, str) and status.startswith("354") and self._tail == b"\r\n"
-        self._arriving, self._arrived = MailData(self._port.options.max_body) if begins_content else None, None
+        self._arriving = MailData(self._port.options.max_body) if begins_content else None
+        self._arrived = None
         await super().push(status)
 
     def _note_size(self) -> None:

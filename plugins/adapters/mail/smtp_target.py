@@ -52,7 +52,9 @@ _SENDER_QUOTA: Final = re.compile(
 """Microsoft 365 and Gmail answer 5xx when the account has used up its quota. The same mail is accepted later."""
 QUOTA_PAUSE_S: Final = 600.0
 _CLOSING: Final = 421
-_LOGGED_IN, _CHALLENGE, _SEND_CONTENT = 235, 334, 354
+_LOGGED_IN = 235
+_CHALLENGE = 334
+_SEND_CONTENT = 354
 
 
 class MailSender:
@@ -168,7 +170,9 @@ class MailSender:
 
     async def _connect(self) -> SMTP:
         """Connects, starts TLS and logs in. Raises Unavailable or Unauthorized."""
-        options, server, tls = self._options, self._server, self._options.tls or Tls()
+        options = self._options
+        server = self._server
+        tls = self._options.tls or Tls()
         check_egress(server.host, server.port)
         client = SMTP(
             local_hostname=options.helo or socket.gethostname(),
@@ -204,7 +208,8 @@ class MailSender:
             await client.ehlo()
 
     async def _log_in(self, client: SMTP) -> None:
-        user, password = self._options.user, self._options.password
+        user = self._options.user
+        password = self._options.password
         if user is None or password is None:
             return
         if not client.supported_auth_methods:
@@ -235,7 +240,8 @@ class MailSender:
 
     async def _log_in_by_token(self, client: SMTP, token: str) -> None:
         """A refused token is discarded, so that the next attempt has a new one."""
-        user, auth = self._options.user or "", self._context.auth
+        user = self._options.user or ""
+        auth = self._context.auth
         login = token_login([name.upper() for name in client.server_auth_methods], self._server, user, token)
         answer = await _authenticate(client, login)
         if answer.code != _LOGGED_IN and auth is not None:

@@ -14,9 +14,21 @@ from esb import DecodeError
 KIND: Final = "application/ms-tnef"
 _SIGNATURE: Final = b"\x78\x9f\x3e\x22"
 _ATTACHMENT_LEVEL: Final = 2
-_CODE_PAGE, _NEW_ATTACHMENT, _TITLE, _DATA, _PROPERTIES = 0x9007, 0x9002, 0x8010, 0x800F, 0x9005
-_OBJECT_DATA, _SHORT_NAME, _LONG_NAME, _MEDIA_TYPE, _DISPLAY_NAME = 0x3701, 0x3704, 0x3707, 0x370E, 0x3001
-_OBJECT, _STRING, _UNICODE, _BINARY, _MULTIPLE = 0x0D, 0x1E, 0x1F, 0x102, 0x1000
+_CODE_PAGE = 0x9007
+_NEW_ATTACHMENT = 0x9002
+_TITLE = 0x8010
+_DATA = 0x800F
+_PROPERTIES = 0x9005
+_OBJECT_DATA = 0x3701
+_SHORT_NAME = 0x3704
+_LONG_NAME = 0x3707
+_MEDIA_TYPE = 0x370E
+_DISPLAY_NAME = 0x3001
+_OBJECT = 0x0D
+_STRING = 0x1E
+_UNICODE = 0x1F
+_BINARY = 0x102
+_MULTIPLE = 0x1000
 _HIDDEN: Final = 0x7FFE
 _PICTURE_ENDINGS: Final = (".bmp", ".gif", ".jpeg", ".jpg", ".png", ".svg", ".webp")
 _FIXED_BYTES: Final = {1: 4, 2: 4, 3: 4, 4: 4, 5: 8, 6: 8, 7: 8, 0x0A: 4, 0x0B: 4, 0x14: 8, 0x40: 8, 0x48: 16}
@@ -55,7 +67,8 @@ def is_tnef(data: bytes | memoryview) -> bool:
 def attachments(data: bytes | memoryview) -> Iterator[Part]:
     """An attached mail is a part of the kind `KIND`, and a link to a file one of the kind message/external-body.
     A picture that Outlook shows only within the text is not `is_attached`. Raises DecodeError."""
-    charset, values = "", None
+    charset = ""
+    values = None
     try:
         for level, name, value in _attributes(memoryview(data)):
             if name == _CODE_PAGE:
@@ -91,9 +104,11 @@ def _attributes(data: memoryview) -> Iterator[tuple[int, int, memoryview]]:
 
 
 def _properties(data: memoryview) -> _Values:
-    reader, found = _Reader(data), {}
+    reader = _Reader(data)
+    found = {}
     for _ in range(reader.number()):
-        kind, name = reader.number(2), reader.number(2)
+        kind = reader.number(2)
+        name = reader.number(2)
         if name >= 0x8000:  # a named property: a GUID, then a number or a text
             reader.take(_GUID_BYTES)
             _ = reader.padded() if reader.number() else reader.take(4)

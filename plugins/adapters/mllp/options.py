@@ -26,7 +26,8 @@ class Marks(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 def frames_of(marks: Marks | None) -> Frames:
     """The frames of the option `frame`. A usual frame may lack its last byte. Raises OptionError."""
     given = marks or Marks()
-    start, end = read_bytes(given.start, "frame"), read_bytes(given.end, "frame")
+    start = read_bytes(given.start, "frame")
+    end = read_bytes(given.end, "frame")
     if not end.strip(b"\r\n") or start == end:
         raise OptionError("frame", "nothing ends a message", 'write for example end = "<FS>"')
     return Frames(start=start, end=end, short_end=end[:1] if end == MLLP.end else b"")

@@ -87,8 +87,10 @@ def new_client(options: BrokerOptions, context: Context, request: ConnectRequest
 
 
 def _tls_context(options: BrokerOptions, context: Context) -> ssl.SSLContext:
-    tls, outer = options.tls or Tls(), HandshakingContext(ssl.PROTOCOL_TLS_CLIENT)
-    outer.inner, outer.server_name = tls.client(context.folder), tls.server_name or split_url(options.url)[0]
+    tls = options.tls or Tls()
+    outer = HandshakingContext(ssl.PROTOCOL_TLS_CLIENT)
+    outer.inner = tls.client(context.folder)
+    outer.server_name = tls.server_name or split_url(options.url)[0]
     return outer
 
 
@@ -140,7 +142,8 @@ def to_received(message: paho.MQTTMessage) -> Received:
 def to_reason(code: Any, properties: Any) -> Reason:
     if not code.value:
         return Reason(0, "no reason is named")
-    name, detail = str(code).lower(), one_line(getattr(properties, "ReasonString", "")[:200])
+    name = str(code).lower()
+    detail = one_line(getattr(properties, "ReasonString", "")[:200])
     return Reason(code.value, f"{name} ({detail})" if detail else name)
 
 
@@ -195,7 +198,8 @@ class Client:
 
     async def open(self, request: ConnectRequest, seconds: float) -> None:
         """Connects and logs in. Raises DeliveryError or OSError."""
-        library, arguments = self._paho, connect_arguments(self._options, request)
+        library = self._paho
+        arguments = connect_arguments(self._options, request)
         library.connect_timeout = seconds
         library.on_socket_register_write = lambda *_: None  # with this callback paho writes only in `loop_write`
         dialing = self._loop.run_in_executor(None, lambda: library.connect(*split_url(self._options.url), **arguments))
@@ -322,7 +326,8 @@ class Client:
     def _keep_alive(self) -> None:
         """Time counts against the broker only while the socket is read, because an answer may wait behind messages.
         paho's own keep-alive cannot be paused, and is not used."""
-        url, seconds = self._options.url, self.welcome.keep_alive_s or self._options.keep_alive
+        url = self._options.url
+        seconds = self.welcome.keep_alive_s or self._options.keep_alive
         tick_s = min(1.0, seconds / 4)
         self._timer = self._loop.call_later(tick_s, self._keep_alive)
         self._listened_s += tick_s if self._is_reading else 0.0
@@ -346,7 +351,8 @@ class Client:
 
     def _read(self) -> None:
         """TLS may hold whole packets that the socket no longer shows, so those are read without a further event."""
-        connection, self._received_at_s = self._paho.socket(), self._listened_s
+        connection = self._paho.socket()
+        self._received_at_s = self._listened_s
         for _ in range(MAX_READS):
             if not self._is_reading:
                 return
@@ -409,7 +415,8 @@ class Client:
                 self._keep_alive()
 
     def _on_disconnect(self, _: object, __: object, flags: paho.DisconnectFlags, code: Any, properties: Any) -> None:
-        url, reason = self._options.url, to_reason(code, properties)
+        url = self._options.url
+        reason = to_reason(code, properties)
         if flags.is_disconnect_packet_from_server:
             self.abort(ClosedByBroker(f"{url} has closed the connection: {reason.text}", reason.code))
         elif not self._welcomed.done():

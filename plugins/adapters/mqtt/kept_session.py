@@ -136,7 +136,10 @@ class Identifier:
         else:
             self.skipped_ids += (step - 1) % PACKET_IDS if self._is_long_gap(message) else 0
             record.reuses_ids |= bool(record.series) and not message.is_redelivered
-            record.series, record.number, record.gapless, record.has_freed_ids = _token(), 0, 0, False
+            record.series = _token()
+            record.number = 0
+            record.gapless = 0
+            record.has_freed_ids = False
         record.packet_id = message.packet_id
         return f"{record.series}/{record.number}"
 

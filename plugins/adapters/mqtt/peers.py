@@ -13,7 +13,12 @@ from esb_plugins.formats.binary_numbers import write_varint
 
 from esb import Sample, Script, SourcePeer, Verdict, serve_stand_in
 
-CONNECT, PUBLISH, PUBACK, SUBSCRIBE, PINGREQ, DISCONNECT = 1, 3, 4, 8, 12, 14
+CONNECT = 1
+PUBLISH = 3
+PUBACK = 4
+SUBSCRIBE = 8
+PINGREQ = 12
+DISCONNECT = 14
 _LOGIN: Final = {"user": "esb", "password": "secret:broker"}
 _PASSWORD: Final = Sample(body=b"").secret.encode()
 _REASONS: Final = {"no": b"\x90", "later": b"\x80"}
@@ -26,7 +31,8 @@ def packet(first: int, content: bytes) -> bytes:
 
 async def read_packet(reader: asyncio.StreamReader) -> tuple[int, bytes]:
     """The first byte and the content of the next packet."""
-    first, length = await reader.readexactly(1), bytearray()
+    first = await reader.readexactly(1)
+    length = bytearray()
     while not length or length[-1] > 127:
         length += await reader.readexactly(1)
     return first[0], await reader.readexactly(_split_length(bytes(length))[0])

@@ -49,11 +49,17 @@ log = logging.getLogger("esb.mqtt")
 if TYPE_CHECKING:
     from esb_plugins.adapters.mqtt.client import Client
 
-MAX_UNREAD, MAX_UNREAD_BYTES = 10_000, 32_000_000
-"""Above these the socket is not read. `prefetch` does not limit messages with QoS 0."""
+
+# Above these the socket is not read. `prefetch` does not limit messages with QoS 0.
+MAX_UNREAD = 10_000
+MAX_UNREAD_BYTES = 32_000_000
+
 SESSION_TAKEN_OVER: Final = 0x8E
-CLOSINGS, SHORT_CONNECTION_S = 3, 120.0
-"""A broker that closes so many short connections in a row, and names no reason, has another client with the same id."""
+
+# A broker that closes so many short connections in a row, and names no reason, has another client with the same id.
+CLOSINGS = 3
+SHORT_CONNECTION_S = 120.0
+
 WARNING_S: Final = 600.0
 """Time for which the source is degraded after another client has used its id, or after a shortened session expiry."""
 SENT_AGAIN: Final = "may be a repeat: the broker has sent it again (DUP), and esb may have had it before"
@@ -228,7 +234,8 @@ class Session(BrokerSession[Item]):
             self._freed_series = series
         for item in items:
             item.is_settled = True
-        packet_ids, waiting = [], self._unacknowledged
+        packet_ids = []
+        waiting = self._unacknowledged
         while waiting and waiting[0].is_settled:
             packet_ids.append(waiting.popleft().message.packet_id)
         if packet_ids:
@@ -267,7 +274,8 @@ class Session(BrokerSession[Item]):
 
     async def maintain(self, warning: str) -> None:
         """Subscribes, and then ends each warning after its time. A failure ends the connection."""
-        self._warning, self._warning_ends = warning, self._context.clock.now() + WARNING_S
+        self._warning = warning
+        self._warning_ends = self._context.clock.now() + WARNING_S
         self._report()
         try:
             await self._subscribe()
@@ -279,7 +287,8 @@ class Session(BrokerSession[Item]):
 
     async def _subscribe(self) -> None:
         """Subscribes before it removes old filters, so that a topic of both has no gap."""
-        record, wanted = self._record, self._options.filters
+        record = self._record
+        wanted = self._options.filters
         granted = dict(zip(wanted, await self._client.subscribe(wanted), strict=False))
         refused = [f"{name} ({reason.text})" for name, reason in granted.items() if reason.is_failure]
         problems = [f"the broker refuses the subscription to {', '.join(refused)}"] if refused else []
@@ -311,7 +320,9 @@ class Connector:
     async def connect(self) -> AsyncIterator[Session]:
         from esb_plugins.adapters.mqtt.client import open_client
 
-        options, context, inbox = self._options, self._context, Inbox()
+        options = self._options
+        context = self._context
+        inbox = Inbox()
         known = self._record or await self._read_record()
         request = ConnectRequest(
             client_id=options.client_id, session_expiry_s=int(options.session_expiry), prefetch=options.prefetch
@@ -414,7 +425,8 @@ def _locations(options: MqttSource) -> list[Location]:
 
 def _leftovers(options: MqttSource) -> list[Leftover]:
     host, port = split_url(options.url)
-    server, session = f"{host.lower()}:{port}", f'the session of the client id "{options.client_id}"'
+    server = f"{host.lower()}:{port}"
+    session = f'the session of the client id "{options.client_id}"'
     note = f"{session} stays and collects messages until it expires; a clean start with that id ends it"
     found = [Leftover(server, (session,), note)]
     for name in options.filters:

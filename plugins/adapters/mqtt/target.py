@@ -161,7 +161,8 @@ class Publisher:
 
     def _publication(self, delivery: Delivery, body: bytes) -> Publication:
         """Makes the message, and records it as the request."""
-        options, values = self._options, delivery.values
+        options = self._options
+        values = delivery.values
         parts = (("topic", options.topic), ("subtopic", options.subtopic))
         topic = "/".join(values.get(name, text) for name, text in parts if text is not None)
         attributes: dict[str, str] = {}

@@ -68,7 +68,8 @@ class Download:
             raise Refused(f"it has {self._size} bytes, but was listed with {file.size}")
         if self._spool is not None:
             await self._context.thread(self._spool.flush)
-        name, sha256 = display_name(file.name), self._digest.hexdigest()
+        name = display_name(file.name)
+        sha256 = self._digest.hexdigest()
         about = {
             "name": name,
             "path": display_name(join(self._base, file.folder, file.name)),
@@ -106,7 +107,8 @@ class Download:
 
 async def measure(session: Session, path: str) -> tuple[int, bytes]:
     """Reads a file to its end, and returns its size and SHA-256."""
-    size, digest = 0, hashlib.sha256()
+    size = 0
+    digest = hashlib.sha256()
 
     async def add(chunk: bytes) -> None:
         nonlocal size

@@ -265,7 +265,8 @@ class FtpSession:
         try:
             lines, problems = await self._lines("NLST")
         except Refused:
-            lines, problems = [], []
+            lines = []
+            problems = []
         known = {entry.name for entry in listed}
         names = [name for name in dict.fromkeys(line.removeprefix("./") for line in lines) if name not in known]
         found = [await self._entry_by_name(name) for name in names]
@@ -350,7 +351,8 @@ class FtpSession:
         """The data connection of a command. Its TLS begins after the command, because most servers answer no earlier,
         and continues the TLS session of the control connection, as many servers demand."""
         control = self._client.stream.writer
-        host, secured = control.get_extra_info("peername")[0], control.get_extra_info("ssl_object")
+        host = control.get_extra_info("peername")[0]
+        secured = control.get_extra_info("ssl_object")
         reader, writer = await self._call(asyncio.open_connection(host, await self._passive_port()))
         try:
             if offset:
@@ -382,7 +384,8 @@ class FtpSession:
 
     async def _command(self, command: str | None, expected: str = "2xx") -> str:
         """Sends a command, or with None only waits for a reply. Returns the last line of the reply."""
-        text, waits = command and _to_wire(command), () if expected == "1xx" else ("1xx",)
+        text = command and _to_wire(command)
+        waits = () if expected == "1xx" else ("1xx",)
         code, lines = await self._call(self._client.command(text, expected, waits))
         self._last_reply = one_line(f"{code} {_from_wire(' '.join(line.strip(' -') for line in lines))}", 500)
         return _from_wire(lines[-1]).strip()
@@ -434,7 +437,8 @@ def _from_wire(text: str) -> str:
 
 async def log_in(options: FtpOptions, context: Context) -> Login:
     """Raises Unavailable or Unauthorized."""
-    address, tls = address_of(options), options.tls or Tls()
+    address = address_of(options)
+    tls = options.tls or Tls()
     password = read_secret(options.password, context) or ""
     make_context = partial(tls.client, legacy=options.legacy)
     secure = await context.thread(make_context, context.folder) if address.scheme == "ftps" else None

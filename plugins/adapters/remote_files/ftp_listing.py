@@ -57,7 +57,8 @@ def parse_time(text: str) -> float:
 def parse_listing(lines: Sequence[str], now: datetime) -> tuple[list[Entry], list[str]]:
     """The entries of LIST, and the lines that are not understood."""
     parse: Callable[[str], Entry | None] = partial(parse_line, now=now)
-    entries, unknown = [], []
+    entries = []
+    unknown = []
     for line in lines:
         if _DATA_SETS_HEAD.fullmatch(line):
             parse = _parse_data_set
@@ -125,7 +126,8 @@ def unexplained(lines: Sequence[str], names: Sequence[str]) -> list[Entry]:
 
 def _ibm_i_entry(found: re.Match[str]) -> Entry | None:
     """Only the size of a stream file or a document is that of its content. A database file is a folder of members."""
-    kind, name = found["kind"], found["name"].removesuffix("/")
+    kind = found["kind"]
+    name = found["name"].removesuffix("/")
     mtime = _first_time(found["time"] or "", *_IBM_I_TIMES)
     if kind in ("STMF", "DOC"):
         return Entry(name, int(found["size"] or UNKNOWN_SIZE), mtime)

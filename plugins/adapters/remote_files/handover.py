@@ -164,7 +164,8 @@ class Handover:
             outcomes += results
         with self._problems.reporting(archive.file.path, "cannot be moved or deleted"):
             for number, (member, outcome) in enumerate(zip(members, outcomes, strict=True), 1):
-                name, returned = member_file_name(member, number), await _returned(archive, outcome)
+                name = member_file_name(member, number)
+                returned = await _returned(archive, outcome)
                 await self._disposal.return_rows(session, archive.file, name, returned)
                 if returned.reason is not None:
                     await self._disposal.return_member(

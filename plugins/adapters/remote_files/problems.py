@@ -20,7 +20,8 @@ class Problems:
         self._in_use_before: dict[str, float] = {}
 
     def begin_poll(self, now: float) -> None:
-        self.found, self._now = [], now
+        self.found = []
+        self._now = now
         self._in_use_before, self._in_use = self._in_use, {}
 
     def add(self, path: str, problem: str) -> None:

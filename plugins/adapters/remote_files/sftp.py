@@ -72,7 +72,8 @@ class SftpSession:
         return inside(folder, [await self._entry(folder, item, is_dated) for item in await self._listing(folder)])
 
     async def _listing(self, folder: str) -> list[Any]:
-        listing, found = self._client.scandir(os.fsencode(folder)), []
+        listing = self._client.scandir(os.fsencode(folder))
+        found = []
         while (item := await self._call(anext(listing, None))) is not None:
             found.append(item)
             check_count(len(found))
@@ -80,7 +81,9 @@ class SftpSession:
 
     async def _entry(self, folder: str, item: Any, is_dated: Callable[[str], bool]) -> Entry:
         """Every attribute is optional. A missing type is taken from the long name, or asked for."""
-        name, attrs, kind = os.fsdecode(item.filename), item.attrs, item.attrs.type
+        name = os.fsdecode(item.filename)
+        attrs = item.attrs
+        kind = item.attrs.type
         if name in (".", "..") or ("/" in name and kind == FILEXFER_TYPE_UNKNOWN):
             return Entry(name)
         if kind == FILEXFER_TYPE_UNKNOWN and (letters := _LONG_NAME.match(os.fsencode(item.longname or ""))):
@@ -119,7 +122,8 @@ class SftpSession:
     async def download(self, path: str, sink: Sink, /) -> None:
         """Begins with one request, so that a small file causes few requests behind its end."""
         async with self._open(path, "rb") as file:
-            offset, count = 0, min(file.read_len or _FIRST_READ_BYTES, CHUNK_BYTES)
+            offset = 0
+            count = min(file.read_len or _FIRST_READ_BYTES, CHUNK_BYTES)
             while True:
                 if chunk := await self._read(file, offset, count):
                     await sink(chunk)
@@ -256,7 +260,8 @@ class _HostKeyCheck(asyncssh.SSHClient):
 async def log_in(options: SftpOptions, context: Context) -> Login:
     """Raises Unavailable or Unauthorized."""
     address = address_of(options)
-    password, key = read_secret(options.password, context), read_secret(options.key, context)
+    password = read_secret(options.password, context)
+    key = read_secret(options.key, context)
     keys = None if key is None else await context.thread(_read_key, key, read_secret(options.passphrase, context))
     try:
         async with asyncio.timeout(options.connect):

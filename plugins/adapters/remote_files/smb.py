@@ -199,7 +199,8 @@ def _error_of(status: int) -> Exception:
 
 async def log_in(options: SmbOptions, context: Context) -> Login:
     """Raises Unavailable or Unauthorized."""
-    address, password = address_of(options), read_secret(options.password, context) or ""
+    address = address_of(options)
+    password = read_secret(options.password, context) or ""
     session = SmbSession(address, float(options.answer_timeout))
     try:
         await session.log_in(password, options.encrypt, float(options.connect))

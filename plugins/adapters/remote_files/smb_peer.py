@@ -15,15 +15,15 @@ from typing import Any, Final
 from esb import Move, serve_streams
 
 _HEADER: Final = "<4sHHIHHIIQIIQ16x"
-_MORE_PROCESSING, _NO_MORE_FILES, _END_OF_FILE, _NOT_FOUND, _IN_USE = (
-    0xC0000016,
-    0x80000006,
-    0xC0000011,
-    0xC0000034,
-    0xC0000043,
-)
+_MORE_PROCESSING = 0xC0000016
+_NO_MORE_FILES = 0x80000006
+_END_OF_FILE = 0xC0000011
+_NOT_FOUND = 0xC0000034
+_IN_USE = 0xC0000043
 _NOT_SUPPORTED: Final = 0xC00000BB
-_RENAME, _DELETE, _OPEN_IF = 10, 13, 3
+_RENAME = 10
+_DELETE = 13
+_OPEN_IF = 3
 _CHALLENGE: Final = pack("<8sIHHII16xHHI8x4x", b"NTLMSSP", 2, 0, 0, 56, 0xA2888205, 4, 4, 56)
 _MAX_BYTES: Final = 65_536
 
@@ -66,7 +66,8 @@ class Connection:
             body = commands.get(command, self._refuse)(request)
             status = _MORE_PROCESSING if body.endswith(_CHALLENGE) and command == 1 else 0
         except (Status, FileNotFoundError) as error:
-            status, body = error.args[0] if isinstance(error, Status) else _NOT_FOUND, pack("<H7x", 9)
+            status = error.args[0] if isinstance(error, Status) else _NOT_FOUND
+            body = pack("<H7x", 9)
         flags = 9 if self._session_key else 1  # a response, and signed
         head = pack(_HEADER, b"\xfeSMB", 64, charge, status, command, credits or 1, flags, 0, number, 0, 1, 1)
         return head[:48] + hmac.digest(self._session_key, head + body, "sha256")[:16] + body
@@ -95,7 +96,8 @@ class Connection:
         path = self._path(request[offset : offset + length])
         if disposition == _OPEN_IF and not path.exists():
             path.mkdir() if options & 1 else path.touch()
-        size, handle = path.stat().st_size, next(self._numbers).to_bytes(16)
+        size = path.stat().st_size
+        handle = next(self._numbers).to_bytes(16)
         self._open[handle] = path
         return pack("<H2xI40xQI4x16s8x", 89, 1, size, 0x80, handle)
 
@@ -149,9 +151,11 @@ class Connection:
 
 
 def _entry(path: Path, is_last: bool) -> bytes:
-    state, name = path.stat(), path.name.encode("utf-16-le")
+    state = path.stat()
+    name = path.name.encode("utf-16-le")
     padded = name + bytes(-(68 + len(name)) % 8)
-    written, attributes = state.st_mtime_ns // 100 + 116_444_736_000_000_000, 0x10 if path.is_dir() else 0x80
+    written = state.st_mtime_ns // 100 + 116_444_736_000_000_000
+    attributes = 0x10 if path.is_dir() else 0x80
     return (
         pack("<I20xQ8xQ8xII4x", 0 if is_last else 68 + len(padded), written, state.st_size, attributes, len(name))
         + padded

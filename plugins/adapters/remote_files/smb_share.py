@@ -123,7 +123,8 @@ class Share:
     def rename(self, path: str, new_path: str, replaces: bool) -> None:
         """Fails while another program has the file open, even if that allows the rename."""
         information = FileRenameInformation()
-        information["replace_if_exists"], information["file_name"] = replaces, _in_share(new_path)
+        information["replace_if_exists"] = replaces
+        information["file_name"] = _in_share(new_path)
         self._change(path, information)
 
     def check_unused(self, path: str) -> None:
@@ -136,7 +137,8 @@ class Share:
         self._change(path, information)
 
     def make_folder(self, path: str) -> None:
-        disposition, options = CreateDisposition.FILE_OPEN_IF, CreateOptions.FILE_DIRECTORY_FILE
+        disposition = CreateDisposition.FILE_OPEN_IF
+        options = CreateOptions.FILE_DIRECTORY_FILE
         self._open(path, Access.FILE_READ_ATTRIBUTES, _SHARE_ALL, disposition, options).close()
 
     def _change(self, path: str, information: Any) -> None:
@@ -151,8 +153,10 @@ class Share:
 
     def _set(self, file: Open, kind: int, information: bytes) -> None:
         request = SMB2SetInfoRequest()
-        request["info_type"], request["file_info_class"] = FileRenameInformation.INFO_TYPE, kind
-        request["file_id"], request["buffer"] = file.file_id, information
+        request["info_type"] = FileRenameInformation.INFO_TYPE
+        request["file_info_class"] = kind
+        request["file_id"] = file.file_id
+        request["buffer"] = information
         tree = self._tree
         self._connection.receive(self._connection.send(request, tree.session.session_id, tree.tree_connect_id))
 
@@ -193,7 +197,8 @@ def _in_share(path: str) -> str:
 
 
 def _read_entry(found: Any) -> Entry:
-    encoded, attributes = found["file_name"].get_value(), found["file_attributes"].get_value()
+    encoded = found["file_name"].get_value()
+    attributes = found["file_attributes"].get_value()
     name = encoded.decode("utf-16-le", "replace")
     problem = ""
     if attributes & FileAttributes.FILE_ATTRIBUTE_REPARSE_POINT:

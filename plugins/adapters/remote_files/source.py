@@ -98,7 +98,8 @@ class RemoteSource:
         """Returns the seconds until the next poll."""
         interval = self._context.every or POLL_INTERVAL_S
         self._problems.begin_poll(self._context.clock.now())
-        self._unreadable, self._listed = [], 0
+        self._unreadable = []
+        self._listed = 0
         try:
             session = await self._begin_poll()
             is_settling = await self._poll(session, accept)
@@ -403,7 +404,8 @@ class RemoteSource:
         if not doubtful:
             return batch
         await self._context.clock.sleep(min(self._options.settled, MAX_PAUSE_S))
-        folder, changing = batch[0].file.folder, set()
+        folder = batch[0].file.folder
+        changing = set()
         for entry in await session.entries(folder, lambda name: join(folder, name) in doubtful):
             if (item := doubtful.get(join(folder, entry.name))) is None:
                 continue

@@ -116,7 +116,8 @@ class Upload:
 
 async def measure_body(delivery: Delivery, limit: int | None = None) -> tuple[int, bytes]:
     """The size and the SHA-256 of the body, or of its first `limit` bytes."""
-    size, digest = 0, hashlib.sha256()
+    size = 0
+    digest = hashlib.sha256()
     async for chunk in delivery.chunks():
         piece = chunk if limit is None else chunk[: limit - size]
         size += len(piece)

@@ -35,7 +35,8 @@ def without_attachments(payload: Payload) -> tuple[Payload, list[MimePart]]:
     """Raises Invalid for an attachment that is not Base64."""
     if NAMESPACE.encode() not in payload.xml:
         return payload, []
-    root, parts = reparse(payload.xml), []
+    root = reparse(payload.xml)
+    parts = []
     for item in root.findall(ATTACHMENT):
         try:
             content = b64decode("".join((item.text or "").split()), validate=True)

@@ -34,7 +34,9 @@ def application_blocks(envelope: Envelope) -> list[Element]:
 
 def write_carried(carried: Carried) -> dict[str, str]:
     """The header for these blocks; none if there is nothing to tell. Blocks over MAX_HEADER_BYTES are left."""
-    included, left, room = [], list(carried.left), MAX_HEADER_BYTES
+    included = []
+    left = list(carried.left)
+    room = MAX_HEADER_BYTES
     for block in carried.blocks:
         if len(xml := detach(block).xml) <= room:
             included.append(xml)

@@ -149,7 +149,8 @@ class Encoding:
 
     def decode(self, envelope: Envelope, shape: Shape) -> Payload:
         """The content of the Body as plain XML. Parts whose names are all unknown count by their position."""
-        wrapper, value = self._wrapper(shape), ValueReader(envelope.root).read(envelope.content)
+        wrapper = self._wrapper(shape)
+        value = ValueReader(envelope.root).read(envelope.content)
         parts = [part for part in value.children if part.tag != _RESULT]
         if len(parts) == len(wrapper.members) and not any(local_name(part.tag) in wrapper.members for part in parts):
             parts = [replace(part, tag=name) for part, name in zip(parts, wrapper.members, strict=True)]
@@ -165,7 +166,8 @@ class Encoding:
     def check(self, payload: Payload, shape: Shape, schemas: Schemas) -> None:
         """Raises Invalid for a missing part, an unknown element, and a simple value that does not fit its type. The
         encoding allows any order, and lets each member of a struct be missing or nil."""
-        wrapper, root = self._wrapper(shape), _read(payload)
+        wrapper = self._wrapper(shape)
+        root = _read(payload)
         given = {local_name(part.tag) for part in root.children}
         findings = [f"The part '{name}' is missing." for name in wrapper.members if name not in given]
         simple = []

@@ -63,7 +63,8 @@ class Endpoint:
 
     async def handle(self, request: web.BaseRequest, parameters: dict[str, str]) -> web.Response:
         """Returns the response to a request. Every error is answered as a fault."""
-        headers, routes = lowercase_headers(request), list(self.routes)
+        headers = lowercase_headers(request)
+        routes = list(self.routes)
         version = SOAP_1_2 if SOAP_1_2.media_type in headers.get("content-type", "") else SOAP_1_1
         more: dict[str, str] = {}
         try:
@@ -205,19 +206,22 @@ def find_route(routes: Sequence[SoapRoute], envelope: Envelope, action: str) -> 
 
 def _error_response(error: Exception, version: Version) -> web.Response:
     """The fault for an error. One with the status 429 or 503 asks the sender to send the request again."""
-    status, headers = 0, {}
+    status = 0
+    headers = {}
     match error:
         case Fault():
             fault = error
         case RequestRefused():
-            status, headers = TITLES[error.code][0], error.headers
+            status = TITLES[error.code][0]
+            headers = error.headers
             fault = Fault("Sender", f"{error.code} {error}")
         case MessageError():
             status = 410 if error.code == "M632" else 0
             fault = Fault("Sender", f"{error.code} {error}")
         case Refusal() | StoreError():
             after = max(1, math.ceil(error.retry_after)) if isinstance(error, Busy) else RETRY_AFTER_S
-            status, headers = 429 if isinstance(error, OverLimit) else 503, {"Retry-After": str(after)}
+            status = 429 if isinstance(error, OverLimit) else 503
+            headers = {"Retry-After": str(after)}
             reason = error if isinstance(error, Refusal) else "cannot store now; nothing is promised"
             fault = Fault("Receiver", f"{error.code} {reason}")
         case _:

@@ -174,7 +174,8 @@ def read_envelope(root: Element) -> Envelope:
     tags = [child.tag for child in root[:3]]
     if tags not in ([version.tag("Body")], [version.tag("Header"), version.tag("Body")]):
         raise Fault("Sender", "an Envelope has an optional Header, then one Body, and nothing else")
-    body, blocks = root[-1], root[0][: MAX_HEADER_BLOCKS + 1] if len(tags) == 2 else []
+    body = root[-1]
+    blocks = root[0][: MAX_HEADER_BLOCKS + 1] if len(tags) == 2 else []
     if len(blocks) > MAX_HEADER_BLOCKS:
         raise Fault("Sender", f"the Header has over {MAX_HEADER_BLOCKS} blocks")
     if any((text or "").strip() for text in (body.text, *(item.tail for item in body))):
@@ -217,7 +218,8 @@ def write_fault(version: Version, fault: Fault) -> bytes:
     """The element Fault. SOAP 1.1 has one code only: a code of WS-Security or of the application takes its place,
     other subcodes are added with dots."""
     detail = b"".join(item.xml for item in fault.details).decode()
-    reason, code = xml_text(fault.reason), fault.code or "Receiver"
+    reason = xml_text(fault.reason)
+    code = fault.code or "Receiver"
     if version is SOAP_1_1:
         dotted = ".".join([_CODES_OF_1_1.get(code, code), *map(local_name, fault.subcodes)])
         is_own = fault.subcodes and (not fault.code or fault.subcodes[0].startswith(f"{{{WSSE}}}"))

@@ -58,7 +58,8 @@ def _read_parts(boundary: str, body: bytes) -> Iterator[MimePart]:
     first = re.search(rb"--%b[ \t]*(\r?\n)" % mark, body)
     line_end = first[1] if first else b"\r\n"  # some servers write only LF
     separator = re.compile(rb"%b--%b(--)?[ \t]*(?=\r?\n|$)" % (line_end, mark))
-    data, begin = line_end + body, 0
+    data = line_end + body
+    begin = 0
     for found in separator.finditer(data):
         if begin:
             yield _read_part(data[begin : found.start()], line_end)
@@ -92,9 +93,11 @@ def _read_part(part: bytes, line_end: bytes) -> MimePart:
 def inline_attachments(root: Element, parts: Sequence[MimePart], limit: int) -> list[MimePart]:
     """Replaces each xop:Include by its attachment, and returns the other parts. Raises Fault when one is missing, and
     when they add up to more than `limit` bytes."""
-    attachments, used = {part.id: part.content for part in parts if part.id}, set()
+    attachments = {part.id: part.content for part in parts if part.id}
+    used = set()
     for include in list(root.iter(f"{{{XOP}}}Include")):
-        href, parent = include.get("href", ""), include.getparent()
+        href = include.get("href", "")
+        parent = include.getparent()
         name = next((name for name in (unquote(href[4:]), href[4:]) if name in attachments), None)
         if name is None or not href.startswith("cid:"):
             raise Fault("Sender", f'the message has no attachment "{href[:100]}"')
@@ -127,7 +130,8 @@ def extract_attachments(attachments: Sequence[tuple[Element, bytes]]) -> list[Mi
     """Replaces the content of each element by an xop:Include. Returns the parts that these refer to."""
     parts = []
     for element, content in attachments:
-        element.text, name = None, f"{uuid4().hex}@esb"
+        element.text = None
+        name = f"{uuid4().hex}@esb"
         etree.SubElement(element, f"{{{XOP}}}Include", {"href": f"cid:{name}"}, {"xop": XOP})
         declared = _MEDIA_TYPE.match(element.get(f"{{{XMIME}}}contentType", ""))
         parts.append(MimePart(name, declared[0] if declared else "application/octet-stream", content))
@@ -137,10 +141,13 @@ def extract_attachments(attachments: Sequence[tuple[Element, bytes]]) -> list[Mi
 def join_parts(xml: bytes, parts: Sequence[MimePart], media_type: str, *, is_mtom: bool) -> tuple[bytes, str]:
     """The multipart body and its Content-Type. `media_type` is the type of the envelope, with its action. Raises
     Invalid for a part whose id or type cannot be a header."""
-    boundary, quoted = uuid4().hex, media_type.replace("\\", "\\\\").replace('"', '\\"')
-    outer, inner = f'type="{media_type.partition(";")[0]}"', f"{media_type}; charset=utf-8"
+    boundary = uuid4().hex
+    quoted = media_type.replace("\\", "\\\\").replace('"', '\\"')
+    outer = f'type="{media_type.partition(";")[0]}"'
+    inner = f"{media_type}; charset=utf-8"
     if is_mtom:
-        outer, inner = 'type="application/xop+xml"', f'application/xop+xml; charset=utf-8; type="{quoted}"'
+        outer = 'type="application/xop+xml"'
+        inner = f'application/xop+xml; charset=utf-8; type="{quoted}"'
     pieces = []
     for part in (MimePart(f"0.{boundary}@esb", inner, xml), *parts):
         pieces += [f"--{boundary}\r\n{_head_of(part)}\r\n".encode(), part.content, b"\r\n"]

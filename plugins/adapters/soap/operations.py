@@ -127,7 +127,8 @@ class Definitions:
 
     def _operation(self, named: Operation, bound: Element, declared: Element) -> Operation:
         action = _soap_attribute(bound, "operation", "soapAction")
-        request, response = declared.find(f"{WSDL}input"), declared.find(f"{WSDL}output")
+        request = declared.find(f"{WSDL}input")
+        response = declared.find(f"{WSDL}output")
         is_described = response is not None and (not response.get("message") or self._has_message(response))
         details = [part for fault in declared.iterfind(f"{WSDL}fault") for part in self._optional_parts(fault)]
         return replace(
@@ -225,7 +226,8 @@ def _part(part: Element, namespace: str = "") -> Part:
 
 def _action(message: Element, soap_action: str) -> str:
     """The wsa:Action of an input or output (WS-Addressing 1.0 Metadata, 4.4)."""
-    is_input, operation = message.tag == f"{WSDL}input", message.getparent()
+    is_input = message.tag == f"{WSDL}input"
+    operation = message.getparent()
     given = [*map(message.get, _ACTION_ATTRIBUTES), soap_action if is_input else None]
     suffix = "" if operation.find(f"{WSDL}output") is None else "Request" if is_input else "Response"
     namespace = _target_namespace(message).removesuffix("/")

@@ -209,7 +209,8 @@ def _sample_blocks(options: SoapTarget) -> list[Element]:
     """The option `blocks` without the values of a message. Raises OptionError for a block that is not XML."""
     blocks = []
     for number, template in enumerate(options.blocks, 1):
-        text, count = str(template), 1
+        text = str(template)
+        count = 1
         while count:
             text, count = _PLACEHOLDER.subn("", text)
         try:

@@ -46,7 +46,8 @@ WSDL: Final = """\
 """
 
 LOOPBACK: Final = "127.0.0.1"
-CONNECT_ATTEMPTS, CONNECT_INTERVAL_S = 200, 0.025
+CONNECT_ATTEMPTS = 200
+CONNECT_INTERVAL_S = 0.025
 _VERDICTS: Final[Mapping[int, Verdict]] = {200: "yes", 429: "later", 503: "later"}
 
 
@@ -57,9 +58,11 @@ async def _play(script: Script, request: web.BaseRequest) -> web.Response:
         request.transport.abort()
     elif move in ("silence", "late"):
         await (script.overdue if move == "late" else asyncio.Event()).wait()
-    status, content = 200, b'<Placed xmlns="urn:orders"/>'
+    status = 200
+    content = b'<Placed xmlns="urn:orders"/>'
     if move in ("no", "later"):
-        status, content = 500, write_fault(SOAP_1_1, Fault("Sender" if move == "no" else "Receiver", move))
+        status = 500
+        content = write_fault(SOAP_1_1, Fault("Sender" if move == "no" else "Receiver", move))
     blocks = addressing_blocks(RelatesTo="urn:other" if move == "other" else envelope.addressing("MessageID"))
     return web.Response(status=status, body=write_envelope(SOAP_1_1, blocks, content), content_type="text/xml")
 

@@ -164,7 +164,8 @@ class RequestWriter:
     def _element_of(self, json: bytes) -> bytes:
         """The element of the request with these fields, as `with` of a step gives them. The schema decides whether they
         are in its namespace. Raises Rejected."""
-        shape, name = self._operation.request, local_name(self._operation.request.tag)
+        shape = self._operation.request
+        name = local_name(self._operation.request.tag)
         try:
             fields = self._context.codec("json").decode(json).tree
             xml = self._context.codec("xml", {"nulls": "omit"})
@@ -182,7 +183,8 @@ class RequestWriter:
         """The body is the element of the request, or an envelope that adds header blocks to it."""
         if not body.strip():
             return Payload(), ()
-        root, shape = parse_outgoing(body, media_type), self._operation.request
+        root = parse_outgoing(body, media_type)
+        shape = self._operation.request
         if not is_envelope(root):
             return detach(root), ()
         envelope = read_envelope(root)
@@ -196,7 +198,9 @@ class RequestWriter:
     ) -> tuple[list[Element], list[str]]:
         """The blocks of the request, and the names of those that are left. A block of the option `blocks` replaces one
         of the body with the same tag, and both replace one that has come with the message."""
-        carried, shape, names = read_carried(delivery.headers), self._operation.request, self._options.pass_blocks
+        carried = read_carried(delivery.headers)
+        shape = self._operation.request
+        names = self._options.pass_blocks
         if names is None:
             passed = [block for block in carried.blocks if carried.tag == shape.tag or block.tag in shape.headers]
         else:
@@ -232,7 +236,8 @@ class RequestWriter:
     def _security(self) -> Security:
         if (login := self._options.login) is None:
             return Security()
-        password, now = self._secret(login.password), self._context.clock.now()
+        password = self._secret(login.password)
+        now = self._context.clock.now()
         token = write_token(login.user, password, now, digest=login.digest, nonce=login.nonce)
         return Security(token, self._operation.wants_timestamp if login.timestamp is None else login.timestamp)
 

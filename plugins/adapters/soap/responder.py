@@ -61,7 +61,8 @@ class Responder:
     def _fixed_responses(self) -> dict[str, Payload]:
         """The responses that need no reply, by their tags: the option `responses`, and elements that may be empty."""
         shapes = {item.response.tag: item.response for item in self._service.operations if item.response is not None}
-        bodies, fixed = self._service.bodies, {}
+        bodies = self._service.bodies
+        fixed = {}
         if not self._options.check:  # only the schema tells whether a response may be empty
             bodies = Bodies(self._service.documents, list(shapes.values()), checks=True)
         for tag, shape in shapes.items():
@@ -97,7 +98,9 @@ class Responder:
 
     def answer(self, operation: Operation, accepted: Accepted, request: Envelope) -> tuple[int, bytes, str]:
         """The status, body and Content-Type for a stored request. Raises Fault when they cannot be written."""
-        version, shape, related = operation.version, operation.response, request.addressing("MessageID")
+        version = operation.version
+        shape = operation.response
+        related = request.addressing("MessageID")
         blocks: Sequence[Element] = ()
         attachments: Sequence[MimePart] = ()
         try:
@@ -109,9 +112,13 @@ class Responder:
             if payload is None or shape is None:
                 return 202, b"", version.media_type
             payload, attachments = without_attachments(payload)
-            status, content, action = 200, self._service.bodies.write(payload, shape, version), shape.action
+            status = 200
+            content = self._service.bodies.write(payload, shape, version)
+            action = shape.action
         except Fault as fault:
-            status, content, action = fault_status(fault, version), write_fault(version, fault), _FAULT_ACTION
+            status = fault_status(fault, version)
+            content = write_fault(version, fault)
+            action = _FAULT_ACTION
         declared = () if shape is None else shape.headers
         written = [write_block(block, version, may_be_mandatory=block.tag in declared) for block in blocks]
         written += addressing_blocks(Action=action, RelatesTo=related) if related else []
@@ -132,7 +139,8 @@ class Responder:
         MessageError."""
         if (reply := accepted.reply) is None or not reply.body.strip():
             return None, () if reply is None else read_carried(reply.headers).blocks
-        media, carried = ContentType.parse(reply.media_type), read_carried(reply.headers)
+        media = ContentType.parse(reply.media_type)
+        carried = read_carried(reply.headers)
         if carried.left:
             self._log(
                 "the response to %s lacks header blocks that are too large or not signed: %s", accepted, carried.left
@@ -158,7 +166,8 @@ class Responder:
 
     def _response(self, payload: Payload | Fault | None, accepted: Accepted, operation: Operation) -> Payload | None:
         """The message of the response; None for a one-way operation. Raises Fault."""
-        reply, shape = accepted.reply, operation.response
+        reply = accepted.reply
+        shape = operation.response
         if isinstance(payload, Fault):
             raise payload
         if reply is not None and payload is not None and payload.tag in operation.faults:

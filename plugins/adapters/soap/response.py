@@ -111,7 +111,8 @@ def _protocol_names(fault: Fault) -> list[str]:
 def classify_fault(fault: Fault, response: Response, declared: Collection[str], options: SoapTarget) -> FaultClass:
     """Classifies a fault by the option `faults`, then by a specific HTTP status, then by the fault itself. `declared`
     are the details that the WSDL has for the operation: they are answers of the application, and final."""
-    tags, types = _tags(fault), [kind for kind, _ in reversed(_exceptions(fault))]
+    tags = _tags(fault)
+    types = [kind for kind, _ in reversed(_exceptions(fault))]
     short_types = [kind.rpartition(".")[2] for kind in types]
     for name in (*types, *short_types, *map(local_name, tags), *_CODE_NAMES.get(fault.code, (fault.code,))):
         if name in options.faults:
@@ -142,7 +143,8 @@ def describe_fault(fault: Fault) -> str:
 
 def fault_error(fault: Fault, outcome: OutcomeClass, response: Response, now: float) -> DeliveryError:
     """The error for a fault. A final one has the whole answer, for a sender that waits."""
-    reason, evidence = describe_fault(fault), response.body[:MAX_EVIDENCE_BYTES]
+    reason = describe_fault(fault)
+    evidence = response.body[:MAX_EVIDENCE_BYTES]
     match outcome:
         case "throttled":
             return Throttled(reason, after=seconds_to_wait(response, now), evidence=evidence)
@@ -193,7 +195,8 @@ class ResponseReader:
     def _envelope(self, response: Response, delivery_id: str) -> Envelope:
         if not response.is_complete:
             raise Fault("Receiver", "the response broke off or is longer than max_reply")
-        content_type, limit = response.headers.get("content-type", ""), int(self._options.max_reply)
+        content_type = response.headers.get("content-type", "")
+        limit = int(self._options.max_reply)
         envelope = unpack(response.body, content_type, limit, is_response=True)
         related = envelope.addressing("RelatesTo")
         if self._writer.is_addressed and related not in ("", f"{WSA}/unspecified", message_id(delivery_id)):
@@ -281,7 +284,8 @@ def _as_xml(response: Response, xml: bytes) -> Response:
 
 def _unreadable(response: Response, reason: str) -> MaybeSent:
     """The error for an answer that does not prove the delivery. After a success the request is not repeated."""
-    evidence, is_success = response.body[:MAX_EVIDENCE_BYTES], 200 <= response.status < 300
+    evidence = response.body[:MAX_EVIDENCE_BYTES]
+    is_success = 200 <= response.status < 300
     return MaybeSent(
         f"answered {response.status}, but {reason}", evidence=evidence, code="D455", is_answered=is_success
     )

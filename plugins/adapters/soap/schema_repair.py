@@ -68,7 +68,8 @@ _ALLOWED: Final = {
 def repaired(original: Element) -> Element:
     """A repaired copy of a schema. It has no text, and so no line break. No declaration is moved, because lxml would
     drop the prefixes that only its values use."""
-    xml, namespace = etree.tostring(original, with_tail=False), original.get("targetNamespace", "")
+    xml = etree.tostring(original, with_tail=False)
+    namespace = original.get("targetNamespace", "")
     prefix = f" xmlns:{_OWN_PREFIX}={quoteattr(namespace)} " if namespace else " "
     schema = reparse(xml.replace(b" ", prefix.encode(), 1))
     if namespace:

@@ -100,7 +100,8 @@ def _references(declaration: Element, inherited: str) -> Iterator[Name]:
 
 
 def _closure(names: Iterable[Name], edges: Mapping[Name, set[Name]]) -> set[Name]:
-    found, waiting = set(), list(names)
+    found = set()
+    waiting = list(names)
     while waiting:
         if (name := waiting.pop()) not in found:
             found.add(name)
@@ -125,14 +126,16 @@ class Schemas:
         """Compiles again and again, each time without the declarations that the errors name."""
         schemas, namespaces = _schema_files(documents, wrappers)
         files = {name: document.name for name, (document, _) in _schemas(documents)}
-        declarations, failures = None, 0
+        declarations = None
+        failures = 0
         while True:
             try:
                 return _compiled(schemas)
             except etree.XMLSchemaParseError as error:
                 errors = list(_errors(error, schemas, files, documents[0].name))
             declarations, failures = declarations or Declarations(schemas, namespaces), failures + 1
-            self._broken, reason = declarations.broken, errors[0][1]
+            self._broken = declarations.broken
+            reason = errors[0][1]
             located = {item: reason for item, reason in reversed(errors) if item is not None}
             for item, cause in reversed(located.items()):
                 declarations.remove(item, cause)

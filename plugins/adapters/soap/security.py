@@ -61,7 +61,8 @@ def write_timestamp(now: float, lifetime: float) -> str:
 
 def write_token(user: str, password: str, now: float, *, digest: bool, nonce: bool = False) -> str:
     """A UsernameToken. A digest always has a Nonce and a time."""
-    random, created = os.urandom(16), _moment(now)
+    random = os.urandom(16)
+    created = _moment(now)
     kind, text = (_DIGEST, _digest(random, created, password)) if digest else (_TEXT, xml_text(password))
     content = f'<wsse:Password Type="{kind}">{text}</wsse:Password>'
     if digest or nonce:
@@ -77,7 +78,8 @@ def merge_security(own: Security, blocks: Sequence[Element], *, signs: bool) -> 
     Timestamp would be too old, so it asks for a new one. Raises Invalid for a signature that nothing replaces: it does
     not hold for another envelope."""
     given = [item for block in blocks for item in block]
-    is_signed, has_own = any(item.tag == _SIGNATURE for item in given), bool(own.tokens) or signs
+    is_signed = any(item.tag == _SIGNATURE for item in given)
+    has_own = bool(own.tokens) or signs
     if is_signed and not has_own:
         raise Invalid("its header Security has a signature, which would not hold for the request; use the option sign")
     replaced = {*([USERNAME_TOKEN] if own.tokens else []), *([_SIGNATURE, _CERTIFICATE] if is_signed else [])}
@@ -139,10 +141,12 @@ class TokenChecker:
         given = tokens[0].find(f"{{{WSSE}}}Password") if len(tokens) == 1 else None
         if given is None:
             raise security_fault("InvalidSecurity", "one UsernameToken with a password is needed")
-        user, kind = str(tokens[0].findtext(f"{{{WSSE}}}Username", "")), given.get("Type", _TEXT)
+        user = str(tokens[0].findtext(f"{{{WSSE}}}Username", ""))
+        kind = given.get("Type", _TEXT)
         if kind not in (_TEXT, _DIGEST):
             raise security_fault("UnsupportedSecurityToken", "a password is a PasswordText or a PasswordDigest")
-        password, text = self._password_of(user), given.text or ""
+        password = self._password_of(user)
+        text = given.text or ""
         expected = password or ""
         if kind == _DIGEST:
             expected, text = self._expected_digest(tokens[0], expected, now), text.strip()

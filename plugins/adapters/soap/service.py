@@ -36,7 +36,8 @@ class Bodies:
     def check(self, payload: Payload, shape: Shape, *, is_brief: bool = False) -> None:
         """Raises Invalid unless the payload is the element of this request or response, and fits its schema."""
         if payload.tag != shape.tag:
-            found, wanted = one_line(payload.tag, 200) or "empty", shape.tag or "empty"
+            found = one_line(payload.tag, 200) or "empty"
+            wanted = shape.tag or "empty"
             namespace, _, name = wanted[1:].partition("}")
             hint = f'; add namespaces = {{ default = "{namespace}" }} to the write' if found == name else ""
             raise Invalid(f"the body is {found}, and must be {wanted}{hint}", code="M232")

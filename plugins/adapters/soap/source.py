@@ -25,7 +25,8 @@ class SoapReceiver:
 
     async def run(self, accept: Accept, /) -> None:
         """Serves until cancelled."""
-        route, routes = self._route, self._endpoint.routes
+        route = self._route
+        routes = self._endpoint.routes
         routes[route] = accept
         try:
             await start_listener(self._listener, route.context)

@@ -40,7 +40,8 @@ class SoapCaller:
     async def deliver(self, delivery: Delivery) -> Receipt:
         context = self._context
         with delivery.exchange.before_sending():
-            body, url = await delivery.body(), self._writer.url
+            body = await delivery.body()
+            url = self._writer.url
             if self._has_secret_url:
                 url = with_secrets(url, "url", context, delivery.exchange.sent_secrets())
                 delivery = replace(delivery, values={**delivery.values, "http": f"POST {url}"})

@@ -64,7 +64,8 @@ class ValueReader:
             attributes[NIL] = "true"
         children = [self.read(child, depth + 1) for child in element]
         text = "".join([element.text or "", *(child.tail or "" for child in element)])
-        kind, items = _first(element, _TYPES), _first(element, _ITEM_TYPES)
+        kind = _first(element, _TYPES)
+        items = _first(element, _ITEM_TYPES)
         items, _, size = items.removesuffix("]").rpartition("[") if items.endswith("]") else (items, "", "")
         return Value(
             accessor.tag,

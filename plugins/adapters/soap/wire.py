@@ -93,7 +93,8 @@ def unpack(body: bytes, content_type: str, limit: int, *, is_response: bool = Fa
     if ContentType.parse(content_type).name == MULTIPART:
         is_mtom = "xop+xml" in parameter(content_type, "type")
         part, parts = split_parts(content_type, body)
-        body, content_type = part.content, part.media_type
+        body = part.content
+        content_type = part.media_type
     try:
         root, repair = _parse_response(body, content_type) if is_response else (parse_xml(body, content_type), "")
     except DecodeError as error:
@@ -155,7 +156,9 @@ class Wire:
     ) -> tuple[bytes, str]:
         """The body and the Content-Type for an envelope. Raises Invalid for an attachment that cannot be sent, and
         Unavailable when it cannot be signed."""
-        options, context, tokens = self._options, self._context, security.tokens
+        options = self._options
+        context = self._context
+        tokens = security.tokens
         if options.sign is not None or security.has_timestamp:
             tokens = write_timestamp(context.clock.now(), float(options.tolerance)) + tokens
         if tokens:

@@ -52,7 +52,8 @@ def kind_of(url: str) -> Kind | None:
 
 def parse_address(url: str) -> Address:
     """Raises OptionError. The message never repeats the address, which may have a password in it."""
-    kind, rest = kind_of(url), url.partition(":")[2]
+    kind = kind_of(url)
+    rest = url.partition(":")[2]
     if kind is None or not rest.strip("/") or (kind == "sqlite" and re.match("//[^/]", rest)):
         raise OptionError("sql", "this is not the address of a database", _HINT)
     if kind == "sqlite":

@@ -101,7 +101,8 @@ async def with_partial_dates(database: Database, found: Rows, query: str | None,
         return found
     exact = defaultdict[str, deque[Values]](deque)
     for row in () if query is None else await _with_texts(database, query, values, found, doubtful):
-        read, shown = row[: len(found.names)], with_exact_values(row, found.traits, doubtful)[0]
+        read = row[: len(found.names)]
+        shown = with_exact_values(row, found.traits, doubtful)[0]
         if any(shown[index] != read[index] for index in doubtful):
             exact[repr(read)].append(shown)
     rows = [same.popleft() if (same := exact.get(repr(row))) else row for row in found.values]
@@ -118,7 +119,8 @@ async def _with_texts(
     """The rows of a query in any order, each followed by the texts of these columns."""
     names = ", ".join(f"c{index}" for index in range(len(found.names)))
     texts = ", ".join(_AS_TEXT["date"].format(f"c{index}") for index in indexes)
-    sql, count = f"WITH esb_rows ({names}) AS ({query}\n) SELECT *, {texts} FROM esb_rows", len(found.values)
+    sql = f"WITH esb_rows ({names}) AS ({query}\n) SELECT *, {texts} FROM esb_rows"
+    count = len(found.values)
     try:
         return (await database.fetch(database.dialect.limited.format(query=sql, count=count), values, count)).values
     except ConnectionLost:

@@ -88,7 +88,8 @@ class Column(Struct, frozen=True):
 
 def fit_all(values: Sequence[Any], column: Column) -> Sequence[Any]:
     """`fit` of each value, with short ways for the most frequent types. An `int` of a JSON body has 64 bits."""
-    types, kind = set(map(type, values)) - {NoneType}, column.kind
+    types = set(map(type, values)) - {NoneType}
+    kind = column.kind
     if types <= {str} and kind in ("text", "any"):
         is_short = column.length is None or max(map(len, filter(None, values)), default=0) <= column.length
         if is_short and replace(column, length=None).is_plain:

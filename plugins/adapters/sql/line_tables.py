@@ -32,7 +32,8 @@ class LineTable(Struct, frozen=True):
         line, and an empty text for an empty element."""
         if self.field not in head:
             return None
-        value, bound = head[self.field], []
+        value = head[self.field]
+        bound = []
         for number, line in enumerate(value if isinstance(value, list) else [] if value in (None, "") else [value], 1):
             with self.naming(number):
                 if not isinstance(line, dict):

@@ -63,7 +63,8 @@ class ListReader:
             if tree["esb list"] == "group":
                 yield Piece("group", (), (), scope=tree.get("of", ()))
                 continue
-            lines, rows = tree.get("lines"), tree.get("rows")
+            lines = tree.get("lines")
+            rows = tree.get("rows")
             if not (isinstance(lines, list) and isinstance(rows, list) and len(lines) >= len(rows)):
                 raise Rejected("a line of the list lacks its rows, or a number in lines for each")
             yield _flat(Piece(tree["esb list"], lines, rows, range(self._count, self._count + len(rows))))

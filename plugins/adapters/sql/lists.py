@@ -89,8 +89,10 @@ class ListTarget(TableTarget):
         self, delivery: Delivery, waiting: WaitingGroups | None = None, *, singly: bool = False
     ) -> Receipt:
         """The end of the connection undoes a transaction that has failed. A repeat after the commit does no harm."""
-        options, context = self.options, self.context
-        delivery.exchange.address, delivery.exchange.is_unsent = self.address, True
+        options = self.options
+        context = self.context
+        delivery.exchange.address = self.address
+        delivery.exchange.is_unsent = True
         try:
             async with (
                 asyncio.timeout(context.timeout) as timer,
@@ -144,7 +146,8 @@ class ListWrite:
     async def run(self, *, singly: bool) -> Receipt:
         """Writes and commits. Raises Rejected, and ShortList unless an operator has agreed. Raises DeletionRefused
         unless the missing rows are deleted `singly`, and ShortGroups unless some groups are `waiting` already."""
-        database, table = self._database, self._name
+        database = self._database
+        table = self._name
         await lock_table(database, table)  # an attempt that was given up may still be about to commit
         writer = await open_table_writer(self._options, database, self._zones)
         await require_known_table(database, table)
@@ -220,13 +223,16 @@ class ListWrite:
         """All are deleted before the first insert, because the database may take two spellings for one value.
         Returns the number of deleted rows, and the scopes that shrink, with their numbers of old and of new rows."""
         shrunk: dict[BoundRow, tuple[int, int]] = {}
-        finder, known, deleted = writer.of_columns(scope_of(self._options)), set[BoundRow](), 0
+        finder = writer.of_columns(scope_of(self._options))
+        known = set[BoundRow]()
+        deleted = 0
         if name := finder.find_column("float32"):  # MariaDB finds no row by 0.1
             raise Rejected(f"{name} is a FLOAT, which cannot choose the rows that are replaced; make it a DECIMAL")
         async with aclosing(self._pieces()) as pieces:
             async for piece in pieces:
                 for scope, count in Counter(bind_piece(finder, piece)).items():
-                    (names, values), (replaced, listed) = scope, shrunk.pop(scope, (0, 0))
+                    names, values = scope
+                    replaced, listed = shrunk.pop(scope, (0, 0))
                     if not replaced and scope not in known:
                         self._renew_timeout()
                         rows = f"{self._table} WHERE {writer.has_values(names)}"
@@ -242,13 +248,16 @@ class ListWrite:
     async def _keep_equal(self, writer: TableWriter, *, singly: bool) -> Receipt:
         """The keys go to a temporary table, so that the database compares them by its own rules. The keys of
         held rows go to a second table, because the scope of such a row may be its fault."""
-        database, dialect, table = self._database, self._database.dialect, self._table
+        database = self._database
+        dialect = self._database.dialect
+        table = self._table
         key = [writer.column_name(name) for name in names_of(self._options.upsert)]
         scope = [writer.column_name(name) for name in scope_of(self._options)]
         needed = list(dict.fromkeys(key + scope))
         listed = await create_temporary(database, KEYS_TABLE, self._name, needed)
         held = await create_temporary(database, HELD_TABLE, self._name, key)
-        lister, holder = writer.of_columns(needed, listed), writer.of_columns(key, held)
+        lister = writer.of_columns(needed, listed)
+        holder = writer.of_columns(key, held)
         async with aclosing(self._pieces()) as pieces:
             async for piece in pieces:
                 if piece.kind == "new":
@@ -340,7 +349,8 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
 
     async def _read_rows(self, columns: Sequence[str], rows: str) -> list[bytes]:
         """These columns of each row as JSON, which takes much less memory than the rows of a driver."""
-        names, bodies = self._database.dialect.names(columns), list[bytes]()
+        names = self._database.dialect.names(columns)
+        bodies = list[bytes]()
         numbered = f"(SELECT {names}, ROW_NUMBER() OVER (ORDER BY {names}) esb_rank FROM {rows}) esb_ranked"
         for at in range(0, await count_rows(self._database, rows), PAGE_ROWS):
             self._renew_timeout()

@@ -210,7 +210,8 @@ def named_zone(options: SqlOptions) -> str | None:
 
 def zone_warnings(options: SqlOptions, zone: ZoneInfo) -> Iterator[OptionError]:
     """Asks for the zone of the database. SQLite keeps the text of a time, and a notification has no columns."""
-    kind, is_notified = kind_of(options.sql), isinstance(options, SqlSource) and not (options.table or options.query)
+    kind = kind_of(options.sql)
+    is_notified = isinstance(options, SqlSource) and not (options.table or options.query)
     if named_zone(options) is None and kind != "sqlite" and not is_notified:
         done = "read in" if isinstance(options, SqlSource) else "written in UTC, but the bus is in"
         text = f"the zone of the database is not named, so times without an offset are {done} {zone}"

@@ -16,7 +16,9 @@ from esb_plugins.adapters.peer_moves import next_move
 
 from esb import Script, SourcePeer, Verdict, serve_streams
 
-_QUERY, _PREPARE, _EXECUTE = b"\x03", b"\x16", b"\x17"
+_QUERY = b"\x03"
+_PREPARE = b"\x16"
+_EXECUTE = b"\x17"
 _CAPABILITIES: Final = 0xA20D
 """Protocol 4.1 with its login, and transactions."""
 _GREETING: Final = b"\x0a10.11.0-MariaDB\0" + struct.pack(
@@ -26,7 +28,8 @@ _OK: Final = b"\x00\x01\x00\x02\x00\x00\x00"
 _EOF: Final = b"\xfe\x00\x00\x02\x00"
 _NO_ROWS: Final = (b"\x01", b"\x03def\0\0\0\x01a\0\x0c" + struct.pack("<HIBHB2x", 45, 1, 253, 0, 0), _EOF, _EOF)
 """An empty result with one column of text: the target learns no types of the procedure."""
-_SELECT_ID, _OTHER_ID = 1, 2
+_SELECT_ID = 1
+_OTHER_ID = 2
 _REFUSALS: Final = {
     "no": b"\xff" + struct.pack("<H", 1062) + b"#23000a constraint has failed",
     "later": b"\xff" + struct.pack("<H", 1213) + b"#40001a deadlock was found",

@@ -60,7 +60,8 @@ class ListKey(RowKey, frozen=True):
 
         if not self.scope:
             return {"ALL"}
-        reader, scope = ListReader(_decode_any, takes_row=True), RowKey(self.scope)
+        reader = ListReader(_decode_any, takes_row=True)
+        scope = RowKey(self.scope)
         try:
             return {f"IN {scope.of_row(row) or ''}" for piece in reader.read(chunks) for row in piece.rows}
         except (Rejected, ValueError, RecursionError):
@@ -77,7 +78,8 @@ def overwrites(options: SqlTarget) -> RowKey | None:
 
 def has_unknown_key(options: SqlTarget) -> bool:
     """Whether the statement overwrites rows, and does not show by which key. It may delete them in a WITH part."""
-    key, kind = statement_key(options), kind_of(options.sql)
+    key = statement_key(options)
+    kind = kind_of(options.sql)
     return key == () or (key is None and kind is not None and "DELETE" in words_of(options.statement or "", kind))
 
 

@@ -198,7 +198,8 @@ class TableWriter:
         """Converts rows with the same fields column by column, which is much faster than row by row."""
         bound: list[BoundRow] = []
         for fields, group in groupby(rows, tuple):
-            layout, alike = self._layouts.get(fields) or self._lay_out(fields), list(group)
+            layout = self._layouts.get(fields) or self._lay_out(fields)
+            alike = list(group)
             columns = {
                 column.name: _fit(field, list(map(itemgetter(field), alike)), column) for field, column in layout
             }

@@ -133,7 +133,8 @@ class RowSource:
             yield loan.client.database
 
     async def _open_reader(self) -> Reader:
-        options, context = self._options, self._context
+        options = self._options
+        context = self._context
         if options.growing is None:
             return MarkedRows(options, context, await context.checkpoint()) if options.table else self._notifications
         try:
@@ -177,7 +178,8 @@ class RowSource:
         borrow: Callable[[], AbstractAsyncContextManager[Database]],
         accept: Accept,
     ) -> None:
-        clock, next_poll = self._context.clock, 0.0
+        clock = self._context.clock
+        next_poll = 0.0
         while not is_over():
             self._notified.clear()
             is_poll = not 0 < next_poll - clock.now() <= self._every

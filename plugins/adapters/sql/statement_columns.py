@@ -102,7 +102,8 @@ def key_parameters(sql: str, kind: Kind) -> list[int] | None:
     `WHERE id = :id`, or of the columns in `ON CONFLICT (id)`. Empty when the statement does not show them, None when it
     overwrites nothing. A column that the statement also sets, such as a version, is no part of the key."""
     nodes = nodes_of(sql, kind)
-    words, change = [node.word for node in nodes], change_of(sql, kind)
+    words = [node.word for node in nodes]
+    change = change_of(sql, kind)
     verb = next((word for word in words if word in _VERBS), "")
     if change is None or verb == "CALL" or (verb == "INSERT" and "UPDATE" not in words and words[1:3] != _OR_REPLACE):
         return None
@@ -165,7 +166,8 @@ def _assigned(verb: str, nodes: list[Node]) -> Iterator[tuple[Parameter, str | i
                 if path and rest and rest[0].text == "=":
                     yield from ((found, path[-1].name) for found in _stored(rest[1:]))
         elif node.word == "INSERT":
-            names, is_insert = [], True
+            names = []
+            is_insert = True
         elif is_insert and node.word in ("VALUES", "VALUE", "SELECT", "WITH"):
             is_insert = False
             rows = [item[0].inner for item in items_of(nodes[at:])]

@@ -51,7 +51,8 @@ def without_end(query: str) -> str:
 
 def split_query(query: str) -> tuple[str, str]:
     """The WITH part of a query for SQL Server, and its SELECT without an ORDER BY that chooses no rows."""
-    depth, places = 0, dict[str, int]()
+    depth = 0
+    places = dict[str, int]()
     for token in re.finditer(rf"{_TOKENS['odbc']}|[\w$#@]+|\S", query, re.DOTALL):
         depth += (token[0] == "(") - (token[0] == ")")
         if not depth:

@@ -114,7 +114,8 @@ class Responder:
         return None if text is None else _reply(text if isinstance(text, str) else bytes(text).decode())
 
     def _id_row(self, database: Database) -> tuple[str, str]:
-        dialect, options = database.dialect, self._options
+        dialect = database.dialect
+        options = self._options
         return dialect.path(str(options.id_table)), f"{dialect.name(str(options.id_column))} = {PARAMETER}"
 
 
@@ -236,8 +237,10 @@ class RowTarget:
     async def _is_in_time(self, items: Sequence[Item], *, needs_timer: bool = True) -> bool:
         """Tries one transaction. Returns False if it has run out of time, and can be tried again in halves. Items that
         the database may have are never tried again here: their retry policy decides."""
-        loop, timeout = asyncio.get_running_loop(), self._context.timeout
-        started, count = loop.time(), sum([item.count for item in items])
+        loop = asyncio.get_running_loop()
+        timeout = self._context.timeout
+        started = loop.time()
+        count = sum([item.count for item in items])
         try:
             async with asyncio.timeout(timeout if needs_timer else None) as timer:
                 started = await self._deliver(items, timer)
@@ -266,7 +269,8 @@ class RowTarget:
 
     async def _read(self, batch: Sequence[Delivery], trees: Sequence[Fields] | None = None) -> list[Item]:
         for delivery in batch:
-            delivery.exchange.address, delivery.exchange.is_unsent = self.address, True
+            delivery.exchange.address = self.address
+            delivery.exchange.is_unsent = True
         if trees is not None:
             return [Item(delivery, (tree,)) for delivery, tree in zip(batch, trees, strict=True)]
         bodies = [(item.content or await item.body()) if item.size <= MAX_BODY_BYTES else b"" for item in batch]
@@ -361,7 +365,9 @@ class RowTarget:
             is_repeat = is_last_try or any(item.delivery.attempt > 1 or item.delivery.maybe_sent for item in items)
             if is_repeat or not session.writer.refuses_repeats:
                 known = await self._register(session.database, [item.delivery.id for item in items])
-        is_undone, responses, remark = self._is_undone, None, ""
+        is_undone = self._is_undone
+        responses = None
+        remark = ""
         try:
             if not is_undone:
                 _set_unsent(items, False)
@@ -385,9 +391,12 @@ class RowTarget:
 
     async def _register(self, database: Database, ids: Sequence[str]) -> set[str]:
         """Returns the ids that the database has already. Writes the others to `id_table`, if there is one."""
-        options, dialect, known = self._options, database.dialect, set[str]()
+        options = self._options
+        dialect = database.dialect
+        known = set[str]()
         assert options.id_column is not None
-        column, table = dialect.name(options.id_column), dialect.path(options.id_table or str(options.table))
+        column = dialect.name(options.id_column)
+        table = dialect.path(options.id_table or str(options.table))
         for condition, values in dialect.among(options.id_column, ids):
             found = await database.fetch(
                 f"SELECT DISTINCT {column} FROM {table} WHERE {condition}", values, len(values)
@@ -406,7 +415,8 @@ class TableTarget(RowTarget):
         part = cast(RowsOfPart, deliveries) if hasattr(deliveries, "trees") else None
         items = [] if part else await self._read(list(deliveries.values()))
         if part:
-            part.part.exchange.address, part.part.exchange.is_unsent = self.address, True
+            part.part.exchange.address = self.address
+            part.part.exchange.is_unsent = True
         try:
             # Held between both ways, so that no later part overtakes this one.
             async with self.connections.turn_at(self._free):
@@ -440,7 +450,8 @@ class TableTarget(RowTarget):
 
 async def _respond(responder: Responder, session: Session, item: Item, known: set[str]) -> Receipt:
     """Runs the statement for one delivery. A repeat gets the saved rows."""
-    writer, name = session.writer, item.delivery.id
+    writer = session.writer
+    name = item.delivery.id
     assert isinstance(writer, StatementWriter)
     if name in known:
         return Receipt(note=_REPEAT.note, reply=await responder.saved(session.database, name))
@@ -512,7 +523,8 @@ def _bind(writer: Writer, items: Sequence[Item]) -> None:
     bound = call_before_sending([item.delivery for item in items], writer.bind, rows, ids, can_divide=True)
     end = 0
     for item in items:
-        item.bound, item.result = bound[end : (end := end + len(item.rows))], None
+        item.bound = bound[end : (end := end + len(item.rows))]
+        item.result = None
 
 
 def _set_unsent(items: Sequence[Item], is_unsent: bool) -> None:

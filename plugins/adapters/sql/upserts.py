@@ -30,7 +30,8 @@ class Upsert:
     """Writes rows that have the columns `names`, in their order."""
 
     def __init__(self, database: Database, table: str, names: Sequence[str], key: Sequence[Column]) -> None:
-        dialect, key_names = database.dialect, [column.name for column in key]
+        dialect = database.dialect
+        key_names = [column.name for column in key]
         changed = [name for name in names if name not in key_names]
         self._database = database
         self._searched = dialect.path(table) + dialect.table_lock
@@ -62,7 +63,8 @@ class Upsert:
         """The search has no FOR UPDATE: it may scan a small table, and two connections would wait for each other. The
         count at the end finds a row that was deleted meanwhile, and two spellings of one key."""
         keys = _chosen(rows, self._key_places)
-        spellings, values = _spellings(keys), list(chain.from_iterable(keys))
+        spellings = _spellings(keys)
+        values = list(chain.from_iterable(keys))
         search = f"SELECT DISTINCT {self._key} FROM {self._searched} WHERE {self._has_any_key(len(rows))}"
         known = set(_spellings((await self._database.fetch(search, values, len(rows))).values))
         if not known.issubset(spellings):  # only the database knows which row has the key that it spells otherwise

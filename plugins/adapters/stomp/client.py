@@ -75,7 +75,8 @@ class Client:
             raise Unavailable(f"{self._url} speaks STOMP {one_line(version)}, and esb needs 1.2", code="D941")
         self.server = connected.headers.get("server", "")
         if theirs := _HEARTBEAT.fullmatch(connected.headers.get("heart-beat", "")):
-            sends, expects = int(theirs[1]), int(theirs[2])
+            sends = int(theirs[1])
+            expects = int(theirs[2])
             self._silence_s = MISSED_HEARTBEATS * max(ours, sends) / 1000 if sends else None
             if expects:  # twice as often as agreed: some brokers allow no delay
                 self._tasks.append(asyncio.create_task(self._beat(max(ours, expects) / 2000)))

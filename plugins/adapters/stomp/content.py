@@ -22,7 +22,8 @@ number and the types of the entries."""
 WITHOUT_BODY: Final = "stomp_without_body"
 """The difference of the formats for a frame without a body."""
 NO_BODY: Final = "has no body, as the broker sends a MapMessage, ObjectMessage or StreamMessage"
-_COMPRESSED, _UNPACKED_SIZE = "_AMQ_LARGE_COMPRESSED", "_AMQ_LARGE_SIZE"
+_COMPRESSED = "_AMQ_LARGE_COMPRESSED"
+_UNPACKED_SIZE = "_AMQ_LARGE_SIZE"
 _SIGNS_OF_A_BODY: Final = ("content-length", ID_HEADER, ID_HEADER.replace("-", "_"), STATUS_HEADER)
 _ARTEMIS: Final = re.compile(r"artemis(?:/(\d{1,4})\.(\d{1,4}))?", re.I)
 _FIRST_PACKING_ARTEMIS: Final = (2, 32)

@@ -99,7 +99,9 @@ class FrameParser:
             is_too_large = self._skipped + end > self._limit
             body = b"" if is_too_large else bytes(self._bytes[:end])
             del self._bytes[: end + 1]
-            self._head, self._searched, self._skipped = None, 0, 0
+            self._head = None
+            self._searched = 0
+            self._skipped = 0
             if head.command == "CONNECTED" and is_classic(head.headers.get("server", "")):
                 self._ends_with_lf = None
             yield Frame(head.command, head.headers, body, is_too_large, head.repeats)
@@ -119,7 +121,8 @@ class FrameParser:
         head = _parse_head(self._bytes[: found.start()].decode("utf-8", "backslashreplace"))
         del self._bytes[: found.end()]
         length = head.headers.get("content-length", "").strip()
-        self._head, self._searched = head, 0
+        self._head = head
+        self._searched = 0
         self._length = int(length) if length.isascii() and length.isdigit() else None
         return head
 

@@ -37,7 +37,8 @@ class Conversion:
     def try_for(self, name: str, now: float) -> bool:
         """Returns False when the try for this message has just failed."""
         self.is_wanted = name != self._tried_for or now - self._tried_at > FAILED_WITHIN_S
-        self._tried_for, self._tried_at = name, now
+        self._tried_for = name
+        self._tried_at = now
         return self.is_wanted
 
 

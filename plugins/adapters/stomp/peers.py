@@ -40,7 +40,8 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
         async for frame in _frames(reader, writer):
             if frame.command != "SEND":
                 continue
-            move, receipt = await next_move(script, frame.body), frame.headers["receipt"]
+            move = await next_move(script, frame.body)
+            receipt = frame.headers["receipt"]
             if move in _REFUSALS:
                 writer.write(encode("ERROR", {"message": _REFUSALS[move], "receipt-id": receipt}))
             if move in _REFUSALS or move == "close":

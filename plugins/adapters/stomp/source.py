@@ -198,7 +198,8 @@ class StompSession(BrokerSession[Frame]):
     async def start(self) -> None:
         if self._subscription:
             return
-        options, context = self._options, self._context
+        options = self._options
+        context = self._context
         self._held = HeldMessages(self._saved.held, context.clock.now())
         self._conversion.is_wanted = False
         headers = _subscription_headers(self._client, options) | (CONVERSION if self._is_converted else {})
@@ -233,7 +234,8 @@ class StompSession(BrokerSession[Frame]):
 
     def to_incoming(self, item: Frame, /) -> Incoming:
         """A message of another esb is known by its delivery id, so that a repeated send is a duplicate too."""
-        headers, digest = item.headers, hashlib.sha256(item.body).digest()
+        headers = item.headers
+        digest = hashlib.sha256(item.body).digest()
         name = stable_id(self._client, headers)
         own = {_OWN_NAMES.get(key, key): value for key, value in headers.items() if key not in _PROTOCOL_HEADERS}
         if self._is_converted and CONVERSION.items() <= own.items():
@@ -291,7 +293,8 @@ class StompSession(BrokerSession[Frame]):
 
     def _check_empty(self, frame: Frame) -> None:
         """Raises Unreadable unless a frame without a body counts as an empty message."""
-        options, conversion = self._options, self._conversion
+        options = self._options
+        conversion = self._conversion
         if is_classic(self._client.server) and not self._is_converted:
             if not self._has_conversion_failed and conversion.try_for(self._name_of(frame), self._context.clock.now()):
                 self._client.abort("esb connects again, to ask for the content of a message without a body")
@@ -402,7 +405,8 @@ class StompConsumer:
         self._context = context
 
     async def run(self, accept: Accept, /) -> None:
-        options, context = self._options, self._context
+        options = self._options
+        context = self._context
         batch = min(MAX_BATCH, max(1, options.prefetch // 2))
         async with aclosing(shared_client(options, context)) as sender:
             consumer = Consumer(context, partial(_open_session, options, context, Conversion()), options.label, batch)

@@ -178,7 +178,9 @@ class StompSender:
         return name
 
     def _headers(self, delivery: Delivery, body: bytes) -> dict[str, str]:
-        options, values, names = self._options, delivery.values, self._own_names
+        options = self._options
+        values = delivery.values
+        names = self._own_names
         expires = options.expiration and round((self._context.clock.now() + options.expiration) * 1000)
         optional = {
             names["esb-replay"]: "1" if delivery.replayed else "",

@@ -93,7 +93,8 @@ def read_dialect(frame: Frame | FrameName | None, ack: str, nak: str, *, answer:
         raise OptionError("frame", "keep_rest has no effect with length or size", "leave it out")
     if prefix is None and given.size is None and frames.start and frames.start == frames.end:
         raise OptionError("frame", "start and end are the same", "write end alone; empty frames are skipped")
-    yes, no = read_bytes(ack, "ack"), read_bytes(nak, "nak")
+    yes = read_bytes(ack, "ack")
+    no = read_bytes(nak, "nak")
     if no and not yes:
         raise OptionError("nak", "nak needs ack", 'write ack = "<ACK>"')
     if no and (yes.startswith(no) or no.startswith(yes)):

@@ -73,7 +73,8 @@ class Intake:
         self._dialect = dialect
         self._context = context
         reply = context.reply or "202 after stored"
-        self._waits, self._relays = not reply.endswith(" after stored"), reply.startswith("from:")
+        self._waits = not reply.endswith(" after stored")
+        self._relays = reply.startswith("from:")
         self._is_answering = bool(dialect.ack) or self._waits
 
     async def handle(self, message: bytes, connection: Connection, accept: Accept) -> None:
@@ -109,7 +110,8 @@ class Intake:
 
     async def _answer(self, accepted: Accepted, connection: Connection) -> None:
         """Every message gets exactly one answer, so that a sender never takes it for the answer to another message."""
-        ack, nak = self._dialect.ack, self._dialect.nak
+        ack = self._dialect.ack
+        nak = self._dialect.nak
         if not self._waits:
             await connection.send_raw(ack)
             return

@@ -41,7 +41,9 @@ class StreamTarget:
                 connection.close()
 
     async def _wait_for_outcome(self, connection: Connection) -> Receipt:
-        ack, nak, quiet = self._dialect.ack, self._dialect.nak, self._dialect.frames.quiet
+        ack = self._dialect.ack
+        nak = self._dialect.nak
+        quiet = self._dialect.frames.quiet
         if ack and await connection.receive_mark([ack, nak] if nak else [ack]) != ack:
             if self._on_nak == "reject":
                 raise Rejected(f"{connection.peer} answered nak", evidence=nak).without_words()

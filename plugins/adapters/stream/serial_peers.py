@@ -24,7 +24,8 @@ def _terminal(on_message: Callable[[bytes], None], on_open: Callable[[], None]) 
     ours, theirs = os.openpty()
     tty.setraw(theirs)
     fcntl.ioctl(ours, termios.TIOCPKT, struct.pack("i", 1))
-    buffer, loop = FrameBuffer(SAMPLE_FRAMES), asyncio.get_running_loop()
+    buffer = FrameBuffer(SAMPLE_FRAMES)
+    loop = asyncio.get_running_loop()
 
     def read() -> None:
         packet = os.read(ours, 65536)
@@ -46,7 +47,8 @@ def _terminal(on_message: Callable[[bytes], None], on_open: Callable[[], None]) 
 @asynccontextmanager
 async def source_peer() -> AsyncIterator[SourcePeer]:
     answers: asyncio.Queue[bytes] = asyncio.Queue()
-    opened, turn = asyncio.Event(), asyncio.Lock()
+    opened = asyncio.Event()
+    turn = asyncio.Lock()
     with _terminal(answers.put_nowait, opened.set) as (line, name):
 
         async def send(message: bytes) -> Verdict:

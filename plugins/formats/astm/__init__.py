@@ -106,7 +106,8 @@ class AstmCodec:
         if is_whole:
             lines = read_lines(decoded.memory.text)
             for message in decoded.tree[MESSAGES]:
-                first, last = message["H"]["at"], message["L"]["at"]
+                first = message["H"]["at"]
+                last = message["L"]["at"]
                 text = "".join(line.text + line.end for line in lines[first - 1 : last])
                 raw = text.encode(self._encoding if decoded.memory.encoding == self._encoding else "utf-8-sig")
                 part = self._decode(raw, many=False)

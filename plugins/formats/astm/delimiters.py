@@ -24,7 +24,8 @@ class Delimiters:
         distinct = "".join(dict.fromkeys(marks))  # some analysers double the backslash
         if len(distinct) != 4 or not all("!" <= mark <= "~" and not mark.isalnum() for mark in distinct):
             raise ValueError(f"the delimiters are wrong or missing; the usual beginning is H{STANDARD_MARKS}|")
-        self.marks, self._encoding = marks, encoding
+        self.marks = marks
+        self._encoding = encoding
         self.field, self._repetition, self._component, self._escape = (distinct[at] for at in range(4))
         self._meanings = dict(zip("FRSE", distinct, strict=True))
         self._names = {chr(code): f"X{code:02X}" for code in (*range(32), 127) if code != 9}

@@ -57,7 +57,8 @@ class Writer:
         names = ("H", *CHILDREN["H"], "L")
         if not isinstance(tree, Mapping) or not tree or any(name not in names for name in tree):
             raise EncodeError(f"a message of ASTM is a map of the records {', '.join(names)}", code="M224", place=place)
-        header, end = _checked(tree.get("H") or {}, f"{place}.H"), _checked(tree.get("L") or {}, f"{place}.L")
+        header = _checked(tree.get("H") or {}, f"{place}.H")
+        end = _checked(tree.get("L") or {}, f"{place}.L")
         marks = str(header.get("2") or STANDARD_MARKS)
         try:
             self._delimiters = delimiters_of(f"|{marks}" if len(marks) == 3 else marks, self._encoding)
@@ -95,15 +96,18 @@ class Writer:
             yield _Placed(position, name, record, None if is_unchanged else at + 1, f"{place}[{at}]")
 
     def _line(self, name: str, fields: Mapping[str, Any], record: Mapping[str, Any], place: str) -> Line:
-        delimiters, at = self._delimiters, record.get(POSITION, 0)
+        delimiters = self._delimiters
+        at = record.get(POSITION, 0)
         has_old = self._old_marks.get(at) == delimiters.marks and self._lines[at - 1].text[0].upper() == name
         before, end = self._lines[at - 1] if has_old else Line(name, self._usual_end)
-        olds, values = before.split(delimiters.field), in_order(fields, place)
+        olds = before.split(delimiters.field)
+        values = in_order(fields, place)
         texts = [olds[0], delimiters.marks[1:]] if name == "H" else [olds[0]]
         if values and values[0] not in (None, "", name):
             raise EncodeError("field 1 is the type of the record, and cannot be set", code="M224", place=f"{place}.1")
         for index in range(len(texts), max(len(values), len(olds))):
-            value, old = values[index] if index < len(values) else "", olds[index] if index < len(olds) else ""
+            value = values[index] if index < len(values) else ""
+            old = olds[index] if index < len(olds) else ""
             is_unchanged = listed(delimiters.read(old)) == listed(value)
             texts.append(old if is_unchanged else delimiters.write(value, f"{place}.{index + 1}", old))
         return Line(delimiters.field.join(texts), self._newline or end)

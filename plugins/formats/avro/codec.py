@@ -66,7 +66,8 @@ class AvroCodec:
         return self._read_one(body, len(self._prefix), self._reading_schema)
 
     def _read_file(self, body: bytes) -> Decoded:
-        rows, branches = [], []
+        rows = []
+        branches = []
         for part in self._read_records([body], is_whole=True):
             rows.append(part.tree)
             branches.append(part.memory.records[0] if part.memory else {})
@@ -141,7 +142,9 @@ class AvroCodec:
         container = Container(file_of(chunks))
         schema_json = _schema_to_json(container.schema)
         outer: dict[str, Any] = {"rows": []}
-        number, size, shared = 0, 0, self._new_budget(0)
+        number = 0
+        size = 0
+        shared = self._new_budget(0)
         for offset, count, data in container.blocks():
             file, size = BytesIO(data), size + len(data)
             shared.extend(len(data))
@@ -150,7 +153,8 @@ class AvroCodec:
                 raise DecodeError(f"{text}; split it directly after the read", code="M215", offset=offset)
             for _ in range(count):
                 number += 1
-                start, budget = file.tell(), shared if is_whole else self._new_budget(len(data))
+                start = file.tell()
+                budget = shared if is_whole else self._new_budget(len(data))
                 one = self._read_record(file, container.reading_schema, budget, offset, f"record {number}: ")
                 raw = b"" if is_whole else _file_of_one_record(container.schema, schema_json, data[start : file.tell()])
                 yield Part(tree=one.tree, raw=raw, outer=outer, about=one.about, memory=one.memory)
@@ -159,10 +163,12 @@ class AvroCodec:
 
     def _read_record(self, file: BytesIO, written: ReadingSchema, budget: ValueBudget, at: int, label: str) -> Decoded:
         """The next record, resolved to the step's schema by Avro's rules. Raises DecodeError with byte and field."""
-        wanted, start = self._reading_schema or written, file.tell()
+        wanted = self._reading_schema or written
+        start = file.tell()
         if wanted is not written:
             written = parse_reading_schema(written.text, wanted.text)
-        maker, token = TreeMaker(self._forms), BUDGET.set(budget)
+        maker = TreeMaker(self._forms)
+        token = BUDGET.set(budget)
         try:
             value = fastavro.schemaless_reader(file, written.parsed, None if wanted is written else wanted.parsed)
             tree = maker.make(value, "body" if written.has_branches else "")

@@ -67,7 +67,8 @@ class Container:
         while ahead := self._file.read(1):
             self.offset += 1
             start = self.offset - 1
-            count, size = self._read_long(ahead), self._read_long(b"")
+            count = self._read_long(ahead)
+            size = self._read_long(b"")
             if not 0 <= size <= MAX_BLOCK_BYTES or count < 0:
                 self._refuse(f"a block of {size} bytes", start, "M215")
             data = self._unpack(self._read_exactly(size), start)

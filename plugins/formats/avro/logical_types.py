@@ -168,7 +168,8 @@ def connect_name_of(schema: Any) -> str:
 def mark_types(schema: Any, named: Mapping[str, Any], promoted: tuple[str, ...]) -> bool:
     """Lets the branches, the types of Kafka Connect and the types `promoted` of a parsed schema be marked, and its
     records be counted. Changes the schema. Returns whether a union has several branches with values."""
-    has_branches, waiting = False, [schema, *named.values()]
+    has_branches = False
+    waiting = [schema, *named.values()]
     for one in waiting:  # the list grows during the loop
         if isinstance(one, list):
             has_branches |= _mark_branches(one, named, is_root=one is schema)
@@ -194,7 +195,8 @@ def _mark_branches(union: list[Any], named: Mapping[str, Any], *, is_root: bool)
         twins = frozenset(other["name"] for other in records if other["fields"] == one.get("fields"))
         for definition in (one, named.get(one.get("name"), one)) if one["type"] != "null" else ():
             _mark(definition)
-            definition["esb.union"], definition["esb.twins"] = names, twins
+            definition["esb.union"] = names
+            definition["esb.twins"] = twins
             is_one_of_records = len(records) > 1 and one["type"] in RECORD_KINDS
             definition["esb.branch"] = "record" if is_one_of_records else definition.get("esb.branch", "value")
     return True

@@ -202,14 +202,16 @@ class _SizeChecker:
         name, namespace = schema["name"], schema.get("namespace", namespace) or ""
         name = name if "." in name else f"{namespace}.{name}".lstrip(".")
         namespace = name.rpartition(".")[0]
-        size, count = 1, 1
+        size = 1
+        count = 1
         if schema["type"] == "fixed":
             size = int(schema["size"])
         elif schema["type"] != "enum":
             self._open_types.add(name)
             found = [self.min_size(field["type"], namespace, depth) for field in schema["fields"]]
             self._open_types.discard(name)
-            size, count = sum(one for one, _ in found), 1 + sum(many for _, many in found)
+            size = sum(one for one, _ in found)
+            count = 1 + sum(many for _, many in found)
         if count > _MAX_VALUES_PER_BYTE * (size + 1):
             raise InvalidSchema(f"{name} makes {count} values of {size} bytes")
         self._sizes[name] = size, count

@@ -47,7 +47,9 @@ class ValueConverter:
     def remembering(self, branches: Branches, root: str, *, is_mapped: bool) -> ValueConverter:
         """A converter for the record at `root` that prefers the branches in which its values were read."""
         made = copy(self)
-        made._branches, made._root, made._is_mapped = branches, root, is_mapped
+        made._branches = branches
+        made._root = root
+        made._is_mapped = is_mapped
         return made
 
     def convert(self, tree: Any, place: str) -> Any:

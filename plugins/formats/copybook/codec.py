@@ -141,13 +141,17 @@ class CopybookCodec:
         raise DecodeError(message, code="M387", line=line, offset=offset)
 
     def _read_records(self, chunks: Iterable[bytes]) -> Iterator[Part | BadPart]:
-        file, max_length = file_of(chunks), self._record.size + 8
-        data, at, offset = file.read(max(_CHUNK_BYTES, max_length)), 0, 0
+        file = file_of(chunks)
+        max_length = self._record.size + 8
+        data = file.read(max(_CHUNK_BYTES, max_length))
+        at = 0
+        offset = 0
         if self._is_text and self._options.ends == "length":
             refuse_other_format(data)
         outer: dict[str, Any] = {"rows": []}
         while at < len(data) and not self._is_rest(data, at, max_length):
-            start, fault = at, None
+            start = at
+            fault = None
             begins, ends = self._frame(data, at, offset)
             try:
                 tree, length = self._records.read(data[begins : ends or begins + max_length], offset + begins)
@@ -158,7 +162,8 @@ class CopybookCodec:
             except DecodeError as error:
                 if ends is None:
                     raise
-                at, fault = ends, error
+                at = ends
+                fault = error
             at = self._skip_line_end(data, at, offset)
             raw = data[start:at]
             yield BadPart(raw, fault) if fault else Part(tree=tree, raw=raw, outer=outer)

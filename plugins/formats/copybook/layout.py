@@ -147,7 +147,8 @@ def _code_lines(text: str) -> list[tuple[int, str]]:
 
 def _code_area(line: str) -> str:
     """The code of a line in fixed form. Columns 73 to 80 are a label, unless the statement goes on there."""
-    code, label = line[_CODE_START:_CODE_END], line[_CODE_END:].rstrip()
+    code = line[_CODE_START:_CODE_END]
+    label = line[_CODE_END:].rstrip()
     goes_on = label.endswith(".") or len(label) > 8 or re.search(r"\b(COMP|SYNC|BINARY)\b", line[_CODE_END - 5 :])
     return line[_CODE_START:] if goes_on and not code.rstrip().endswith(".") else code
 
@@ -281,7 +282,8 @@ def _make_item(clauses: Clauses) -> Item:
         blank_when_zero=bool(clauses.blank),
     )
     if clauses.max_count or count_item:
-        low, high = int(clauses.min_count or 0), int(clauses.max_count or 0)
+        low = int(clauses.min_count or 0)
+        high = int(clauses.max_count or 0)
         if high < max(low, 1):
             raise ValueError(f"OCCURS needs a limit of at least {max(low, 1)}")
         item = replace(item, min_count=low if count_item else high, max_count=high)

@@ -34,7 +34,8 @@ class NumberFormat:
         used. Raises InvalidNumber."""
         if item.kind == "binary":
             value = int.from_bytes(data, self._order, signed=item.signed)
-            negative, digits = value < 0, str(abs(value))
+            negative = value < 0
+            digits = str(abs(value))
         elif item.kind == "packed":
             negative, digits = _read_packed(data)
         else:
@@ -50,13 +51,15 @@ class NumberFormat:
             return sign == "-", _checked_digits(digits if sign in "+-" else "")
         at = 0 if item.sign_first else len(data) - 1
         if self._ebcdic:
-            zone, digit = data[at] >> 4, str(data[at] & 15)
+            zone = data[at] >> 4
+            digit = str(data[at] & 15)
             negative = zone in _MINUS
             if zone < 0xA:
                 raise InvalidNumber
         else:
             letters = next((row for row in (_POSITIVE, _NEGATIVE, _MICRO_FOCUS) if text[at] in row), "0123456789")
-            negative, digit = letters in (_NEGATIVE, _MICRO_FOCUS), str(letters.find(text[at]))
+            negative = letters in (_NEGATIVE, _MICRO_FOCUS)
+            digit = str(letters.find(text[at]))
         if negative and not item.signed:
             raise InvalidNumber("it is negative, and the picture has no S")
         return negative, _checked_digits(text[:at] + digit + text[at + 1 :])
@@ -65,7 +68,8 @@ class NumberFormat:
         """The bytes of a value. Raises InvalidNumber when it is not a number, or does not fit without loss."""
         if isinstance(value, bool) or not isinstance(value, (int, Decimal)) or not Decimal(value).is_finite():
             raise InvalidNumber(f"a number belongs here, not {value!r:.40}")
-        digits, negative = _picture_digits(Decimal(value), item), value < 0
+        digits = _picture_digits(Decimal(value), item)
+        negative = value < 0
         if negative and not item.signed:
             raise InvalidNumber("a negative number, and the picture has no S")
         if item.kind == "binary":

@@ -97,7 +97,8 @@ class RecordFormat:
         if item.max_count is None:
             value, end = self._read_value(item, data, at, place.for_field(name))
         else:
-            value, end = [], at
+            value = []
+            end = at
             for index in range(self._count_occurrences(item, at, place.for_field(name))):
                 occurrence, end = self._read_value(item, data, end, place.for_field(f"{name}[{index}]"))
                 value.append(occurrence)

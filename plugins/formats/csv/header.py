@@ -84,7 +84,8 @@ def check_title(name: str, first: Sequence[CsvRecord]) -> None:
     """Refuses a header of one column when most of the first records have more cells: it is a title."""
     wide = [record for record in first if len(record.cells) > 1]
     if 2 * len(wide) > len(first):
-        line, cells = wide[0].line, len(wide[0].cells)
+        line = wide[0].line
+        cells = len(wide[0].cells)
         message = f"the header is one column, {name[:MAX_SHOWN_CHARS]!r}, and line {line} has {cells}"
         raise _error(f"{message}; are their names in that line? then write skip_first = {line - 1}", line)
 

@@ -98,7 +98,8 @@ def restore(record: CsvRecord, at: int, saved: CsvDialect, options: ReadOptions,
     start = _find_reason(record.cells) or at
     raw = [saved.unguard_formulas(cell) for cell in saved.split_raw(record.text)]
     del raw[start : start + 2]
-    dialect, fault = saved._replace(delimiter=options.dialect.delimiter), ""
+    dialect = saved._replace(delimiter=options.dialect.delimiter)
+    fault = ""
     if dialect != saved and at == 1:  # a single column has not shown the delimiter of its file
         raw = [saved.delimiter.join(raw)]
     elif dialect != saved:
@@ -148,5 +149,6 @@ def _find_reason(cells: Sequence[str]) -> int:
     end = max((at for at, cell in enumerate(cells, 1) if cell.strip()), default=0)
     if end < 3:
         return 0
-    line, reason = cells[end - 2].strip(), cells[end - 1]
+    line = cells[end - 2].strip()
+    reason = cells[end - 1]
     return end - 2 if line.isdecimal() and re.search(rf"\bline {line}\b", reason) else 0

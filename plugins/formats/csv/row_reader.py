@@ -253,7 +253,8 @@ class RowReader:
 
     def _read_header(self, records: Iterator[CsvRecord]) -> Iterator[CsvRecord]:
         """Sets the columns. Returns the records after the header."""
-        options, record = self._options, self._take_header(records)
+        options = self._options
+        record = self._take_header(records)
         if self._is_part:
             self._set_columns(record)
             return records
@@ -276,7 +277,8 @@ class RowReader:
 
     def _take_header(self, records: Iterator[CsvRecord]) -> CsvRecord:
         """The first record. It shows how the others are written."""
-        options, record = self._saved, next(records, None)
+        options = self._saved
+        record = next(records, None)
         if record is None:
             raise DecodeError("there is no header line", code="M218", line=self._reader.line or 1)
         header.check_markup(record)
@@ -368,8 +370,10 @@ class RowReader:
             self._known.check_row(texts, record.line, self.row_count if self._options.header else 0)
         if record.fault:
             return BadRow(_record_error(record), record.text, record.line)
-        cells, columns = record.cells, self.columns
-        dialect, keeps_spaces = self._dialect, self._options.keeps_spaces
+        cells = record.cells
+        columns = self.columns
+        dialect = self._dialect
+        keeps_spaces = self._options.keeps_spaces
         if dialect.may_have_late_quote(record.text) and (late := _late_quote_error(record, dialect, keeps_spaces)):
             return BadRow(late, record.text, record.line)
         if len(cells) != len(columns):
@@ -406,7 +410,8 @@ class RowReader:
     def _length_fault(self, record: CsvRecord) -> str:
         """The fault of a row that is not as long as the header; "" when only empty cells are extra, or when missing
         cells are empty ones (`pad`)."""
-        cells, columns = record.cells, self.columns
+        cells = record.cells
+        columns = self.columns
         fault = f"line {record.line} has {len(cells)} cells, but there are {len(columns)} columns"
         if len(cells) < len(columns):
             is_cut_off = not record.text.endswith(("\n", "\r"))

@@ -102,7 +102,8 @@ class Writer:
     def _differ_from_header(self, line: str, columns: Sequence[str]) -> str:
         """The line of a row that equals the header, with one more cell in quotes. Readers skip a repeated header,
         unless all its names need quotes."""
-        options, dialect = self._options, self._options.dialect
+        options = self._options
+        dialect = self._options.dialect
         at = next(
             (at for at, name in enumerate(columns) if dialect.never_needs_quotes(name, options.null, options.comment)),
             None,
@@ -205,7 +206,8 @@ class Writer:
         return bool(self._options.comment) and text.startswith(self._options.comment)
 
     def _quote(self, text: str, place: str) -> str:
-        quote, escape = self._options.dialect.quote, self._options.dialect.escape
+        quote = self._options.dialect.quote
+        escape = self._options.dialect.escape
         if "\0" in text:
             raise EncodeError("a NUL character, which no CSV may hold", code="M225", place=place)
         if quote:

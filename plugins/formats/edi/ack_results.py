@@ -103,7 +103,8 @@ def _add_message(result: dict[str, Any], reference: str, kind: str) -> None:
 
 
 def _read_contrl(segment: Segment, result: dict[str, Any]) -> None:
-    tag, first = segment[0], component_at(segment, 1)
+    tag = segment[0]
+    first = component_at(segment, 1)
     if tag == "UCM":
         _add_message(result, first, component_at(segment, 2))
     last = result["messages"][-1] if result["messages"] else result
@@ -125,7 +126,8 @@ def _read_contrl(segment: Segment, result: dict[str, Any]) -> None:
 
 
 def _read_x12(segment: Segment, result: dict[str, Any]) -> None:
-    first, second = component_at(segment, 1), component_at(segment, 2)
+    first = component_at(segment, 1)
+    second = component_at(segment, 2)
     last = result["messages"][-1] if result["messages"] else result
     match segment[0]:
         case "TA1":

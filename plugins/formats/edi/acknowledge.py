@@ -69,7 +69,8 @@ class _Findings:
         self.inner: defaultdict[Unit | None, list[Unit]] = defaultdict(list)
         self.is_refused = False
         for unit in read_units([body], standard, options):
-            unit.segments, unit.raw = [], []
+            unit.segments = []
+            unit.raw = []
             self.inner[unit.parent].append(unit)
             self.is_refused = self.is_refused or (unit.level is not standard.message and bool(self.faults(unit)))
 
@@ -100,7 +101,8 @@ def _contrl(interchange: Unit, findings: _Findings) -> Iterator[dict[str, Any]]:
 
 def _contrl_segments(unit: Unit, findings: _Findings) -> Iterator[Segment]:
     """UCI, UCF or UCM. A rejection covers everything in the unit, so nothing follows it."""
-    faults, head = findings.faults(unit), unit.head.segment
+    faults = findings.faults(unit)
+    head = unit.head.segment
     tag, subject = ("UCM", head[2:3]) if unit.level is EDIFACT.message else ("UCF" if unit.parent else "UCI", head[2:4])
     named = [tag, unit.fields["reference"], *subject, *[""] * ((1 if tag == "UCM" else 2) - len(subject))]
     if faults or findings.is_refused:
@@ -115,7 +117,8 @@ def _contrl_segments(unit: Unit, findings: _Findings) -> Iterator[Segment]:
 
 def _x12(interchange: Unit, findings: _Findings) -> Iterator[dict[str, Any]]:
     """TA1 for a faulty interchange, or on request; a 997 or 999 for each group of a valid one."""
-    head, faults = interchange.fields, findings.faults(interchange)
+    head = interchange.fields
+    faults = findings.faults(interchange)
     groups = [unit for unit in findings.inner[interchange] if not findings.is_answer(unit)]
     if findings.is_answer(interchange):
         return
@@ -131,7 +134,8 @@ def _x12(interchange: Unit, findings: _Findings) -> Iterator[dict[str, Any]]:
 
 
 def _group_segments(group: Unit, findings: _Findings) -> Iterator[Segment]:
-    is_999, messages = findings.options.kind == "999", findings.inner[group]
+    is_999 = findings.options.kind == "999"
+    messages = findings.inner[group]
     yield ["AK1", group.fields["type"], group.fields["reference"], group.fields["version"] if is_999 else ""]
     accepted = 0
     for message in () if findings.is_refused else messages:

@@ -165,7 +165,8 @@ class EdiCodec:
 
     def _changed(self, tree: Any, memory: Original) -> bytes:
         """Most bodies are spelled as the writer spells them. Only the others are scanned again."""
-        standard, options = self._standard, self._options
+        standard = self._standard
+        options = self._options
         if memory.raw.startswith(BOM_UTF8):
             options = replace(options, encoding=memory.style.encoding)
         writer = TreeWriter(standard, options, self._zone)
@@ -227,8 +228,10 @@ class EdiCodec:
 
     def _wrapping(self, parent: Unit, is_counted: bool) -> tuple[bytes, bytes]:
         """The bytes around one message: its heads as they came, and feet that count only this message."""
-        style, envelopes = parent.head.style, [*parent.envelopes, parent]
-        writer, count = envelope_writer(self._standard, style), int(is_counted)
+        style = parent.head.style
+        envelopes = [*parent.envelopes, parent]
+        writer = envelope_writer(self._standard, style)
+        count = int(is_counted)
         feet = [writer.write([unit.level.foot, count, unit.fields["reference"]], "body") for unit in envelopes]
         heads = "".join(unit.head.raw for unit in envelopes)
         return heads.encode("latin-1"), style.newline.encode() + b"".join(reversed(feet))

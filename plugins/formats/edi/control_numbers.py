@@ -24,7 +24,8 @@ def party(standard: Standard, head: Mapping[str, str], role: str) -> str:
 
 def list_counters(standard: Standard, body: bytes) -> list[str]:
     """The name of the counter for each head that lacks its number."""
-    names, pair = [], ""
+    names = []
+    pair = ""
     for item, level, _ in _envelope_segments(standard, body):
         if item.fields is None:
             continue
@@ -53,7 +54,8 @@ def remove_numbers(standard: Standard, body: bytes) -> bytes:
 
 def _replace_references(standard: Standard, body: bytes, choose: Callable[[Level, str], str | None]) -> bytes:
     """Replaces the references for which `choose` returns a text. All other bytes stay."""
-    pieces, copied = [], 0
+    pieces = []
+    copied = 0
     chosen: dict[str, str | None] = {}
     for item, level, start in _envelope_segments(standard, body):
         if item.fields is not None:
@@ -74,8 +76,10 @@ def _missing_elements(item: Scanned, level: Level) -> int:
 
 def _span(item: Scanned, position: int) -> tuple[int, int]:
     """The offsets of an element in the bytes of its segment; its end when it has fewer elements."""
-    signs, raw = item.style.separators, item.raw.removeprefix(BYTE_ORDER_MARK)
-    element, stops = re.escape(signs.element), re.escape(signs.element + signs.terminator + signs.release)
+    signs = item.style.separators
+    raw = item.raw.removeprefix(BYTE_ORDER_MARK)
+    element = re.escape(signs.element)
+    stops = re.escape(signs.element + signs.terminator + signs.release)
     value = f"(?>[^{stops}]|{re.escape(signs.release)}.)*+" if signs.release else f"[^{stops}]*+"
     pattern = re.compile(f"(?:{value}{element}){{{position}}}({value})|(?:{value}{element})*{value}()", re.DOTALL)
     found = pattern.match(raw, raw.index(item.tag))

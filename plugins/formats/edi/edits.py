@@ -88,7 +88,8 @@ def drop(tree: Any, path: TreePath) -> Any:
         return _without_field(tree, path)
     if edit.side:
         raise MessageError(f"{path.text}: {edit.side} is a place for set; name what to remove", code="M750")
-    index, kind = index_of(tree), str(tree.get("type"))
+    index = index_of(tree)
+    kind = str(tree.get("type"))
     starts = find_positions(index, edit.path.selectors)
     if not edit.path.element:
         return _with_segments(tree, edit, {at: [] for start in starts for at in _extent(index, start, kind)})
@@ -216,8 +217,10 @@ class _Setter:
 
     def _places(self, within: Sequence[int], depth: int, item: Any) -> Iterator[tuple[int, Any]]:
         """Yields the position of each segment with the loop that the last brackets have chosen."""
-        index, selectors = self._index, self._edit.path.selectors
-        selector, chooses = selectors[depth], self._edit.has_brackets[depth]
+        index = self._index
+        selectors = self._edit.path.selectors
+        selector = selectors[depth]
+        chooses = self._edit.has_brackets[depth]
         found = [at for at in within if fits(index, at, selector)]
         if not found and (selector.qualifier is not None or not chooses):
             raise self._nothing_reached(selector, depth)
@@ -239,7 +242,9 @@ class _Setter:
         return MessageError(text, code="M750", place=self._edit.text)
 
     def _set_value(self, position: int, item: Any) -> None:
-        path, segment, chooses = self._edit.path, self._index.segments[position], self._edit.has_brackets[-1]
+        path = self._edit.path
+        segment = self._index.segments[position]
+        chooses = self._edit.has_brackets[-1]
         if not path.component and not chooses:
             if (value := self._new_value(item)) is not UNSET:
                 self._replaced[position] = [with_element(segment, path.element, value)]
@@ -273,7 +278,8 @@ class _Setter:
 
     def _insert(self, position: int, value: Any) -> None:
         """A loop of the same tag goes after the loop. An HL of another level than the named one is its child."""
-        index, anchor = self._index, self._index.segments[position]
+        index = self._index
+        anchor = self._index.segments[position]
         first = next(iter(self._flat(value)), [""])
         is_same = first[0] == anchor[0]
         is_child = is_same and first[0] == "HL" and component_at(first, 3) != component_at(anchor, 3)

@@ -46,7 +46,8 @@ def levels_of(index: SegmentIndex) -> dict[int, HierarchyLevel]:
 
 
 def _read_levels(index: SegmentIndex) -> dict[int, HierarchyLevel]:
-    segments, starts = index.segments, index.positions("HL") or index.positions("CPS")
+    segments = index.segments
+    starts = index.positions("HL") or index.positions("CPS")
     has_parents = any(component_at(segments[at], 2).strip(" ") for at in starts)
     levels: dict[int, HierarchyLevel] = {}
     by_number: dict[str, HierarchyLevel] = {}

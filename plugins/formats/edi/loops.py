@@ -137,10 +137,12 @@ def _members_end(segments: Sequence[Segment], start: int, members: frozenset[str
 def open_end(index: SegmentIndex, start: int) -> int:
     """The position of the next segment with the same tag, or with a tag that ends this loop. The names between LS and
     LE belong to the loop around them, and the packs below an item belong to its LIN."""
-    segments, tag = index.segments, index.segments[start][0]
+    segments = index.segments
+    tag = index.segments[start][0]
     if tag == "LIN" and index.positions("CLM"):
         return _members_end(segments, start, _DRUG)
-    ends, is_bounded = _ENDS.get(tag, frozenset()), False
+    ends = _ENDS.get(tag, frozenset())
+    is_bounded = False
     for at in range(start + 1, len(segments)):
         found = segments[at][0]
         if found == tag or found in ends:

@@ -71,7 +71,8 @@ def check_reading(options: ReadOptions) -> None:
 def check_options(options: EdifactOptions | X12Options) -> None:
     """Raises OptionError for a wrong encoding or wrong separators."""
     check_reading(options)
-    given, usual = options.separators, ":+.? '" if options.format == "edifact" else "*:^~"
+    given = options.separators
+    usual = ":+.? '" if options.format == "edifact" else "*:^~"
     if given is None:
         return
     fits = len(set(given)) == len(given) == len(usual) and given.isascii() and not any(map(str.isalnum, given))

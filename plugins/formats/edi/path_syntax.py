@@ -43,7 +43,9 @@ class Path(NamedTuple):
 @lru_cache(maxsize=1024)
 def parse_path(text: str) -> Path:
     """Raises ExpressionError, which shows the right spelling."""
-    dotted, selectors, offset = f".{text}", [], 0
+    dotted = f".{text}"
+    selectors = []
+    offset = 0
     while found := _SELECTOR.match(dotted, offset):
         qualifier = None if found[6] == "*" and not found[3] else found[6]
         at = int(found[3] or 1), int(found[4] or 1)

@@ -111,7 +111,8 @@ def find_loops(within: Any, first: Any, *ends: Any) -> list[list[Segment]]:
 
 
 def _loops(index: SegmentIndex, first: _Selectors, ends: tuple[_Selectors, ...]) -> list[list[Segment]]:
-    starts, stops = find_positions(index, first), index.cached(_stops, ends)
+    starts = find_positions(index, first)
+    stops = index.cached(_stops, ends)
     loops: list[Sequence[int]]
     if first[-1].tag in LEVEL_TAGS:
         others = frozenset(starts)

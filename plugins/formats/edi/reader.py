@@ -59,7 +59,8 @@ class Unit:
 def read_units(chunks: Iterable[bytes], standard: Standard, options: ReadOptions) -> Iterator[Unit]:
     """Yields each unit at its end: the messages, then their group, then its interchange. Raises DecodeError only for a
     fault that belongs to no unit."""
-    nesting, tags = _Nesting(standard, options.max_size), standard.envelope_tags
+    nesting = _Nesting(standard, options.max_size)
+    tags = standard.envelope_tags
     for item in Scanner(chunks, standard, options):
         if item.tag in tags or not nesting.is_in_message:
             yield from nesting.enter(item)
@@ -153,7 +154,8 @@ class _Nesting:
     def _finish(self, foot: Scanned) -> Unit:
         unit = self._open.pop()
         self._record(unit, foot)
-        unit.stated, reference = component_at(foot.segment, 1), component_at(foot.segment, 2)
+        unit.stated = component_at(foot.segment, 1)
+        reference = component_at(foot.segment, 2)
         if not _is_same(unit.stated, str(unit.count)):
             noun = "segment" if unit.level is self._standard.message else (unit.inner or self._standard.message).name
             text = f"{foot.tag} counts {shown(unit.stated[:20])}, but {unit.title} has {unit.count} {noun}"

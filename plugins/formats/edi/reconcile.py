@@ -46,7 +46,8 @@ def list_awaited(standard: Standard, body: bytes) -> list[Awaited]:
         head = (unit.parent or unit).fields
         if unit.level is X12.group or (unit.parent is None and unit not in with_groups):
             pair = party(standard, head, "sender"), party(standard, head, "recipient")
-            whole, title = _key(*pair, "interchange", head["reference"]), f"interchange {_number(head['reference'])}"
+            whole = _key(*pair, "interchange", head["reference"])
+            title = f"interchange {_number(head['reference'])}"
             key = whole
             if unit.parent is not None:
                 key = _key(*pair, f"group {unit.fields['type']}", unit.fields["reference"])
@@ -103,9 +104,11 @@ def read_acknowledgements(standard: Standard, body: bytes) -> Iterator[Acknowled
 
 
 def _acknowledgement(standard: Standard, unit: Unit) -> Acknowledgement:
-    kind, head = unit.fields["type"], unit.envelopes[0].fields
+    kind = unit.fields["type"]
+    head = unit.envelopes[0].fields
     result = ack_result({"type": kind, "segments": unit.segments})
-    we, partner = party(standard, head, "recipient"), party(standard, head, "sender")
+    we = party(standard, head, "recipient")
+    partner = party(standard, head, "sender")
     first = next((segment for segment in unit.segments if segment[0] in ("AK1", "UCI")), [""])
     level = "group" if kind in ("997", "999") else "interchange"
     name = f"group {component_at(first, 1)}" if level == "group" else level

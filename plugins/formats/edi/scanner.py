@@ -88,7 +88,10 @@ class Scanner:
         self._standard = standard
         self._options = options
         self._heads = {level.head: level for level in (standard.interchange, standard.group, standard.message)}
-        self._text, self._at, self._line, self._number = "", 0, 1, 0
+        self._text = ""
+        self._at = 0
+        self._line = 1
+        self._number = 0
         self._without_run = standard.envelope_tags - {standard.message.head} | {standard.lone}
         self._use(Style(standard.usual))
         self._has_mark = self._keeps_breaks = False
@@ -153,7 +156,8 @@ class Scanner:
 
     def _open_interchange(self, gap: str) -> Scanned:
         """Takes UNA and the head, and sets the style for the segments that follow."""
-        standard, start = self._standard, self._text[self._at : self._at + _OPENING_BYTES]
+        standard = self._standard
+        start = self._text[self._at : self._at + _OPENING_BYTES]
         self._has_mark = self._has_mark or BYTE_ORDER_MARK in gap
         gap = BYTE_ORDER_MARK if self._has_mark else ""  # a part begins here, and must be read in the same encoding
         try:
@@ -181,7 +185,8 @@ class Scanner:
         return head._replace(fields=fields, style=self._style)
 
     def _take_segment(self, gap: str) -> Scanned:
-        pattern, line = self._patterns.segment, self._line
+        pattern = self._patterns.segment
+        line = self._line
         while (found := pattern.match(self._text, self._at)) is None and self._fill():
             pass
         end = len(self._text) if found is None else found.end()
@@ -201,7 +206,8 @@ class Scanner:
         if self._standard is X12 and (tag in _BINARY or self._cut_binary):
             problem = self._binary_problem(tag, raw, problem)
         fault = None if problem is None else Fault(*problem, tag, self._number, line)
-        level, number = self._heads.get(tag), self._number
+        level = self._heads.get(tag)
+        number = self._number
         segment = (self._style.separators if level is None else self._head_separators).split(text)
         fields = None if level is None else level.fields(segment)
         following, run = ("", []) if tag in self._without_run or not self._has_runs else self._take_run()
@@ -238,7 +244,8 @@ class Scanner:
     def _decode(self, raw: str, line: int) -> tuple[str, _Problem | None]:
         if raw.isascii():
             return raw, None
-        data, encoding = raw.encode("latin-1"), self._style.encoding
+        data = raw.encode("latin-1")
+        encoding = self._style.encoding
         if problem := LineEncoding(encoding).find_fault(data.decode(encoding, "surrogateescape"), line):
             return raw, (
                 "letter",

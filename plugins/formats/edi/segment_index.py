@@ -71,7 +71,8 @@ class _RecentIndexes:
         if self._room < 0:
             indexes = list(self._by_source.values())
             longest = max((len(other.segments) for other in indexes), default=0)
-            room, self._room = 3 * longest, longest // 2
+            room = 3 * longest
+            self._room = longest // 2
             for other in reversed(indexes):
                 if (room := room - len(other.segments)) < 0:
                     self._by_source.pop(id(other.source), None)

@@ -34,7 +34,8 @@ class Separators(Struct, frozen=True, kw_only=True):
         """The segment of a text without its terminator."""
         if self.release and self.release in text:
             return self._split_released(text)
-        mark, again = self.component, self.repetition
+        mark = self.component
+        again = self.repetition
         if again and again in text:
             return [self._element(item) for item in text.split(self.element)]
         return [item.split(mark) if mark and mark in item else item for item in text.split(self.element)]
@@ -43,7 +44,8 @@ class Separators(Struct, frozen=True, kw_only=True):
         """Splits many texts at once. `joined` contains them all."""
         if (self.release and self.release in joined) or (self.repetition and self.repetition in joined):
             return [self.split(text) for text in texts]
-        mark, element = self.component, self.element
+        mark = self.component
+        element = self.element
         return [[item.split(mark) if mark in item else item for item in text.split(element)] for text in texts]
 
     def _element(self, text: str) -> Any:

@@ -40,7 +40,8 @@ def read_spelling(raw: bytes, standard: Standard, options: ReadOptions) -> list[
         taken = item.raw.removeprefix(BYTE_ORDER_MARK) if item.tag == standard.interchange.head else item.raw
         begin = body.index(taken, offset)
         offset = begin + len(taken)
-        start, is_ended = offset - item.length, taken.endswith(item.style.separators.terminator)
+        start = offset - item.length
+        is_ended = taken.endswith(item.style.separators.terminator)
         end = offset if is_ended else begin + len(taken.rstrip(" \t\r\n\0\x1a"))
         found.append((item.tag, begin if item.tag == standard.interchange.head else start, start, end, item.style))
     limits = [*(begin for _, begin, *_ in found[1:]), len(body)]
@@ -71,7 +72,8 @@ def _is_same_style(original: Spelled, old: Style, new: Style) -> bool:
 
 def _originals(standard: Standard, read: Sequence[Spelled], old: Sequence[Line]) -> dict[int, Spelled]:
     """The segment that was read for each old line; none when the writer has changed their order."""
-    found, waiting = {}, deque(read)
+    found = {}
+    waiting = deque(read)
     for at, line in enumerate(old):
         if waiting and waiting[0].tag == line.tag:
             found[at] = waiting.popleft()
@@ -86,7 +88,8 @@ def _origins(old: Sequence[Line], new: Sequence[Line]) -> list[int | None]:
     by_object = {id(line.segment): at for at, line in enumerate(old) if line.segment is not None}
     origins = [by_object.get(id(line.segment)) for line in new]
     anchors = list(accumulate(origins, _latest))
-    unchanged, taken = set(origins), set(origins)
+    unchanged = set(origins)
+    taken = set(origins)
     for field in ("data", "tag"):
         free: defaultdict[Hashable, deque[int]] = defaultdict(deque)
         last = None
@@ -111,7 +114,9 @@ def _respelled(standard: Standard, original: Spelled, old: Line, new: Line) -> s
         return original.before + original.text + original.after
     signs = new.style.separators
     end = signs.terminator if original.text.endswith(signs.terminator) else ""
-    read, was, now = original.text.removesuffix(end), _content(old), _content(new)
+    read = original.text.removesuffix(end)
+    was = _content(old)
+    now = _content(new)
     if is_foot:
         text = _foot(read, now, signs)
     elif standard is X12 and new.tag in standard.envelope_tags:

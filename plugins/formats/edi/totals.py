@@ -29,7 +29,8 @@ _Total = Callable[[SegmentIndex], int | Decimal]
 def with_totals(segments: list[Any], message_type: str, place: str) -> list[Any]:
     """The segments with the missing totals: CTT01 if it is empty, then CTT02 if the segment ends before it, and the
     value of a CNT. Raises EncodeError."""
-    index, completed = SegmentIndex(segments), list(segments)
+    index = SegmentIndex(segments)
+    completed = list(segments)
     for at, segment in enumerate(segments):
         if segment[0] not in ("CTT", "CNT") or component_at(segment, 1, 1 if segment[0] == "CTT" else 2):
             continue
@@ -60,7 +61,8 @@ def _adjusted(segment: Segment, old: SegmentIndex, new: SegmentIndex, message_ty
     for (element, component), total in _totals_of(segment, message_type).items():
         stated = component_at(segment, element, component)
         try:
-            before, after = old.cached(total), new.cached(total)
+            before = old.cached(total)
+            after = new.cached(total)
         except ValueError:
             continue
         if read_number(stated) == before != after:

@@ -91,9 +91,11 @@ class TreeWriter:
     def lines(self, tree: Any, read: Sequence[Style | None]) -> list[Line]:
         """The lines of `write_tree`. `read` has a style for each interchange; the last one holds for the others."""
         messages = [self._message(item, place) for item, place in _messages_of(tree)]
-        lines, known = [], {id(line.segment): line for line in self._lines}
+        lines = []
+        known = {id(line.segment): line for line in self._lines}
         for number, (head, grouped) in enumerate(groupby(messages, lambda item: item.interchange)):
-            items, style = list(grouped), read[min(number, len(read) - 1)]
+            items = list(grouped)
+            style = read[min(number, len(read) - 1)]
             if style is not None and style.declines_repeats and _has_repeats(items):
                 style = replace(style, declines_repeats=False)
             lines += _InterchangeWriter(self._standard, head, self._options, style, known).write(items)
@@ -120,10 +122,12 @@ class TreeWriter:
 
     def _envelopes(self, interchange: Any, group: Any, kind: str, place: str) -> tuple[Head, Head | None]:
         """The heads around a message of this type. Mostly they are those of the message before it."""
-        given, standard = (interchange, group, kind), self._standard
+        given = (interchange, group, kind)
+        standard = self._standard
         if self._last_envelopes is not None and self._last_envelopes[0] == given:
             return self._last_envelopes[1]
-        outer, inner = interchange_head(standard, interchange, group, f"{place}.interchange", self._zone), None
+        outer = interchange_head(standard, interchange, group, f"{place}.interchange", self._zone)
+        inner = None
         if kind != standard.lone and (group is not None or standard is X12):
             inner = group_head(standard, group or {}, outer, kind, f"{place}.group", self._zone)
         if _has_only_texts(interchange) and _has_only_texts(group or {}):  # equal numbers can differ: 1 and 1.0
@@ -202,7 +206,9 @@ class SegmentWriter:
 
     def _plain_text(self, segment: Segment) -> str | None:
         """The text of a segment of texts and lists of texts, when none of them has a separator or a line break."""
-        component, values, elements = self._signs.component, [], []
+        component = self._signs.component
+        values = []
+        elements = []
         for item in segment:
             if type(item) is str:
                 values.append(item)
@@ -218,7 +224,8 @@ class SegmentWriter:
 
     def line(self, text: str, place: str) -> bytes:
         """The text with the terminator and the line end."""
-        end, encoding = self._signs.terminator, self._style.encoding
+        end = self._signs.terminator
+        encoding = self._style.encoding
         try:
             return text.encode(encoding) + (end + ("" if end == "\n" else self._style.newline)).encode("latin-1")
         except UnicodeEncodeError as error:
@@ -298,7 +305,8 @@ class _InterchangeWriter:
         return [*lines, self._foot(self._standard.interchange, count, self._head)]
 
     def _opening(self, place: str) -> bytes:
-        signs, head = self._style.separators, self._head
+        signs = self._style.separators
+        head = self._head
         if self._standard is not X12:
             advice = f"UNA{signs.component}{signs.element}{signs.decimal_mark}{signs.release or ' '}"
             first = self._heads.line(advice + (signs.repetition or " "), place) if self._style.has_advice else b""
@@ -315,7 +323,8 @@ class _InterchangeWriter:
         interchange."""
         first = int(self._head["reference"]) if self._standard is X12 and not head["reference"] else 1
         head = {**head, "reference": head["reference"] or str((first + number) % 10**9)}
-        level, place = self._standard.group, f"{messages[0].place}.group"
+        level = self._standard.group
+        place = f"{messages[0].place}.group"
         return [
             self._head_segment(level, head, place),
             *self._messages(messages),
@@ -323,7 +332,8 @@ class _InterchangeWriter:
         ]
 
     def _messages(self, messages: Sequence[_Message]) -> list[Line]:
-        lines, level = [], self._standard.message
+        lines = []
+        level = self._standard.message
         for number, item in enumerate(messages, 1):
             reference = item.head["reference"] or str(number)
             head = {**item.head, "reference": reference.zfill(4) if self._standard is X12 else reference}

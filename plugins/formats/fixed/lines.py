@@ -33,7 +33,8 @@ def read_line(
         message = f"line {line} has {len(text)} {form.unit}, the layout {record.width}"
         raise DecodeError(message, code="M387", line=line)
     row: dict[str, Any] = {"record": name} if name else {}
-    at, is_bytes = 0, form.counts_bytes
+    at = 0
+    is_bytes = form.counts_bytes
     for field in record.field:
         if field.name:
             value = text[at : at + field.width]
@@ -78,7 +79,8 @@ def _parse_field(text: str, field: Field, line: int) -> Any:
     if match is None or (match[1] and match[4]) or (match[3] and (field.type == "int" or field.places is not None)):
         message = f"line {line}: {field.name} must be {'an integer' if field.type == 'int' else 'a number'}"
         raise DecodeError(f"{message}: {shown(text, field.name)}", code="M388", line=line, place=f"body.{field.name}")
-    digits, places = match[2] + (match[3] or ""), len(match[3] or "") if field.places is None else field.places
+    digits = match[2] + (match[3] or "")
+    places = len(match[3] or "") if field.places is None else field.places
     sign = "-" if "-" in (match[1], match[4]) else ""
     if field.type == "int" and len(digits.lstrip("0")) <= _SAFE_DIGITS:
         return int(sign + digits)

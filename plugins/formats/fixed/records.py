@@ -73,7 +73,8 @@ def read_records(chunks: Iterable[bytes], form: TextForm, width: int | None) -> 
 
 
 def _read_lines(chunks: Iterable[bytes]) -> Iterator[RawRecord]:
-    file, number = TextIOWrapper(file_of(chunks), "latin-1"), 0  # one character for each byte, and any line end
+    file = TextIOWrapper(file_of(chunks), "latin-1")  # one character for each byte, and any line end
+    number = 0
     while text := file.readline(_MAX_LINE_BYTES + 1):
         number += 1
         if len(text) > _MAX_LINE_BYTES:

@@ -53,7 +53,9 @@ def read_file(content_type: str, body: bytes) -> tuple[FormField, dict[str, Any]
     files = [field for field in found if field.file is not None]
     if len(files) != 1:
         raise DecodeError(f"this route takes a form with one file, and this form has {len(files)}")
-    fields, left_out, room = dict[str, Any](), list[str](), MAX_BYTES_BESIDE_FILE
+    fields = dict[str, Any]()
+    left_out = list[str]()
+    room = MAX_BYTES_BESIDE_FILE
     for field in (field for field in found if field.file is None):
         try:
             if (size := len(field.name) + len(field.content)) > room:
@@ -127,7 +129,8 @@ def _read_parts(content_type: str, body: bytes, encoding: str) -> Iterator[FormF
 def _read_part(body: bytes, begin: int, end: int, encoding: str) -> FormField:
     if (blank := body.find(b"\r\n\r\n", begin, end)) < 0:
         raise DecodeError("a field of the form has no name")
-    head, content = body[begin:blank], body[blank + 4 : end]
+    head = body[begin:blank]
+    content = body[blank + 4 : end]
     headers = _parse_headers(head.decode(encoding, "replace"))
     name = headers.get_param("name", header="content-disposition")
     if name is None:

@@ -249,7 +249,8 @@ class Hl7Codec:
         if self._is_xml:
             from esb_plugins.formats.hl7.xml_form import read_xml, write_xml
 
-            self._read_xml, self._write_xml = read_xml, write_xml
+            self._read_xml = read_xml
+            self._write_xml = write_xml
         self._charsets = Charsets(str(options.encoding or "utf-8").removesuffix("-sig"), options.use_msh_18)
         self.media_type = "application/xml" if self._is_xml else Header.MEDIA_TYPE
 
@@ -271,7 +272,8 @@ class Hl7Codec:
         batch = self._batch_reader()
         if self._is_xml:
             return self._decoded(self._read_xml(body, batch, self._build, many=many))
-        messages, lines = [], None
+        messages = []
+        lines = None
         for block in batch.messages(blocks_of(body, only_cr=self._only_cr), self._charsets):
             if self._used is not None and len(block.raw) == len(body):
                 message, lines = read_used_segments(block, self._charsets, self._used)

@@ -51,7 +51,8 @@ class Ack:
         self._fields = [(re.split("[-.]", path), context.template(text)) for path, text in texts.items()]
 
     def apply(self, message: Message) -> Sequence[Message]:
-        header, code = Header.read(message.raw or message.written()), str(self._code.fill(message))
+        header = Header.read(message.raw or message.written())
+        code = str(self._code.fill(message))
         if code not in CODES:
             raise EncodeError(f"the code must be one of {', '.join(CODES)}, not {quoted(code, 40)}")
         usual = acknowledge(header, code, message.accepted_at, control_id=control_id_of(message.uid))
@@ -70,7 +71,8 @@ class Ack:
 
 def _set(fields: list[str], numbers: list[int], value: object, header: Header) -> None:
     """Sets a field or a component. A copied field keeps its components."""
-    at, text = numbers[0] - (fields[0] == "MSH"), header.written(value)
+    at = numbers[0] - (fields[0] == "MSH")
+    text = header.written(value)
     fields += [""] * (at + 1 - len(fields))
     if len(numbers) == 2:
         marks = header.separators

@@ -38,7 +38,8 @@ _NEXT_ANSWER: Final = re.compile(rb"[\r\n][\x0b\x1c]*(?=MSH\W)")
 
 def acknowledge(header: Header, code: str, now: float, problems: Sequence[Problem] = (), control_id: str = "") -> bytes:
     """The ACK of a message, with its separators, version and charset, and an ERR for each problem."""
-    fields, component = header.fields, header.separators.component
+    fields = header.fields
+    component = header.separators.component
     is_old = fields[12].partition(component)[0][:3] in ("2.0", "2.1", "2.2", "2.3", "2.4")
     kind = component.join(["ACK", header.components(9)[1], "" if is_old else "ACK"]).rstrip(component)
     never = "NE" if header.is_enhanced else ""
@@ -75,7 +76,8 @@ def _timestamp(second: int) -> str:
 
 def _error_segment(header: Header, problem: Problem, *, is_old: bool) -> bytes:
     """Before version 2.5 ERR has only one field, with the place and the condition."""
-    component, subcomponent = header.separators.component, header.separators.subcomponent
+    component = header.separators.component
+    subcomponent = header.separators.subcomponent
     found = _PLACE.match(problem.place)
     place = [found[1], str(int(found[2] or 0) + 1), found[3] or ""] if found else ["", "", ""]
     number, meaning = _CONDITIONS.get(problem.code, _OTHER_ERROR)
@@ -105,7 +107,8 @@ class Acknowledgement(NamedTuple):
         segments = [line.split(marks.field) for line in message.decode("latin-1").split("\r")[:-1]]
         for fields in segments:
             if fields[0] == "MSA":
-                code, control_id, *_ = *fields[1:3], "", ""
+                code = fields[1] if len(fields) > 1 else ""
+                control_id = fields[2] if len(fields) > 2 else ""
                 if code.strip() in CODES:
                     return cls(header, segments, code.strip(), marks.unescape(control_id).strip())
                 break
@@ -120,7 +123,8 @@ class Acknowledgement(NamedTuple):
 
     def _errors(self) -> list[tuple[list[str], str]]:
         """The condition of each ERR as its number and text, and the message for the user."""
-        marks, found = self.header.separators, []
+        marks = self.header.separators
+        found = []
         for fields in ([*fields, *[""] * 8] for fields in self.segments if fields[0] == "ERR"):
             old = "".join(fields[1].split(marks.component)[3:4]).split(marks.subcomponent or marks.field)
             found.append((fields[3].split(marks.component) if fields[3] else old, fields[8] or fields[7]))

@@ -41,7 +41,8 @@ class SegmentTexts(Sequence[str]):
     def __init__(self, content: bytes, encoding: str) -> None:
         self._content = memoryview(content)
         self._encoding = encoding
-        self._starts, self._stops = array("q"), array("q")
+        self._starts = array("q")
+        self._stops = array("q")
 
     def add(self, start: int, size: int) -> None:
         """Adds the segment that has `size` bytes from `start` on."""
@@ -104,10 +105,12 @@ class Lines(NamedTuple):
 def read_blocks(chunks: Iterable[bytes], max_size: int, *, only_cr: bool = False) -> Iterator[Block]:
     """Yields the blocks of a body. Raises DecodeError for one of over `max_size` bytes."""
     buffer: bytes | bytearray = b""
-    searched, line = 0, 1
+    searched = 0
+    line = 1
     for chunk, is_last in _with_end(chunks):
         buffer = _extended(buffer, chunk)
-        start, sure = 0, len(buffer) - (0 if is_last else _BOUNDARY_BYTES)
+        start = 0
+        sure = len(buffer) - (0 if is_last else _BOUNDARY_BYTES)
         for end in [found.end() for found in _BOUNDARY.finditer(buffer, searched) if found.start() < sure]:
             if not LEAD.fullmatch(buffer, start, end) and not _is_line_of_text(buffer, start, end):
                 block = Block(bytes(buffer[start:end]), line, only_cr)
@@ -213,10 +216,13 @@ def _split_large(content: bytes, separators: Separators, line: int, *, only_cr: 
     first = _FIRST_LINE_END.search(content)
     end = first[0].decode() if first and (first[0].startswith(b"\r") or not only_cr) else ""
     cut = re.compile(f"{re.escape(end)}(?={SEGMENT_NAME.pattern}{re.escape(separators.field)})".encode())
-    texts, ends, start = SegmentTexts(content, separators.encoding), [], 0
+    texts = SegmentTexts(content, separators.encoding)
+    ends = []
+    start = 0
     while start < len(content):
         found = cut.search(content, start + _NARROW_BYTES) if end else None
-        stop, header = found.end() if found else len(content), f"MSH{end}" if start else ""
+        stop = found.end() if found else len(content)
+        header = f"MSH{end}" if start else ""
         piece = header + content[start:stop].decode("latin-1")
         line -= _count_lines(header)
         segments = list(zip(*_split_segments(piece, separators, line, only_cr=only_cr), strict=True))

@@ -73,7 +73,8 @@ def _at_position_of_item(new_value: Callable[[Any], Any], item: Any) -> Any:
 
 def drop(tree: Any, path: TreePath) -> Any:
     """The tree without the values at a path. Raises MessageError for a path that no message can have."""
-    found, left = numbered_path(path), tree
+    found = numbered_path(path)
+    left = tree
     for one in _expanded(found, tree):
         left = one.drop(left, has_positions=True)
     if left is not tree:
@@ -99,7 +100,9 @@ def _expanded(found: NumberedPath, tree: Any) -> list[TreePath]:
     if found.pattern is None:
         return [found.path]
     steps = found.path.steps
-    before, pattern, after = steps[: found.pattern], str(steps[found.pattern]), steps[found.pattern + 1 :]
+    before = steps[: found.pattern]
+    pattern = str(steps[found.pattern])
+    after = steps[found.pattern + 1 :]
     after = after if after and isinstance(after[0], PathChoice) else (_EVERY, *after)
     names = dict.fromkeys(name for message in _messages(tree) for name in [*message, *dict(all_members(message))])
     fitting = [name for name in names if SEGMENT_NAME.fullmatch(name) and fnmatchcase(name, pattern)]
@@ -120,7 +123,8 @@ def numbered_path(path: TreePath) -> NumberedPath:
         elif SEGMENT_NAME.fullmatch(step):
             owner = (step,)
         elif _PATTERN.fullmatch(step):
-            owner, pattern = ("Z",), len(steps)
+            owner = ("Z",)
+            pattern = len(steps)
         elif owner is not None:
             step = _number_of(step, owner, faults)
             owner += (step,)

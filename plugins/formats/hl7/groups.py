@@ -145,7 +145,8 @@ def grouped_tree(read: Iterable[Segment]) -> dict[str, Any]:
 
 
 def _add_group(trees: dict[Instance, dict[str, Any]], instance: Instance) -> dict[str, Any]:
-    group, parent = instance.group, instance.parent
+    group = instance.group
+    parent = instance.parent
     assert parent is not None and group.slot is not None
     tree = trees[instance] = {} if instance.head is None else instance.head
     tree[HEAD] = group.head.name

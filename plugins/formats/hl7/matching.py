@@ -43,7 +43,8 @@ class Instance:
     __slots__ = ("group", "head", "parent", "seen")
 
     def __init__(self, group: Group, parent: Instance | None) -> None:
-        self.group, self.parent = group, parent
+        self.group = group
+        self.parent = parent
         self.head: dict[str, Any] | None = None
         self.seen: set[str] = set()
 
@@ -72,7 +73,8 @@ class Move(NamedTuple):
 
 def match_segments(structure: Group, segments: Sequence[tuple[str, dict[str, Any]]]) -> list[Place]:
     """The place of each segment. The first one is MSH."""
-    current, state = Instance(structure, None), structure.slots[0]
+    current = Instance(structure, None)
+    state = structure.slots[0]
     current.head = segments[0][1]
     places: list[Place] = [(current, state)]
     last: dict[Group, Instance] = {}
@@ -88,7 +90,8 @@ def match_segments(structure: Group, segments: Sequence[tuple[str, dict[str, Any
             ends = ends or {other: index for index, (other, _) in enumerate(segments)}
             skipped = [group for group in down if name not in group.first and group.head.name != "PID"]
             if any(ends.get(leader, 0) > at for group in skipped for leader in group.leaders):
-                down, slot = (), None  # it stands before the first group, and does not make one of its own
+                down = ()
+                slot = None  # it stands before the first group, and does not make one of its own
         elif not down and slot is not None and name in slot.group.leaders:
             stays = False
             if name in instance.seen or _begins_next(instance, slot, state, segments, at):
@@ -106,7 +109,8 @@ def match_segments(structure: Group, segments: Sequence[tuple[str, dict[str, Any
             if slot.host is None:
                 instance.seen.add(name)
             if not stays:
-                current, state = instance, slot
+                current = instance
+                state = slot
         places.append((instance, slot))
     return places
 
@@ -127,7 +131,8 @@ def _begins_next(instance: Instance, slot: Slot, state: Slot, segments: Sequence
 
 def move_from(state: Slot, key: str) -> Move:
     """The move from the slot of a segment to the next segment."""
-    name, levels = key[:3], list(_open_slots(state))
+    name = key[:3]
+    levels = list(_open_slots(state))
     if name not in levels[-1].group.names:
         foreign = _foreign_move(levels, name)
         if key == "Z":  # other names are not cached, since a sender can invent any number of them

@@ -23,7 +23,9 @@ class Row:
     __slots__ = ("fields", "key", "name", "owner", "slot")
 
     def __init__(self, name: str, fields: dict[str, Any], owner: Row | None) -> None:
-        self.name, self.fields, self.owner = name, fields, owner
+        self.name = name
+        self.fields = fields
+        self.owner = owner
         self.key: float | None = fields.get(POSITION)
         self.slot: Slot | None = None
 
@@ -33,7 +35,9 @@ class Column:
     with `after`."""
 
     def __init__(self, name: str, value: Any, place: str) -> None:
-        self.name, self.value, self.place = name, value, place
+        self.name = name
+        self.value = value
+        self.place = place
         self.blocks: list[list[Row]] = []
         self.followers: list[tuple[Any, list[Row]]] = []
         self.is_positioned = self.has_groups = self.has_new_blocks = False
@@ -116,14 +120,16 @@ def add_to_list(rows: list[Row], column: Column, columns: Sequence[Column], stru
     """Adds the new items of a list whose other items have positions. Each follows the item before it with its group,
     or precedes the first. Raises EncodeError."""
     places = match_segments(structure, [(row.name, row.fields) for row in rows])
-    spans, index = _spans(places), {row: at for at, row in enumerate(rows)}
+    spans = _spans(places)
+    index = {row: at for at, row in enumerate(rows)}
     added: dict[int, list[Row]] = {}
     at = _extent(rows, next(index[row] for row in column.rows if row in index), places, spans)[0]
     for block in column.blocks:
         if block[0] not in index:
             added.setdefault(at, []).extend(block)
             continue
-        instance, at = places[index[block[0]]][0], _extent(rows, index[block[0]], places, spans)[1]
+        instance = places[index[block[0]]][0]
+        at = _extent(rows, index[block[0]], places, spans)[1]
         for other in columns if column.name in instance.group.leaders else ():
             is_extended = other is not column and other.is_positioned and other.has_new_blocks
             if is_extended and other.name in instance.group.names:
@@ -133,7 +139,8 @@ def add_to_list(rows: list[Row], column: Column, columns: Sequence[Column], stru
 
 def _extent(rows: list[Row], at: int, places: Sequence[Place], spans: dict[Instance, _Span]) -> tuple[int, int]:
     """Where a segment begins and ends, with the group that it leads. Z segments may follow all OBX together."""
-    instance, name = places[at][0], rows[at].name
+    instance = places[at][0]
+    name = rows[at].name
     if name not in instance.group.leaders:
         return at, at + 1
     indexes = [one for one, _ in spans[instance].marks if name != "OBX" or not rows[one].name.startswith("Z")]
@@ -217,7 +224,8 @@ def _shares(
     column: Column, slot: Slot, owners: list[_Span], columns: Sequence[Column], rows: list[Row]
 ) -> list[list[Row]]:
     """The segments for each owner. Raises EncodeError."""
-    group, first = slot.group, owners[0]
+    group = slot.group
+    first = owners[0]
     if len(owners) == 1:
         has_members = slot is group.head and any(other and other.index > slot.index for _, other in first.marks)
         if has_members and len(column.blocks) > 1:
@@ -245,7 +253,8 @@ def _foreign_shares(
 
 def _divided(column: Column, owners: list[_Span], columns: Sequence[Column], rows: list[Row]) -> list[Any] | None:
     """One item of the value for each owner: by the lists that the owners are in, else by a list of their number."""
-    value, first = listed(column.value), owners[0]
+    value = listed(column.value)
+    first = owners[0]
     name = first.instance.group.head.name if first.instance.head is not None else rows[first.marks[0][0]].name
     pattern = next((other for other in columns if other.name == name and other.is_nested), None)
     items = None if pattern is None else _mirrored(pattern.value, value)

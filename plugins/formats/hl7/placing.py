@@ -270,7 +270,8 @@ def _anchor(after: Any, named: Mapping[str, list[Row]], place: str) -> Row:
     found = _ANCHOR.fullmatch(after) if isinstance(after, str) else None
     if found is None:
         raise EncodeError(f'{AFTER} names a segment, such as "PID" or "OBX[0]"', code="M760", place=place)
-    rows, index = named.get(found[1], []), int(found[2] or -1)
+    rows = named.get(found[1], [])
+    index = int(found[2] or -1)
     if not rows or index >= len(rows):
         raise EncodeError(f"{place} must come after {after}, which is missing here", code="M760", place=place)
     return rows[index]

@@ -55,7 +55,8 @@ def read_used_segments(block: Block, charsets: Charsets, used: frozenset[str]) -
     """Like `read_message`, but a name that is not `used` has an empty list. All faults are found in the lines, and the
     tree has all names in their order, so errors and their hints are those of the whole tree."""
     lines = read_lines(block, charsets)
-    marks, escape = lines.separators, lines.separators.escape or "\r"
+    marks = lines.separators
+    escape = lines.separators.escape or "\r"
     heads = [text[:4] for text in lines.texts]
     names = [head[:3] for head in dict.fromkeys(heads)]
     # A spelling concerns the whole tree (`Original.annotate`), and the writer refuses a header within a message.
@@ -84,7 +85,8 @@ def _snapshot(indexes: Sequence[int], segments: list[Segment]) -> bytes:
 def read_segments(lines: Lines, indexes: Sequence[int] = (), *, exact: bool = False) -> Iterator[Segment]:
     """Yields the segments of a block, or those at these indexes, with their spellings."""
     indexes = indexes or range(len(lines.texts))
-    separators, escape = lines.separators, lines.separators.escape or "\r"
+    separators = lines.separators
+    escape = lines.separators.escape or "\r"
     known: dict[str, str] | None = {} if len(indexes) > _MANY_SEGMENTS else None
     for at in indexes:
         text = lines.texts[at]
@@ -131,7 +133,8 @@ class BatchReader:
     """Follows the envelope of one body. `envelope` has its segments so far. Without `counts` they are not checked."""
 
     def __init__(self, *, counts: bool = True, exact: bool = False) -> None:
-        self._counts, self._exact = counts, exact
+        self._counts = counts
+        self._exact = exact
         self.envelope: dict[str, Any] = {}
         self._total = self._messages = self._batches = 0
         self._last = ""

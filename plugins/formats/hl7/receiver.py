@@ -64,7 +64,9 @@ class Receiver:
     def incoming(self, peer: str, *, as_new: bool = False) -> Incoming:
         """The message for `accept`; with `as_new` it is no duplicate. Raises DecodeError when it has no MSH."""
         header = self._read_header()
-        fields, component, readable = header.fields, header.separators.component, header.readable
+        fields = header.fields
+        component = header.separators.component
+        readable = header.readable
         kind, event = header.components(9)[:2]
         about = {
             "type": readable(kind[:200]),

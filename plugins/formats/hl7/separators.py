@@ -59,7 +59,9 @@ class Separators:
         distinct = "".join(dict.fromkeys(marks))  # some senders double the backslash
         if len(field) != 1 or field in marks or not 2 <= len(distinct) <= 5 or not _are_marks(field + marks):
             raise ValueError(f'the separators are wrong or missing; the usual beginning is "MSH|{STANDARD_MARKS}|"')
-        self.field, self.marks, self.encoding = field, marks, encoding
+        self.field = field
+        self.marks = marks
+        self.encoding = encoding
         self.component, self.repetition, self.escape, self.subcomponent, truncation = (
             distinct[at : at + 1] for at in range(5)
         )
@@ -94,7 +96,8 @@ class Separators:
 
     def read_fields(self, texts: list[str], first: int) -> dict[str, Any]:
         """The values of the fields that are not empty, by their numbers, which begin with `first`."""
-        fields, keys = {}, _keys_up_to(first + len(texts))
+        fields = {}
+        keys = _keys_up_to(first + len(texts))
         component, repetition, escape, subcomponent = self._marks_of_values
         for number, text in enumerate(texts, first):
             if not text:
@@ -110,7 +113,9 @@ class Separators:
     def _read_components(self, text: str) -> Any:
         """The value of a field that has no other marks than those of components."""
         texts = text.split(self.component)
-        parts, keys, number = {}, _KEYS if len(texts) < len(_KEYS) else _keys_up_to(len(texts)), 0
+        parts = {}
+        keys = _KEYS if len(texts) < len(_KEYS) else _keys_up_to(len(texts))
+        number = 0
         for part in texts:
             number += 1  # noqa: SIM113 (`enumerate` costs a fifth of the time)
             if part:
@@ -128,7 +133,8 @@ class Separators:
         """Replaces the escapes of separators, line breaks and bytes. Others, such as `\\H\\`, stay as they are."""
         if not self.escape or self.escape not in text:
             return text
-        done, begin = "", 0
+        done = ""
+        begin = 0
         if len(text) > _PIECE_CHARS:  # `sub` holds an object for each escape until it ends
             for end in (found.end() for found in self._sequence.finditer(text)):
                 if end - begin > _PIECE_CHARS:
@@ -157,7 +163,9 @@ class Separators:
 
     def runs_in(self, written: str) -> list[Run]:
         """The runs of a text as it is written. Their positions count in its value."""
-        runs, start, end = [], 0, 0
+        runs = []
+        start = 0
+        end = 0
         for found in self._sequence.finditer(written):
             meaning, start = self._meaning(found), start + found.start() - end
             if meaning == found[0]:
@@ -192,7 +200,8 @@ class Separators:
         """The field with the empty ends of an `outline`."""
         if level == len(self._levels):
             return field
-        parts, models = field.split(self._levels[level]), outline.split("~^&"[level])
+        parts = field.split(self._levels[level])
+        models = outline.split("~^&"[level])
         if any("-" in model for model in models[len(parts) :]):
             models = models[: len(parts)]
         pairs = zip_longest(parts, models, fillvalue="")
@@ -227,7 +236,9 @@ class Separators:
 
     def _write_spelled(self, text: SpelledText) -> str | None:
         """The text with its runs. None when it would then be read as another text: runs can come from any sender."""
-        written, meant, end = [], [], 0
+        written = []
+        meant = []
+        end = 0
         for start, length, kind in text.runs:
             part = text[start : start + length]
             if kind == "e" and len(part) > 1 and part[0] == part[-1] and not self._reserved.search(part[1:-1]):
@@ -275,7 +286,8 @@ def simplest(parts: dict[str, Any]) -> Any:
 
 def in_order(parts: Mapping[Any, Any], place: str) -> list[Any]:
     """Numbered parts as a list, with None in the gaps. Raises EncodeError for another key."""
-    numbered, limit = {}, max(MAX_NUMBER, 100 * len(parts))
+    numbered = {}
+    limit = max(MAX_NUMBER, 100 * len(parts))
     for key, value in parts.items():
         number = _USUAL_NUMBERS.get(key)
         if number is None and (not _NUMBER.fullmatch(str(key)) or int(key) > limit):

@@ -56,7 +56,8 @@ def _pattern(text: str, runs: list[Run]) -> str:
 
 
 def _runs(pattern: str) -> list[Run]:
-    runs, end = [], 0
+    runs = []
+    end = 0
     for gap, kind, length in _RUN.findall(pattern):
         runs.append(Run(end + int(gap), int(length), kind))
         end += int(gap) + int(length)

@@ -52,7 +52,11 @@ class Slot:
     belongs to, where the group has the name in two meanings: the NTE of a patient beside the NTE of the message."""
 
     def __init__(self, name: str, group: Group, *, repeats: bool, required: bool, inner: Group | None = None) -> None:
-        self.name, self.group, self.repeats, self.required, self.inner = name, group, repeats, required, inner
+        self.name = name
+        self.group = group
+        self.repeats = repeats
+        self.required = required
+        self.inner = inner
         self.index = len(group.slots)
         self.host: Slot | None = None
         self.lists: tuple[str, ...] = ()
@@ -97,7 +101,8 @@ class Group:
         """Adds the slots of these members. Returns those of each group that cannot repeat, inner groups first."""
         spans = []
         for name, definition, (least, most), kind in entries:
-            is_required, start = required and least > 0, len(self.slots)
+            is_required = required and least > 0
+            start = len(self.slots)
             is_repeated_obx = name == "OBX" and most != 1
             if is_repeated_obx or (kind == "GRP" and most != 1 and definition[0] != "choice"):
                 members = [(name, None, (1, 1), kind)] if is_repeated_obx else definition[1]

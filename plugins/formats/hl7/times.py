@@ -96,7 +96,8 @@ def _bus_zone(scope: Mapping[str, Any]) -> tzinfo:
 
 def _time_of_message(scope: Mapping[str, Any]) -> Any:
     """MSH-7 of the message in sight. After a map it is taken from the received bytes."""
-    body, raw = scope.get("body"), scope.get("raw")
+    body = scope.get("body")
+    raw = scope.get("raw")
     first = listed(body.get(MESSAGES))[:1] if isinstance(body, Mapping) else []
     for message in (scope.get("item"), body, *first):
         if isinstance(message, Mapping) and isinstance(message.get("MSH"), Mapping):

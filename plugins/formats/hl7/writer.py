@@ -48,14 +48,16 @@ class Writer:
     def write_among_unread(self, tree: dict[str, Any]) -> bytes | None:
         """The bytes of a message whose tree lacks segments (`Lines.built`): their lines are copied. None when they
         need their fields, for another spelling or for the place of a new segment. Raises EncodeError."""
-        old, header = self._originals["MSH"][0], tree.get("MSH")
+        old = self._originals["MSH"][0]
+        header = tree.get("MSH")
         if self._newline or type(header) is not dict or header.get(POSITION) != 1:
             return None
         segments = simply_ordered(tree, "body") or []
         by_index: dict[int, Segment | range] = {segment[1][POSITION] - 1: segment for segment in segments}
         if not segments or len(by_index) < len(segments) or by_index.keys() - old.built:
             return None
-        new, read = self._choose_separators("MSH", header, "body"), old.separators
+        new = self._choose_separators("MSH", header, "body")
+        read = old.separators
         if (new.field, new.marks, new.encoding) != (read.field, read.marks, read.encoding):
             return None
         bounds = pairwise([*old.built, len(old.texts)])
@@ -78,10 +80,13 @@ class Writer:
         """Yields each segment and its line end. A range stands for old lines that are copied."""
         is_alike = (old.separators.field, old.separators.marks) == (separators.field, separators.marks)
         is_known = old.snapshot and is_alike and old.separators.encoding == separators.encoding
-        texts, snapshot = old.texts if is_alike else [], msgspec.msgpack.decode(old.snapshot) if is_known else {}
+        texts = old.texts if is_alike else []
+        snapshot = msgspec.msgpack.decode(old.snapshot) if is_known else {}
         usual = self._newline or _first_line_end(old.ends[0])
-        ends, count = old.ends[: len(old.texts) - 1] if self._newline is None else [], len(texts)
-        end, copies = "", _CopiedFields(texts, separators)
+        ends = old.ends[: len(old.texts) - 1] if self._newline is None else []
+        count = len(texts)
+        end = ""
+        copies = _CopiedFields(texts, separators)
         for item in items:
             if isinstance(item, range):
                 yield end
@@ -90,7 +95,8 @@ class Writer:
                 continue
             segment, fields = item
             at = fields.get(POSITION, 0) - 1
-            before, read = texts[at] if 0 <= at < count else "", None
+            before = texts[at] if 0 <= at < count else ""
+            read = None
             if self._newline is not None and "\n" in before:
                 before = before.replace("\n", separators.write("\n", place))
             elif at in snapshot and before[:3] == segment:

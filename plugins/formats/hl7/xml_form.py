@@ -35,7 +35,8 @@ def read_xml(body: bytes, batch: BatchReader, build: TreeBuilder, *, many: bool)
     messages: list[list[Segment]] = []
     is_in_message = False
     for element in _segment_elements(Parser().parse(body)):
-        name, line = _name(element), element.sourceline
+        name = _name(element)
+        line = element.sourceline
         fields = _read_fields(element)
         if name == "MSH":
             batch.count_message(line)

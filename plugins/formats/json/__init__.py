@@ -179,9 +179,11 @@ class JsonCodec:
         """Yields the items of the array at `path`, or the lines. "" means that the document itself is an array."""
         if not self._options.many:
             items = ArrayItems(self._item_reader, chunks, path, self.encoding, self._arrays)
-            parts, arrays = items.parts(), self._arrays.below(keys_of(path))
+            parts = items.parts()
+            arrays = self._arrays.below(keys_of(path))
         elif path in ("", "rows"):
-            parts, arrays = read_lines(self._item_reader, chunks, self.encoding), self._arrays
+            parts = read_lines(self._item_reader, chunks, self.encoding)
+            arrays = self._arrays
         else:
             raise DecodeError(
                 'with many = true the parts are the lines; write split = "rows"', code="M219", place="body"

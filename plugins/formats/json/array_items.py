@@ -127,7 +127,8 @@ class TokenReader:
         held = len(self._buffer) - self._start
         if held > limit:
             raise self.error(f"a value of over {limit / 1_000_000:g} MB", "M215")
-        chunks, size = [self._buffer[self._start :]], 0
+        chunks = [self._buffer[self._start :]]
+        size = 0
         for chunk in self._chunks:
             chunks.append(chunk)
             size += len(chunk)
@@ -217,7 +218,8 @@ class ArrayItems:
     def _next_item(self) -> tuple[bytes, int, int]:
         tokens = self._tokens
         tokens.skip_space()
-        line, offset = tokens.line, tokens.offset
+        line = tokens.line
+        offset = tokens.offset
         tokens.skip_value(MAX_ITEM_BYTES)
         return tokens.consume(), line, offset
 
@@ -262,7 +264,8 @@ class ArrayItems:
     def _check_rest(self, before: bytes) -> Any:
         """Returns the document without its items. Raises DecodeError when it is invalid."""
         tokens = self._tokens
-        line, offset = tokens.line, tokens.offset
+        line = tokens.line
+        offset = tokens.offset
         if not tokens.read_to_end(MAX_OUTER_BYTES):
             raise tokens.error(f"over {MAX_OUTER_BYTES // 1_000_000} MB behind the items", "M215")
         try:

@@ -40,7 +40,8 @@ def find_fault(text: str, max_number: int, *, duplicates: bool = True) -> Decode
     """The first duplicate key, NaN, Infinity or oversized number. None when there is none within MAX_TOKENS tokens."""
     for token in _tokens(text):
         if token.is_key:
-            level, key = token.levels[-1], _unquote(token.text)
+            level = token.levels[-1]
+            key = _unquote(token.text)
             if duplicates and key in level.keys:
                 return _fault(text, token, "M211", f"the key {_shorten(key)} occurs twice")
             level.keys.add(key)

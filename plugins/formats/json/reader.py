@@ -26,7 +26,8 @@ _MEMBER: Final = re.compile(rb"(?:(%b)(\s*+:\s*+)(%b)?|(%b))" % (_TEXT, _VALUE, 
 BOM: Final = codecs.BOM_UTF8
 LINES_HINT: Final = "for a document in each line (JSON Lines) write many = true"
 _OTHER_BOMS: Final = (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
-_MIN_INT64, _MAX_INT64 = -(2**63), 2**63 - 1
+_MIN_INT64 = -(2**63)
+_MAX_INT64 = 2**63 - 1
 _SAFE_DIGITS: Final = 18
 """Every integer with so many digits fits into 64 bits."""
 
@@ -61,7 +62,8 @@ class Original(Struct, frozen=True):
 
         spellings: dict[tuple[bytes | None, bytes | None], deque[tuple[bytes, bytes]]] = defaultdict(deque)
         for found in _MEMBER.finditer(self.body):
-            name, value = found[1], found[3] or found[4]
+            name = found[1]
+            value = found[3] or found[4]
             spellings[usual(name), usual(value)].append((name or b"", value or b""))
 
         def spell(found: re.Match[bytes]) -> bytes:
@@ -185,7 +187,8 @@ class Reader:
             message = error.msg[0].lower() + error.msg[1:]
             hint = f"; {cause}" if (cause := name_cause(text, error.pos)) else ""
             if message == "extra data" and error.colno == 1 and text[error.pos] in "{[":
-                hint, place = f"; {LINES_HINT}", ""
+                hint = f"; {LINES_HINT}"
+                place = ""
             raise DecodeError(
                 f"not JSON: {message} (line {line} column {error.colno}){hint}",
                 line=line,

@@ -118,7 +118,8 @@ class MsgpackCodec:
             stream.read_raw()
         for owner, left in reversed(behind):
             for _ in range(left):
-                name, start = read_key(stream), stream.offset
+                name = read_key(stream)
+                start = stream.offset
                 owner[name] = self._reader.read(stream.read_raw(), start)
         return outer
 
@@ -127,7 +128,8 @@ class MsgpackCodec:
         object around it with its number of fields behind it. Null and an absent last name have no items."""
         before: dict[str, Any] = {}
         behind: list[tuple[Any, int]] = []
-        outer, place = before, "body"
+        outer = before
+        place = "body"
         for level, key in enumerate(keys, 1):
             place = f"{place}.{key}"
             kind, count = stream.read_head()

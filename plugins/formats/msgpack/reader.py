@@ -97,7 +97,9 @@ class ValueStream:
 
     def read_raw(self) -> bytes:
         """The bytes of the next value, with everything in it."""
-        self._recorded, start, pending = [], self.offset, 1
+        self._recorded = []
+        start = self.offset
+        pending = 1
         while pending:
             kind, value = self.read_head()
             pending -= 1

@@ -124,7 +124,8 @@ def _read_indexes(body: bytes, at: int) -> tuple[list[int], int]:
 
 
 def _type_at(file: Any, indexes: Sequence[int], number: int) -> Any:
-    found, types = None, list(file.message_types_by_name.values())
+    found = None
+    types = list(file.message_types_by_name.values())
     for index in indexes:
         if index >= len(types) or types[index].GetOptions().map_entry:
             raise DecodeError(f"schema {number} has no type of message at {list(indexes)}", code="M923", offset=5)

@@ -8,8 +8,11 @@ from typing import Final
 
 from esb import read_moment, spell_moment
 
-TIMESTAMP, DURATION = "google.protobuf.Timestamp", "google.protobuf.Duration"
-STRUCT, LIST, VALUE = "google.protobuf.Struct", "google.protobuf.ListValue", "google.protobuf.Value"
+TIMESTAMP = "google.protobuf.Timestamp"
+DURATION = "google.protobuf.Duration"
+STRUCT = "google.protobuf.Struct"
+LIST = "google.protobuf.ListValue"
+VALUE = "google.protobuf.Value"
 WRAPPERS: Final = frozenset(
     f"google.protobuf.{name}Value"
     for name in ("Double", "Float", "Int64", "UInt64", "Int32", "UInt32", "Bool", "String", "Bytes")

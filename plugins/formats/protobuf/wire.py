@@ -65,7 +65,8 @@ class LossFinder:
         while at < end:
             start = at
             tag, at = read_varint(self._data, at, end)
-            number, wire_type = tag >> 3, tag & 7
+            number = tag >> 3
+            wire_type = tag & 7
             if wire_type == _GROUP_END:
                 break
             field = None if message_type is None else message_type.fields_by_number.get(number)

@@ -114,9 +114,11 @@ def _set(message: Any, field: Any, value: Any, place: str, depth: int, writing: 
 def _fill_map(entries: Any, entry_type: Any, tree: Any, place: str, depth: int, writing: Writing) -> None:
     if not isinstance(tree, Mapping):
         _refuse("a map", tree, place)
-    key_field, value_field = entry_type.fields_by_name["key"], entry_type.fields_by_name["value"]
+    key_field = entry_type.fields_by_name["key"]
+    value_field = entry_type.fields_by_name["value"]
     for name, value in tree.items():
-        here, key = f"{place}.{name}", name
+        here = f"{place}.{name}"
+        key = name
         if key_field.type != Field.TYPE_STRING and isinstance(name, str):
             key = int(name) if _WHOLE_NUMBER.fullmatch(name) else {"true": True, "false": False}.get(name, name)
         key = _to_scalar(key_field, key, here, writing)

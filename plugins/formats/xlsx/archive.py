@@ -104,10 +104,12 @@ class Archive:
         """Gives a file to the handler, and yields after each chunk."""
         parser = expat.ParserCreate()
         parser.buffer_text = True
-        parser.StartElementHandler, parser.EndElementHandler = handler.start, handler.end
+        parser.StartElementHandler = handler.start
+        parser.EndElementHandler = handler.end
         parser.CharacterDataHandler = handler.texts.append
         parser.StartDoctypeDeclHandler = _refuse_doctype
-        count, pending = 0, 0
+        count = 0
+        pending = 0
         for chunk in self.chunks(name):
             parser.Parse(chunk, False)
             count, pending = handler.count, pending + len(chunk) if handler.count == count else 0

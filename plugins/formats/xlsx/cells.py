@@ -63,8 +63,10 @@ def number_reader(format_id: int, code: str | None, epoch: datetime) -> NumberRe
     code = code[:_MAX_FORMAT_CHARS]
     first, _, rest = code.partition(";")
     if rest and (condition := _CONDITION.match(first)):
-        holds, limit = _COMPARISONS[condition[1]], float(condition[2])
-        then, otherwise = _section_reader(first, epoch), number_reader(format_id, rest, epoch)
+        holds = _COMPARISONS[condition[1]]
+        limit = float(condition[2])
+        then = _section_reader(first, epoch)
+        otherwise = number_reader(format_id, rest, epoch)
         return lambda text: (then if holds(float(text), limit) else otherwise)(text)
     return _section_reader(code, epoch)
 

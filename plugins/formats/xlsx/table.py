@@ -203,7 +203,8 @@ class Table:
         self.is_returned = [sheet.name for sheet in book.sheets] == [REJECTED_SHEET]
         if self.is_returned:
             options = replace(options, sheet="", range="", header=True, foot=0)
-        self._book, self._options = book, options
+        self._book = book
+        self._options = options
         self._named = named
         self._sheet = book.find_sheet(options.sheet)
         self.size = book.size_of(self._sheet)
@@ -219,7 +220,8 @@ class Table:
 
     def lines(self) -> Iterator[Line]:
         """The rows in the range that have a value."""
-        area, lines = parse_range(self._options.range), self._book.lines(self._sheet)
+        area = parse_range(self._options.range)
+        lines = self._book.lines(self._sheet)
         return lines if area == Area() else self._within(lines, area)
 
     def _within(self, lines: Iterator[Line], area: Area) -> Iterator[Line]:

@@ -62,9 +62,11 @@ def rewrite_table(
     """The workbook with the rows `new` in place of `old`, which are the texts of its table. `mark` is their decimal
     mark. Raises EncodeError and DecodeError."""
     with refusing_damage(), ExitStack() as resources:
-        book, archive = Workbook(BytesIO(content), resources), Archive(BytesIO(content))
+        book = Workbook(BytesIO(content), resources)
+        archive = Archive(BytesIO(content))
         table = Table(book, Options(sheet=sheet, range=cells), named)
-        rows, file = list(table.rows()), book.find_sheet(sheet).file
+        rows = list(table.rows())
+        file = book.find_sheet(sheet).file
         lines = [row.line for row in rows]
         last = max(lines, default=table.header_line)
         lines += range(last + 1, last + 1 + len(new) - len(old))
@@ -91,20 +93,24 @@ class _SheetXml:
         found = _DATA.search(text)
         if found is None:
             raise EncodeError("the sheet cannot be changed; open the workbook in a spreadsheet and save it")
-        self.prefix, self._head, self._tail = found[1], text[: found.start(2)], text[found.end(2) :]
+        self.prefix = found[1]
+        self._head = text[: found.start(2)]
+        self._tail = text[found.end(2) :]
         self.cells: dict[int, dict[int, _Cell]] = {}
         self._attributes: dict[int, str] = {}
         line = 0
         for _, attributes, content in _ROW.findall(found[2]):
             line = int(address[2]) if (address := _ADDRESS.search(attributes)) else line + 1
             self._attributes[line] = _SPANS.sub("", _ADDRESS.sub("", attributes))
-            self.cells[line], column = {}, 0
+            self.cells[line] = {}
+            column = 0
             for _, own, value in _CELL.findall(content):
                 column = column_number(address[1]) if (address := _ADDRESS.search(own)) else column + 1
                 self.cells[line][column] = _ADDRESS.sub("", own), value
 
     def render(self) -> str:
-        parts, tag = [self._head], self.prefix
+        parts = [self._head]
+        tag = self.prefix
         for line, cells in sorted(self.cells.items()):
             parts.append(f'<{tag}row r="{line}"{self._attributes.get(line, "")}>')
             for column, (attributes, content) in sorted(cells.items()):
@@ -117,7 +123,9 @@ class _ColumnWriter:
     """Writes texts into one column. A value that the column has keeps its type and its format."""
 
     def __init__(self, sheet: _SheetXml, column: int, mark: str) -> None:
-        self._sheet, self._column, self._mark = sheet, column, mark
+        self._sheet = sheet
+        self._column = column
+        self._mark = mark
         self._known: dict[str, _Cell] = {}
         self._number_style: str | None = None
 
@@ -140,7 +148,8 @@ class _ColumnWriter:
         return cell
 
     def _make_cell(self, text: str, style: str) -> _Cell:
-        tag, number = self._sheet.prefix, text.replace(self._mark, ".")
+        tag = self._sheet.prefix
+        number = text.replace(self._mark, ".")
         if not text:
             return style, ""
         is_number = len(text) <= MAX_DIGITS and _NUMBER.fullmatch(number) and number.replace(".", self._mark) == text
@@ -158,7 +167,8 @@ def _style_of(cell: _Cell) -> str:
 
 def _repack(content: bytes, changed: dict[str, bytes]) -> bytes:
     """The archive with some files replaced. A spreadsheet calculates the formulas around the table when it opens it."""
-    packed, archive = BytesIO(), Archive(BytesIO(content))
+    packed = BytesIO()
+    archive = Archive(BytesIO(content))
     main = next(name for kind, name in archive.links_of("").values() if kind == "officeDocument").lower()
     with ZipFile(BytesIO(content)) as source, ZipFile(packed, "w") as result:
         for item in source.infolist():

@@ -258,7 +258,10 @@ class _SheetParser:
         self.texts.clear()
         name = local_name(name)
         if name == "c":
-            self._attributes, self._text, self._has_formula, self._is_inline = attributes, None, False, False
+            self._attributes = attributes
+            self._text = None
+            self._has_formula = False
+            self._is_inline = False
         elif name == "f":
             self._has_formula = True
         elif name == "rPh":
@@ -290,7 +293,8 @@ class _SheetParser:
         if self._text is not None and is_inline == self._is_inline:
             self._text += "".join(self.texts)
         elif self._text is None or is_inline == (self._attributes.get("t") == "inlineStr"):
-            self._text, self._is_inline = "".join(self.texts), is_inline
+            self._text = "".join(self.texts)
+            self._is_inline = is_inline
 
     def _add_cell(self) -> None:
         address = self._attributes.get("r")

@@ -30,7 +30,9 @@ def _nested(keys: list[str], levels: list[Iterator[OuterFields]], arrays: Arrays
     arrays = arrays.below((keys[0],))
     for own, below in zip(levels[0], _nested(keys[1:], levels[1:], arrays), strict=False):
         if own is not fields or below is not inner:
-            fields, inner, tree = own, below, {keys[0]: arrays.apply(own.tree) | below}
+            fields = own
+            inner = below
+            tree = {keys[0]: arrays.apply(own.tree) | below}
             own.note(tree)
         yield tree
 
@@ -153,7 +155,8 @@ class XmlCodec:
         with such fields runs ahead of the parts."""
         if any(name.startswith("#") for _, name in fields):
             return None
-        keys, limits = path.split("."), (self._options.max_attributes, int(self._options.max_size))
+        keys = path.split(".")
+        limits = (self._options.max_attributes, int(self._options.max_size))
         levels: list[Iterator[OuterFields]] = []
         for level in range(1, len(keys)):
             names = {name for above, name in fields if above == level}

@@ -131,7 +131,8 @@ def _keep_in_list(old: list[Any], new: Any, place: str, keep_null: bool) -> Any:
         return new
     if [bool(_attributes(item)) for item in old] == [bool(_attributes(item)) for item in items]:
         return new  # each element with attributes has some again
-    before, after = {repr(item) for item in old}, {repr(item) for item in items}
+    before = {repr(item) for item in old}
+    after = {repr(item) for item in items}
     if not values <= before and any(_attributes(item) and repr(item) not in after for item in old):
         message = (
             f"{place} had several elements with attributes, and single values are in their place. Write the values as "
@@ -385,7 +386,8 @@ class Editor:
 
     def _join(self, before: list[str], root: str, after: list[str], memory: ParsedDocument, original: bytes) -> bytes:
         """The document of a root element and the comments and processing instructions around it."""
-        form, doctype = self._form, memory.parser.doctype(memory.raw)
+        form = self._form
+        doctype = memory.parser.doctype(memory.raw)
         encoding = form.encoding or detect_encoding(memory.raw, memory.parser.encoding)
         root = self._writer.with_value_prefixes(root, memory.root_text)
         if form.changes_markup:

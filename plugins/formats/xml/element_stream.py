@@ -45,7 +45,8 @@ def safe_chunks(chunks: Iterable[bytes], encoding: str | None, max_attributes: i
     """Prepares a stream of XML for the parser: small chunks of UTF-8, checked for constructs that the parser must not
     receive. The first chunk contains the whole prolog and the beginning of the root. Raises DecodeError for entities,
     an oversized tag or text, or too many attributes."""
-    tracker, text_bytes = OpenTagTracker(), 0
+    tracker = OpenTagTracker()
+    text_bytes = 0
     for chunk in _with_whole_prolog(_to_utf8(_split_chunks(chunks), encoding)):
         tag = tracker.open_tag_after(chunk)
         text_bytes = text_bytes + len(chunk) if tracker.is_in_section or b"<" not in chunk else 0
@@ -82,7 +83,8 @@ class OpenTagTracker:
             begin = _SECTION_START.search(text, at)
             if begin is None:
                 break
-            at, self._section_end = begin.end(), _SECTION_ENDS[begin[0]]
+            at = begin.end()
+            self._section_end = _SECTION_ENDS[begin[0]]
         last = text.rfind(b"<", at)
         self._rest = b"" if last < 0 or _WHOLE_TAG.match(text, last) else text[last:]
         return self._rest
@@ -125,7 +127,8 @@ def _to_utf8(stream: Iterator[bytes], encoding: str | None) -> Iterator[bytes]:
         yield from as_declared(chain([start.removeprefix(codecs.BOM_UTF8)], stream), source)
         return
     source = decoded_as(source)
-    decoder, bom = codecs.getincrementaldecoder(source)(), "\ufeff"
+    decoder = codecs.getincrementaldecoder(source)()
+    bom = "\ufeff"
     try:
         for chunk in as_declared(chain([start], stream), source):
             text = decoder.decode(chunk)
@@ -191,13 +194,16 @@ class ElementStream:
     ) -> Iterator[OuterFields]:
         """Yields for each part the attributes of its element at level `above`, and the children with these names.
         When the document breaks off, the fields so far serve if they have all names."""
-        self._above, self._names, count = above, names, 0
+        self._above = above
+        self._names = names
+        count = 0
         try:
             for event, element, level in self._events(chunks, max_attributes, max_text):
                 if level == len(self._keys):
                     count += event == "end"
                 elif level == above and event == "start":
-                    self._owner, count = element, 0
+                    self._owner = element
+                    count = 0
                     self._raw_fields = []
                     INTERLEAVING.name = ""
                     self._fields = self._reader.attributes_of(element, self._node_at(above))
@@ -304,7 +310,9 @@ class ElementStream:
 
     def _free_read_elements(self) -> None:
         """Removes all elements from the tree that are read. Only open elements and the last part remain."""
-        element, is_on_path, level = self._root, True, 1
+        element = self._root
+        is_on_path = True
+        level = 1
         while element is not None and len(element):
             if is_on_path and level == len(self._keys):
                 return

@@ -23,7 +23,8 @@ def respell_markup(document: str, cdata: Sequence[str], *, has_long_form: bool) 
     names: list[str] = []
     is_cdata = False
     for found in _PIECE.finditer(document):
-        piece, name = found[0], found["name"]
+        piece = found[0]
+        name = found["name"]
         if name and is_cdata:
             message = f'"{names[-1]}" has elements, but cdata needs a string; convert them with toXml()'
             raise EncodeError(message, code="M227", place=f"body.{'.'.join(names)}")

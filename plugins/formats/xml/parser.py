@@ -122,7 +122,8 @@ class Parser:
         return split_doctype(to_utf8(body, self.encoding))[0].decode("utf-8", "replace")
 
     def _parse(self, body: bytes, *, content_only: bool) -> Element:
-        parser, is_long = self._shared.parser, len(body) > USUAL_MAX_TEXT_BYTES
+        parser = self._shared.parser
+        is_long = len(body) > USUAL_MAX_TEXT_BYTES
         if not content_only or len(body) > SHARED_PARSER_MAX_BYTES:
             parser = etree.XMLParser(**parser_options(content_only=content_only, long_texts=is_long))
         try:

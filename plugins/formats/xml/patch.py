@@ -46,7 +46,8 @@ class Patch:
         if _is_nil(old):
             element.attrib.pop(NIL_TAG, None)
             old = {key: value for key, value in (old or {}).items() if key != TEXT_KEY}
-        before, after = _as_object(old), _as_object(new)
+        before = _as_object(old)
+        after = _as_object(new)
         for tag, key in attribute_keys(element, self._reader.attributes).items():
             if key in before and key not in after:
                 del element.attrib[tag]
@@ -189,7 +190,8 @@ class Patch:
                 comment.tail = None
 
     def _patch_text(self, element: Element, before: Mapping[str, Any], after: Mapping[str, Any], place: str) -> None:
-        old, new = before.get(TEXT_KEY, ""), after.get(TEXT_KEY, "")
+        old = before.get(TEXT_KEY, "")
+        new = after.get(TEXT_KEY, "")
         has_children = bool(child_elements(element))
         if is_same(old, new) and not (has_children and before.keys() != after.keys() and TEXT_KEY in after):
             return

@@ -218,7 +218,8 @@ class _Run:
 
     def _element(self, name: str, shape: Shape) -> tuple[str, int]:
         """At most one alternative matches a text, so that a failure takes no time to try others."""
-        tag, forms = re.escape(name), shape.forms
+        tag = re.escape(name)
+        forms = shape.forms
         choices: list[tuple[str, int]] = []
         if forms & {"text", "empty"}:
             choices.append((f">([^<]*+)</{tag}>", self._group(is_text=True)))
@@ -241,7 +242,8 @@ class _Run:
         attributes = {key: self._attribute(key, entry) for key, entry in shape.entries.items() if key[0] == "@"}
         children = {key: self._child(key, entry) for key, entry in shape.entries.items() if key[0] != "@"}
         columns = {key: column for key, (_, column) in (attributes | children).items()}
-        space, contents = _SPACE if attributes else "", []
+        space = _SPACE if attributes else ""
+        contents = []
         if children:
             contents.append(f"{space}>{self._gap}(?!</){''.join(source for source, _ in children.values())}</{tag}>")
         if "attributed" in shape.forms:
@@ -261,7 +263,8 @@ class _Run:
             return _optional(source, shape), column
         run = _Run(name, shape, self._spelling)
         self.size += run.size
-        one, start = _CAPTURE.sub("(?:", run.source), f"<{re.escape(name)}"
+        one = _CAPTURE.sub("(?:", run.source)
+        start = f"<{re.escape(name)}"
         source = f"((?>(?:{one})+))"
         if name in self._single:  # jumps to the last element, because the run checks all that stands before it
             source = rf"((?={start}[ \t\n/>])(?>.*{start}(?=[ \t\n/>])){one.removeprefix(start)})"

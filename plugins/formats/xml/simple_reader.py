@@ -92,7 +92,8 @@ class SimpleReader:
 
     def document(self, body: bytes) -> dict[str, Any]:
         """The tree of a document. Raises NotSimple, or the parser's DecodeError for an encoding or a DOCTYPE."""
-        original, prolog = body, _PROLOG.match(body)
+        original = body
+        prolog = _PROLOG.match(body)
         if prolog is None or prolog["other"] or not self._expects_utf8:
             body = self._parser.checked_utf8(body)
             if (prolog := _PROLOG.match(body)) is None:
@@ -158,8 +159,10 @@ class SimpleReader:
         except TooVaried:
             return
         if root not in self._shapes and len(self._shapes) >= _MAX_ROOTS:
-            self._shapes, self.patterns = {}, {}
-        self.patterns[root], self._shapes[root] = pattern, (shape, spelling)
+            self._shapes = {}
+            self.patterns = {}
+        self.patterns[root] = pattern
+        self._shapes[root] = (shape, spelling)
         self._chars_to_learning += self._pause * pattern.size
 
     def _without_namespaces(self, text: str, prefix: str) -> str:
@@ -173,7 +176,8 @@ class SimpleReader:
 
     def _read(self, pieces: Iterator[str], *, has_entities: bool) -> dict[str, Any]:
         """Each piece is a tag without its "<", with the text behind it."""
-        tags, closing = self._tags, ""
+        tags = self._tags
+        closing = ""
         tree: dict[str, Any] = {}
         above: list[tuple[dict[str, Any], str]] = []
         value: Any
@@ -185,7 +189,8 @@ class SimpleReader:
             name, end, attributes = tags.get(head) or self._read_tag(head)
             piece = next(pieces)
             if end and (piece == end or piece.rstrip(WHITESPACE) == end):
-                piece, end = next(pieces), ""
+                piece = next(pieces)
+                end = ""
                 value = without_entities(text) if has_entities and "&" in text else text
                 if attributes:
                     value = {**attributes, TEXT_KEY: value} if value else {**attributes}
@@ -199,12 +204,14 @@ class SimpleReader:
                 add_value(tree, name, value)
             if end:
                 above.append((tree, closing))
-                tree, closing = value, end
+                tree = value
+                closing = end
                 if len(above) > self._depth:
                     raise NotSimple
                 continue
             while above and piece[:1] == "/" and piece.rstrip(WHITESPACE) == closing:
-                (tree, closing), piece = above.pop(), next(pieces)
+                tree, closing = above.pop()
+                piece = next(pieces)
             if not above:
                 if piece != _END:
                     raise NotSimple

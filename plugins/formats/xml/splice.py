@@ -34,7 +34,8 @@ class Splice:
     def apply(self, old: Any, new: Any, place: str) -> str:
         """The text in which the content of the root is changed from the old to the new value."""
         self._change_element(0, old, new, place)
-        pieces, done = [], 0
+        pieces = []
+        done = 0
         for start, end, text in sorted(self._edits):
             pieces += [self._text[done:start], text]
             done = end
@@ -74,7 +75,9 @@ class Splice:
 
     def _find_children(self, content: int, name: str) -> Iterator[int]:
         """Yields the starts of the children with this name, from the beginning of their parent's content."""
-        count, depth, counted = self._tags.count, 0, content
+        count = self._tags.count
+        depth = 0
+        counted = content
         for found in _start_tag_pattern(name).finditer(self._tags, content):
             start = found.start()
             depth += count("<", counted, start) - 2 * count("</", counted, start) - count("/>", counted, start)

@@ -154,9 +154,11 @@ def _load(name: str, context: Context) -> tuple[Transform, list[Problem]]:
 def _load_first(sheet: Any, name: str, context: Context) -> tuple[Transform, list[Problem]]:
     """A stylesheet that declares XSLT 1.0. lxml skips many parts that it does not know."""
     if found := sheet.later_feature():
-        message, hint = f"{found} is not XSLT 1.0", 'write version="2.0" or version="3.0" in the stylesheet'
+        message = f"{found} is not XSLT 1.0"
+        hint = 'write version="2.0" or version="3.0" in the stylesheet'
     elif found := sheet.foreign_code():
-        message, hint = f"{found} is an extension of another product", "write it in XSLT, or in a step of its own"
+        message = f"{found} is an extension of another product"
+        hint = "write it in XSLT, or in a step of its own"
     else:
         return _on_lxml(name, context), []
     if context.config_format.applies("xslt_unknown_parts"):

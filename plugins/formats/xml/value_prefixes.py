@@ -78,8 +78,10 @@ class _Prefixes:
 
             parser = expat.ParserCreate(namespace_separator=" ")
             parser.buffer_text = True
-            parser.StartNamespaceDeclHandler, parser.EndNamespaceDeclHandler = self._declare, self._scope.remove
-            parser.StartElementHandler, parser.EndElementHandler = self._start, lambda _: self._path.pop()
+            parser.StartNamespaceDeclHandler = self._declare
+            parser.EndNamespaceDeclHandler = self._scope.remove
+            parser.StartElementHandler = self._start
+            parser.EndElementHandler = lambda _: self._path.pop()
             parser.CharacterDataHandler = self._text
             try:
                 parser.Parse(root, True)

@@ -86,7 +86,8 @@ class NewNames:
         for prefix in filter(None, declared):
             self.split_key(prefix, place)  # the encoding may lack its letters
         names = NewNames({**self.namespaces, **declared}, self._encoding, self._valid)
-        names._used_prefixes, names.declared = self._used_prefixes, {**self.declared, **declared}
+        names._used_prefixes = self._used_prefixes
+        names.declared = {**self.declared, **declared}
         names.allows_columns = self.allows_columns
         return names
 
@@ -181,7 +182,8 @@ class OriginNames:
 
     def element(self, key: str, place: str, declared: Mapping[str, str] | None = None) -> tuple[str, str, OriginNames]:
         path = (*self._path, key)
-        names, moved = self._new_names.within(declared, place) if declared else self._new_names, self._moved
+        names = self._new_names.within(declared, place) if declared else self._new_names
+        moved = self._moved
         namespace = self._origin.namespaces.get(path)
         prefix, local = names.split_key(key, place, is_known=namespace is not None)
         if namespace is None and prefix:
@@ -219,7 +221,8 @@ class OriginNames:
     def declare_prefix(self, prefix: str, uri: str) -> tuple[str, str]:
         """(prefix, declarations) for a namespace. The prefix gets a number when the element uses it for another URI."""
         assert self._scope is not None
-        free, number = prefix, 0
+        free = prefix
+        number = 0
         while free in self._prefixes_here and self._scope.get(free) != uri:
             number += 1
             free = f"{prefix}{number}"

@@ -107,7 +107,8 @@ class YamlCodec:
         reader = self._open_reader(file_of(chunks), self._options.depth, self._is_text)
         outer: dict[str, Any] = {}
         if self._options.many and path == "rows":
-            outer["rows"], trees = [], self._read_documents(reader, 10**9)
+            outer["rows"] = []
+            trees = self._read_documents(reader, 10**9)
         else:
             trees = self._read_items(reader, path.split(".") if path else [], outer)
         for line, tree in trees:
@@ -134,7 +135,8 @@ class YamlCodec:
     ) -> Iterator[tuple[int, Any]]:
         """Yields (line, tree) of the items of the list under these names. Adds the fields before the list to
         `before`, and with `keeps_rest` those after it."""
-        depth, place = self._options.depth, "body"
+        depth = self._options.depth
+        place = "body"
         owners: list[dict[str, Any]] = []
         event = reader.next_event() if reader.start_document() else None
         for level, wanted in enumerate(keys, 1):

@@ -92,7 +92,8 @@ class Reader:
 
     def start_document(self) -> bool:
         """Moves to the first value of the next document. False when there is none."""
-        self._anchors, self._value_count = {}, 0
+        self._anchors = {}
+        self._value_count = 0
         event = next(self._events)
         if isinstance(event, yaml.DocumentStartEvent) and event.tags:
             self.refuse("a %TAG: tags are not read", "M385")

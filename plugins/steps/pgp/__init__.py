@@ -107,7 +107,8 @@ def _step(name: str, about: str, options: type[Any], example: str) -> Component[
 
 @hook
 def esb_steps() -> Iterable[Component[Any]]:
-    ours, theirs = '"secret:our_key"', '"secret:bank_key"'
+    ours = '"secret:our_key"'
+    theirs = '"secret:bank_key"'
     return [
         _step(
             "pgp_decrypt",

@@ -11,7 +11,8 @@ from msgspec import Struct
 MAX_LINE_BYTES: Final = 19_990
 """gpg cuts a longer line of a clear text."""
 _BEGIN: Final = b"-----BEGIN PGP "
-_CLEAR, _SIGNATURE = _BEGIN + b"SIGNED MESSAGE-----", _BEGIN + b"SIGNATURE-----"
+_CLEAR = _BEGIN + b"SIGNED MESSAGE-----"
+_SIGNATURE = _BEGIN + b"SIGNATURE-----"
 _END: Final = re.compile(rb"-----END PGP [A-Z]+-----")
 _CHECKSUM: Final = re.compile(rb"=(3D)?[A-Za-z0-9+/]{4}\s*")
 _CONTROL: Final = re.compile(rb"[\x01-\x08\x0e-\x19\x1c-\x1f]")

@@ -148,7 +148,8 @@ class VerifyDetached:
 
     def apply(self, message: Message) -> Sequence[Message]:
         """Raises MessageError or Parked."""
-        content, signature = message.written(), _signature_bytes(self._signature.evaluate(message))
+        content = message.written()
+        signature = _signature_bytes(self._signature.evaluate(message))
         with self._keyring.working(len(content)) as seconds:
             keys = self._keyring.load()
             with NamedTemporaryFile(dir=keys.home.folder) as file, TemporaryFile() as source, TemporaryFile() as output:

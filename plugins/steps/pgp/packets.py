@@ -12,15 +12,20 @@ from esb_plugins.steps.pgp.armor import FILLER
 
 from esb import file_of
 
-_COMPRESSED, _LITERAL, _CLEAR_TEXT = 8, 11, 63
-"""Types of packets. gpg puts the last one before a clear text, whose CRs it keeps."""
+# Types of packets. gpg puts the last one before a clear text, whose CRs it keeps.
+_COMPRESSED = 8
+_LITERAL = 11
+_CLEAR_TEXT = 63
+
 _CONTENTS: Final = (_COMPRESSED, _LITERAL, 9, 18, 20)
 """The last three are encrypted."""
 _FIRST: Final = (1, 3, 4, *_CONTENTS)
 """A message begins with a session key, the announcement of a signature, or its content."""
 _TRAILERS: Final = (2, 10, 19, 21)
 """Signature, marker, integrity code and padding."""
-_STORED, _ZIP, _BZIP2 = 0, 1, 3
+_STORED = 0
+_ZIP = 1
+_BZIP2 = 3
 _CHUNK_BYTES: Final = 262_144
 _TO_THE_END: Final = 1 << 62
 _LONE_CR: Final = re.compile(rb"\r[^\r\n]")
@@ -89,9 +94,11 @@ def _decompressed(body: IO[bytes], method: int) -> Iterator[bytes]:
     stream = bz2.BZ2Decompressor() if method == _BZIP2 else zlib.decompressobj(-15 if method == _ZIP else 15)
     while not stream.eof:
         if isinstance(stream, bz2.BZ2Decompressor):
-            data, is_starved = b"", stream.needs_input
+            data = b""
+            is_starved = stream.needs_input
         else:
-            data, is_starved = stream.unconsumed_tail, not stream.unconsumed_tail
+            data = stream.unconsumed_tail
+            is_starved = not stream.unconsumed_tail
         if is_starved:
             data = body.read(_CHUNK_BYTES)
         try:

@@ -77,7 +77,8 @@ def check_detached(report: Report) -> None:
 
 def check_signed(report: Report, fingerprints: Collection[str], secret: str) -> None:
     """Raises MessageError unless one of these primary keys, or a subkey of it, has made a valid signature."""
-    is_good, others = False, []
+    is_good = False
+    others = []
     for keyword, *words in report.status:
         if keyword == "VALIDSIG" and is_good and words[-1] in fingerprints and not report.lines("BADSIG"):
             return

@@ -72,7 +72,8 @@ class _Walk:
     def follow(self, tree: Any, steps: Steps) -> Any:
         if not steps or tree is None or tree == "":
             return self._replace_all(tree)
-        step, rules = steps[0], self._rules
+        step = steps[0]
+        rules = self._rules
         if not isinstance(step, str):
             items = tree if type(tree) is list else [tree]
             chosen = set(step.chosen(items, numbered=rules.numbered))
@@ -157,7 +158,9 @@ class ReplaceFields:
         if type(message.body) is bytes:
             text = f"{self._name}: the body has not been read; add a read before it"
             raise MessageError(text, code="M280", place=self._paths[0].text)
-        keys, body, missed = self._read_keys(), message.body, []
+        keys = self._read_keys()
+        body = message.body
+        missed = []
         for path in self._paths:
             body, replaced = replace_values(body, path, message.tree_rules, self._convert(keys, message, path))
             if not replaced:

@@ -139,7 +139,9 @@ def _open(options: TemplateOptions, context: Context) -> AbstractAsyncContextMan
         text = _read(options, context)
         template = context.text_template(text, _format(options, text, context))
     except OptionError as error:
-        problem, option, offset = error.problems[0], "text" if options.file is None else "file", error.offset
+        problem = error.problems[0]
+        option = "text" if options.file is None else "file"
+        offset = error.offset
         message = problem.message
         if options.file is not None and offset is not None:
             line = text.count("\n", 0, offset) + 1

@@ -54,7 +54,8 @@ class Markup:
             if not self.place:
                 self.place = _CLOSERS.get(found[0], _CLOSERS.get(found[0].lower(), ">"))
             elif self.place == ">":
-                self.place, self._attribute = found[0][-1].replace(">", ""), (found[1] or "").lower()
+                self.place = found[0][-1].replace(">", "")
+                self._attribute = (found[1] or "").lower()
             else:
                 self.place = ">" if self.place in "\"'" or self.place.startswith("</") else ""
         return text

@@ -170,7 +170,8 @@ class BodyFlow:
         """Checks a text that a target or a topic evaluates itself."""
         if field := self._unread_field(text, body, template=True):
             message = f"{self._prefix}{name} uses {field}, but the body has not been read"
-            targets, hint = self._config.targets, 'add { read = "json" } (or xml, csv) to do'
+            targets = self._config.targets
+            hint = 'add { read = "json" } (or xml, csv) to do'
             if to not in self._route.recipients:
                 hint += ", before this step"
             elif name in targets and any(target.dead_letters == self._route.name for target in targets.values()):
@@ -191,7 +192,8 @@ class BodyFlow:
     def _check_keys(self) -> None:
         """Checks `once` and `keys`, which see the message after the leading read and check steps, before any other
         step."""
-        route, body = self._route, BodyState()
+        route = self._route
+        body = BodyState()
         for step in takewhile(lambda step: step.effect.is_leading, route.do):
             body = self._apply_step(step, body)
         if route.once is not None:
@@ -241,7 +243,8 @@ class BodyFlow:
     def _apply_step(self, step: StepSpec, body: BodyState) -> BodyState:
         if step.inner:
             return BodyState("unknown")
-        effect, after = step.effect, _state_after(step, body)
+        effect = step.effect
+        after = _state_after(step, body)
         known = None if body.fields is None else fields_after_step(body.fields, step)
         if effect.body == "read":
             # When a written body is read again, its names may have another root.
@@ -264,7 +267,8 @@ class BodyFlow:
 
     def _check_step(self, step: StepSpec, body: BodyState) -> None:
         """Reports a step that cannot work on this body."""
-        name, effect = step.component.name, step.effect
+        name = step.component.name
+        effect = step.effect
         where: Place = (*step.place, name)
         for place in (step.place, *(place for _, place in expressions_in(step))):
             self.seen[self._route.name, place] = body
@@ -370,7 +374,8 @@ class BodyFlow:
         paths = self._fields.paths_of_contract(name)
         if not paths or any("rows" in path.keys[:2] for path in paths):
             return
-        known, reason = self._fields.fields_of_contract(name), "before a split the body has only the field rows"
+        known = self._fields.fields_of_contract(name)
+        reason = "before a split the body has only the field rows"
         hint = 'move the check after { split = "rows" }, or begin its lines with "rows."'
         if known is not None and (known.shape.closed or any(one.least for one in known.shape.fields().values())):
             self._diagnostics.warn(where, "W359", f"{self._prefix}every message breaks {name}: {reason}", hint)
@@ -379,7 +384,9 @@ class BodyFlow:
 
     def _check_paths(self, step: StepSpec, body: BodyState) -> None:
         """Warns of paths that reach nothing, and of texts that the format would not take apart."""
-        effect, rules, known = step.effect, TreeRules.of(body.format), body.fields
+        effect = step.effect
+        rules = TreeRules.of(body.format)
+        known = body.fields
         for path in filter(None, map(body_path, effect.edits)):
             found = unreachable(path, rules, None if path.text in effect.sets else known)
             self._advise(option_place(step, path.text), found)
@@ -396,7 +403,8 @@ class BodyFlow:
         """Checks the fields of a map, and of the maps that it uses, for texts with separators."""
         spec = self._config.maps.get(name) if rules.joined_text is not None and len(above) < _MAX_MAP_DEPTH else None
         for entry in () if spec is None else (entry for entry in spec.entries if entry.role == "field"):
-            keys, value = (*above, *entry.path), entry.value
+            keys = (*above, *entry.path)
+            value = entry.value
             if isinstance(value, Each):
                 self._check_map_texts(value.map, keys, rules)
             elif isinstance(value, Computed):
@@ -430,7 +438,8 @@ class BodyFlow:
     def _checks_tree(self, step: StepSpec) -> bool:
         """Whether the step checks a contract on the tree. A check among the steps of a target or topic parses the
         written body itself; an XML Schema checks the bytes."""
-        contract, parses = step.effect.contract, step.effect.is_check and step.place[0] in ("target", "topic")
+        contract = step.effect.contract
+        parses = step.effect.is_check and step.place[0] in ("target", "topic")
         return contract is not None and not parses and self._fields.checks_tree(contract)
 
     def _check_columns(self, step: StepSpec, where: Place) -> None:
@@ -452,7 +461,8 @@ class BodyFlow:
                 is_reported = True
             self._check_fields(value.text, value.place, body, template=False)
         entries = [MapEntry("field", (), each)] if each is not None else () if spec is None else spec.entries
-        parse, reading = partial(self._expressions.parse_expression, scope="item"), self._reading(body)
+        parse = partial(self._expressions.parse_expression, scope="item")
+        reading = self._reading(body)
         for here, tree, known in expressions_of_map(entries, dict(self._config.maps), parse, {}):
             self._advise(here, two_meanings(tree, reading, known, is_list=here[-1] == "each"))
             if (shaped := self._shaped(body)) is not None:
@@ -465,9 +475,11 @@ class BodyFlow:
                     )
 
     def _report_unread(self, place: Place, reason: str, offset: int | None = None, *, written: bool = False) -> None:
-        message, hint = "the body has not been read", 'add { read = "json" } (or xml, csv) before it'
+        message = "the body has not been read"
+        hint = 'add { read = "json" } (or xml, csv) before it'
         if written:
-            message, hint = "a write before this step has already encoded it", "move it before that write"
+            message = "a write before this step has already encoded it"
+            hint = "move it before that write"
         elif self._route.has_no_body:
             message = "a GET, DELETE or timer has no body"
             hint = "use the fields of source, such as source.path.NAME or source.query.NAME"

@@ -100,7 +100,8 @@ class Classified(Struct, frozen=True):
         """The labels within the result of a map. It is left out of `maps` for its inner maps, since it may use
         itself."""
         others = {key: spec for key, spec in maps.items() if key != name}
-        state, found = self, dict[Keys, str]()
+        state = self
+        found = dict[Keys, str]()
         for entry in maps[name].entries if name in maps else ():
             value = entry.value
             inner = state.in_expression(value.text) if isinstance(value, Computed) else {}

@@ -58,7 +58,8 @@ class ContractFlow:
         if step.place[0] == "topic" or (target is not None and target.accepts and step is target.do[-1]):
             return
         if (wanted := self._fields.fields_of_contract(str(step.effect.contract))) is not None:
-            place, where = (*step.place, step.component.name), f"{step.effect.contract}, which this step checks"
+            place = (*step.place, step.component.name)
+            where = f"{step.effect.contract}, which this step checks"
             self._report(place, known, output, replace(wanted, is_certain=False), where)
 
     def _report(self, place: Place, known: KnownFields | None, output: Output, wanted: KnownFields, where: str) -> None:
@@ -75,7 +76,8 @@ class ContractFlow:
     def _accepted_contract(self, to: RecipientSpec) -> tuple[str, str, str]:
         """The contract of the recipient, the recipient, and its owner. The contract is "" when there is none, or
         when messages that break it go on."""
-        target, topic = self._config.targets.get(to.target or ""), self._config.topics.get(to.topic or "")
+        target = self._config.targets.get(to.target or "")
+        topic = self._config.topics.get(to.topic or "")
         goes_on = self._route.bad.kind == "note"
         if topic is not None:
             return "" if goes_on else topic.contract or "", f"topic {to.topic}", topic.owner
@@ -92,7 +94,8 @@ class ContractFlow:
 
     def _compare_contracts(self, place: Place, given: str, wanted: str, prefix: str, where: str) -> None:
         """Warns of messages that the one contract accepts and the other one rejects."""
-        folder, compiled = self._config.contracts_folder, self._config.compiled_schemas
+        folder = self._config.contracts_folder
+        compiled = self._config.compiled_schemas
         try:
             found = [
                 change

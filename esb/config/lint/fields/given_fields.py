@@ -159,7 +159,8 @@ class GivenFields:
     def _source_fields(self, route: RouteSpec, seen: set[str]) -> set[str]:
         """Any field is possible in a route that nothing in this configuration sends to."""
         seen.add(route.name)
-        config, senders = self._config, self._senders.get(route.name, ())
+        config = self._config
+        senders = self._senders.get(route.name, ())
         names = set[str]().union(*map(fields_of_source, route.sources))
         names.update(_RESPONSE_FIELDS if route.name in self._response_routes else ())
         for target in config.targets.values():
@@ -182,7 +183,8 @@ def _paths_in(section: Mapping[str, Any], above: Keys) -> Iterator[Keys]:
 def _find_unknown(root: str, path: FieldPath, known: Iterable[Keys]) -> Unknown | None:
     """The first name of a path that is not known. An environment may add to `[var]`, so a guarded read of it counts
     only beside a similar name."""
-    keys, below = (root, *path.keys), [field for field in known if field[0] == root]
+    keys = (root, *path.keys)
+    below = [field for field in known if field[0] == root]
     for depth in range(1, len(keys)):
         if keys[:depth] in below:
             return None

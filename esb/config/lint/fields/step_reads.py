@@ -102,7 +102,9 @@ class StepReads(ReadCollector):
             return
         spec = self._config.maps.get(name)
         for entry in () if spec is None else spec.entries:
-            value, found, kind = entry.value, COMPUTED, "dyn"
+            value = entry.value
+            found = COMPUTED
+            kind = "dyn"
             if isinstance(value, Each):
                 self._add_each(value, variables, types, (*within, name))
             elif isinstance(value, Computed):

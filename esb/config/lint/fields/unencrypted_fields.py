@@ -130,7 +130,8 @@ class UnencryptedFields:
             self._send(name, step.place, state, way)
 
     def _after_step(self, step: StepSpec, state: Classified) -> Classified:
-        effect, before = step.effect, state
+        effect = step.effect
+        before = state
         if effect.body == "read":
             state = replace(state, format=str(step.main_value))
         elif effect.body == "parts":
@@ -153,7 +154,9 @@ class UnencryptedFields:
         return state if effect.contract is None else state.with_contract(self._fields_of(effect.contract, state))
 
     def _after_map(self, step: StepSpec, into: str, state: Classified) -> Classified:
-        maps, name, each = self._config.maps, str(step.effect.map), each_of_step(step)
+        maps = self._config.maps
+        name = str(step.effect.map)
+        each = each_of_step(step)
         state = state.with_values(state.keys_of(into), state.in_each(each, maps) if each else state.in_map(name, maps))
         paths = [entry.path for entry in maps[name].entries if entry.role != "let"] if name in maps else []
         names = frozenset(path[0] for path in paths) if all(paths) else None

@@ -59,7 +59,8 @@ def doubts_about_reads(collector: ReadCollector, body: KnownFields) -> Iterator[
 
 def _unknown_names(reads: Sequence[Read], body: KnownFields) -> Iterator[Doubt]:
     """Each name is given once, at its first place."""
-    use, gaps = BodyUse(reads), dict[Keys, tuple[Place, Shape]]()
+    use = BodyUse(reads)
+    gaps = dict[Keys, tuple[Place, Shape]]()
     lists = {path for read in reads if read.use == "list" for path in read.paths}
     for read in reads:
         found = [_first_gap(path, body) for path in sorted(read.paths) if ANY_KEY not in path]
@@ -134,7 +135,8 @@ class FieldAccessChecker:
 
     def fields_of_read(self, step: StepSpec) -> KnownFields | None:
         """The fields by the `shape` of a read. For a file of rows it may describe one row."""
-        name, traits = step.effect.shape, step.codec_traits
+        name = step.effect.shape
+        traits = step.codec_traits
         if not name or "own names" in traits or TreeRules.of(str(step.main_value)).numbered:
             return None
         if (known := self._fields_by(name)) is None:
@@ -146,7 +148,8 @@ class FieldAccessChecker:
 
     def _fields_by(self, name: str) -> KnownFields | None:
         if name not in self._known:
-            shape, is_list = self._contracts.shape(name), (self._folder / f"{name}.toml").is_file()
+            shape = self._contracts.shape(name)
+            is_list = (self._folder / f"{name}.toml").is_file()
             known = KnownFields(f"contract {name}", shape, "xml" if shape.is_xml_body else "" if is_list else "typed")
             self._known[name] = known if shape.known and not self._has_names_for_numbers(shape) else None
         return self._known[name]
@@ -225,7 +228,8 @@ class FieldAccessChecker:
         for depth, (key, offset) in enumerate(zip(field_path.keys, field_path.offsets, strict=True)):
             if not body.has_names(shape, key):
                 return
-            last, field = depth == len(field_path.keys) - 1, shape.field(key)
+            last = depth == len(field_path.keys) - 1
+            field = shape.field(key)
             if field is None:
                 if not (last and field_path.guarded) or closest_name(key, shape.fields()):
                     self._report_unknown(located, body, field_path.keys[: depth + 1], begin + offset)
@@ -238,8 +242,10 @@ class FieldAccessChecker:
             shape = field.shape
 
     def _report_unknown(self, located: LocatedText, body: KnownFields, keys: Keys, offset: int) -> None:
-        owner, key = body.shape.at(keys[:-1]), keys[-1]
-        near, is_absent = closest_name(key, owner.fields()), owner.lacks(key)
+        owner = body.shape.at(keys[:-1])
+        key = keys[-1]
+        near = closest_name(key, owner.fields())
+        is_absent = owner.lacks(key)
         self._reported.update([located.place] if is_absent or near else ())
         if is_absent and body.is_certain and is_strict(body.shape, keys[:-1]):
             message = f'{located.prefix}{body.origin} has no field "{key}" here'

@@ -49,7 +49,8 @@ def _check_read(
 ) -> None:
     """The check cannot know all columns of a file. So one declared text shows that the codes have their type."""
     options = read.options.codec_options
-    mark, types = options.get("decimal"), {**getattr(read.options, "types", {}), **options.get("types", {})}
+    mark = options.get("decimal")
+    types = {**getattr(read.options, "types", {}), **options.get("types", {})}
     if read.effect.shape or ("text" in types.values() if mark else types):
         return
     steps = [item.subject for item in later if isinstance(item.subject, StepSpec)]
@@ -68,7 +69,8 @@ def _check_read(
         sent = [item for item in later if mark == "," and (item.is_template or "header." in str(item.place[-1]))]
         copies = set(_copies_of(sent, expressions))
     if untyped := sorted(name for name in copies - types.keys() if not name.startswith(_LOOKUP)):
-        named, code = ", ".join(filter(None, untyped[:6])), "100.200" if mark == "," else "100,200"
+        named = ", ".join(filter(None, untyped[:6]))
+        code = "100.200" if mark == "," else "100,200"
         columns = f"columns without a type{f' ({named})' if named else ''}"
         message = (
             f"{message_prefix(read.place)}{columns} can be taken for thousands, so a code such as {code} is refused"
@@ -76,7 +78,8 @@ def _check_read(
         hint = f'write types = {{ {untyped[-1] or "NAME"} = "text" }} for codes and words, and "decimal" for numbers'
         hint += "" if named else "; for a file of only numbers, list its columns too"
         if doubt:
-            message, hint = f"{message_prefix(read.place)}in {columns} {doubt[0]}", doubt[1]
+            message = f"{message_prefix(read.place)}in {columns} {doubt[0]}"
+            hint = doubt[1]
         diagnostics.warn(read.place, "W444", message, hint)
 
 

@@ -48,7 +48,8 @@ def check_variables(config: Config, diagnostics: Diagnostics, expressions: Expre
             parts = found.segments if isinstance(found, TemplateProgram) else (found,)
             for error in _unset([part for part in parts if isinstance(part, Program)], known):
                 problem = error.problems[0]
-                message, offset = f'route "{route.name}": {problem.message}', text.find(f"{_ROOT}.{error.option}")
+                message = f'route "{route.name}": {problem.message}'
+                offset = text.find(f"{_ROOT}.{error.option}")
                 diagnostics.add(place, problem.code, message, problem.hint, offset=None if offset < 0 else offset)
 
 

@@ -50,7 +50,8 @@ class ResultShapes:
         if name not in self._maps or name in self._shapes:
             return self._shapes.get(name, UNKNOWN_SHAPE)
         self._shapes[name] = UNKNOWN_SHAPE
-        shape, entries = Shape(closed=True), self._maps[name].entries
+        shape = Shape(closed=True)
+        entries = self._maps[name].entries
         named = {entry.path[0]: entry.value for entry in entries if entry.role == "let"}
         for entry in (entry for entry in entries if entry.role == "field"):
             value = self.of_value(entry.value)
@@ -246,7 +247,8 @@ class _Comparison:
         """Each namespace is reported once. A schema without one may have inherited it."""
         if any(key.startswith("@xmlns") for key in field.shape.fields()):
             self._namespaces = None
-        known, wanted = self._namespaces, declared.namespace
+        known = self._namespaces
+        wanted = declared.namespace
         if known is None or not wanted or field.name.startswith(("@", "{")) or wanted in self._missed_namespaces:
             return
         prefix = field.name.rpartition(":")[0]

@@ -36,7 +36,8 @@ class SecretNames:
         self._reported: set[tuple[Place, str]] = set()
 
     def check(self, context: ParseContext) -> None:
-        config, parsed = self._config, context.components.parsed
+        config = self._config
+        parsed = context.components.parsed
         places = {spec.place for spec in parsed}
         for spec in parsed:
             self._check_options(spec, places)

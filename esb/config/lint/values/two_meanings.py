@@ -35,7 +35,8 @@ class Reading(NamedTuple):
 def two_meanings(tree: Any, reading: Reading, known: Mapping[str, Names], *, is_list: bool) -> Iterator[Advice]:
     """Finds the parts whose meaning for a single value would be guessed. `known` has the paths of the variables.
     `is_list`: the value of the whole expression must be a list."""
-    nodes, compared = list(nodes_of(tree, known)), dict(compared_sizes(tree))
+    nodes = list(nodes_of(tree, known))
+    compared = dict(compared_sizes(tree))
     lists = {id(part) for node, _ in nodes for part in _parts_used_as_lists(node)} | ({id(tree)} if is_list else set())
     for node, variables in nodes:
         subject = node.operand if isinstance(node, Macro) else next(iter(getattr(node, "arguments", ())), None)
@@ -63,7 +64,8 @@ def _size_advice(
 
 
 def _text_or_list_advice(node: Call, names: Names) -> Advice:
-    text, function = spelling(node.arguments[0]), node.name.removeprefix("lists.")
+    text = spelling(node.arguments[0])
+    function = node.name.removeprefix("lists.")
     call = "reverse()" if function == "reverse" else "indexOf(...)"
     is_refused = function == "reverse" and is_new(node) and not is_list_of(*names[-2:])
     hint = letters_hint(text, call)

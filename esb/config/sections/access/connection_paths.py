@@ -58,7 +58,8 @@ def move_paths(
 ) -> dict[str, Any]:
     """Returns the values of the connection at `origin`, with its relative paths as the use at `place` would write them.
     A program, and a plugin that names neither its files nor a server, get the folder of the connection instead."""
-    start, home = source_map.folder(origin), source_map.folder(("esb",) if place[0] == "lookup" else place)
+    start = source_map.folder(origin)
+    home = source_map.folder(("esb",) if place[0] == "lookup" else place)
     if start == home:
         return given
     reach = _read_reach(adapter, {key: item for key, item in {**own, **given}.items() if item is not False})

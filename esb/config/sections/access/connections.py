@@ -60,7 +60,9 @@ class Connections:
 
     def _read(self, name: str, section: Values) -> ConnectionSpec:
         """Reports unknown and idle keys. The uses report an unknown adapter, since only this machine may lack it."""
-        place, adapter, address = (CONNECTION, name), "", ""
+        place = (CONNECTION, name)
+        adapter = ""
+        address = ""
         pool_size = None
         if adapters := self._adapters[name]:
             adapter = adapters[0].name
@@ -92,7 +94,8 @@ class Connections:
         kind: Kind = "source" if place[0] == "route" else "target"
         if not isinstance(value, Mapping) or CONNECTION not in value or self._is_option(kind, value):
             return value
-        own, name = {key: item for key, item in value.items() if key != CONNECTION}, value[CONNECTION]
+        own = {key: item for key, item in value.items() if key != CONNECTION}
+        name = value[CONNECTION]
         if name is False:
             return own
         if self._diagnostics.check_defined(str(name), self._sections, (*place, CONNECTION), CONNECTION, "E276"):
@@ -102,7 +105,8 @@ class Connections:
                     return self._resolve_channel(own, place, str(name))
                 return self._resolve(kind, own, place, str(name))
             except OptionError as error:
-                message, hint = message_prefix(place) + error.problems[0].message, error.problems[0].hint
+                message = message_prefix(place) + error.problems[0].message
+                hint = error.problems[0].hint
                 self._diagnostics.add((*place, error.option), "E276", message, hint)
         self._diagnostics.unresolved.add(place)
         return own
@@ -114,8 +118,11 @@ class Connections:
 
     def _resolve(self, kind: Kind, own: dict[str, Any], place: Place, name: str) -> Values:
         """Raises OptionError."""
-        section, adapters, source_map = self._sections[name], self._adapters[name], self._diagnostics.source_map
-        merge, origin = KeyMerge(source_map, (*place, CONNECTION)), (CONNECTION, name)
+        section = self._sections[name]
+        adapters = self._adapters[name]
+        source_map = self._diagnostics.source_map
+        merge = KeyMerge(source_map, (*place, CONNECTION))
+        origin = (CONNECTION, name)
         if not adapters:
             return merge.apply(own, section, place, origin)
         adapter = adapters[0] if place[0] == "lookup" else self._select_adapter(kind, own, name)
@@ -203,7 +210,8 @@ def _system_keys(adapters: list[Component[Any]]) -> set[str]:
 
 def _with_certificates(adapter: Component[Any], given: dict[str, Any]) -> dict[str, Any]:
     """Writes `ca`, `cert` and `key` as the adapter takes them: SOAP has them in `tls`, and HTTP has not."""
-    options, tls = _option_keys(adapter), given.get("tls", {})
+    options = _option_keys(adapter)
+    tls = given.get("tls", {})
     if not isinstance(tls, Mapping):
         return given
     if "ca" in options and "tls" not in options and tls.keys() <= _CERTIFICATES:

@@ -61,7 +61,8 @@ def with_request(
 
 def with_base(spec: AuthSpec, logins: Mapping[str, AuthSpec], diagnostics: Diagnostics) -> AuthSpec:
     """A login call with the login that its `auth` names, so that a change of that one is a change of both."""
-    name, place = spec.call.auth, (*spec.place, "auth")
+    name = spec.call.auth
+    place = (*spec.place, "auth")
     if name is None or not diagnostics.check_defined(name, logins, place, "auth", "E209"):
         return spec
     if logins[name].kind not in _BASE_KINDS:

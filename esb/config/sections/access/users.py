@@ -51,11 +51,14 @@ def check_rights(config: Config, diagnostics: Diagnostics) -> None:
         for name, spec in specs.items():
             for pattern, rights in spec.rights.items():
                 if not _ROUTE_PATTERN.fullmatch(pattern):
-                    fault, hint = f'"{pattern}" is no name of a route', 'write "orders", or "shop-*" for several'
+                    fault = f'"{pattern}" is no name of a route'
+                    hint = 'write "orders", or "shop-*" for several'
                 elif "*" not in pattern and pattern not in routes:
-                    fault, hint = f'there is no route "{pattern}"', suggest_name(pattern, routes)
+                    fault = f'there is no route "{pattern}"'
+                    hint = suggest_name(pattern, routes)
                 elif not rights:
-                    fault, hint = f'the list for "{pattern}" is empty', 'write ["see"], or leave the route out'
+                    fault = f'the list for "{pattern}" is empty'
+                    hint = 'write ["see"], or leave the route out'
                 else:
                     continue
                 diagnostics.add((kind, name, "rights", pattern), "E830", f'{kind} "{name}": {fault}', hint, key=True)
@@ -67,13 +70,20 @@ def check_groups(config: Config, diagnostics: Diagnostics) -> None:
         if not group.auth:
             if config.raw_values["group"][name].get("auth"):
                 continue  # the section has another error, and was not read
-            key, fault, hint = "auth", "it names no provider", 'write auth = "NAME" of an [auth.NAME] with ldap or oidc'
+            key = "auth"
+            fault = "it names no provider"
+            hint = 'write auth = "NAME" of an [auth.NAME] with ldap or oidc'
         elif group.auth not in config.auth:
-            key, fault, hint = "auth", f"there is no [auth.{group.auth}]", suggest_name(group.auth, config.auth)
+            key = "auth"
+            fault = f"there is no [auth.{group.auth}]"
+            hint = suggest_name(group.auth, config.auth)
         elif (kind := config.auth[group.auth].kind) not in _KINDS_WITH_GROUPS:
-            key, fault, hint = "auth", f"[auth.{group.auth}] knows no groups", "name one with ldap or oidc"
+            key = "auth"
+            fault = f"[auth.{group.auth}] knows no groups"
+            hint = "name one with ldap or oidc"
         elif kind == "ldap" and not is_distinguished_name(group.name):
-            key, fault = "name" if group.name else "auth", "a group of a directory needs its distinguished name"
+            key = "name" if group.name else "auth"
+            fault = "a group of a directory needs its distinguished name"
             hint = 'write name = "CN=Operators,OU=Groups,DC=example,DC=org"'
         else:
             continue
@@ -82,7 +92,8 @@ def check_groups(config: Config, diagnostics: Diagnostics) -> None:
 
 def is_person(name: str, raw_values: Mapping[str, Any]) -> bool:
     """Whether a name in `editors` or `approvers` is that of a user, or `NAME@PROVIDER` with a provider of a group."""
-    users, groups = raw_values.get("user", {}), raw_values.get("group", {})
+    users = raw_values.get("user", {})
+    groups = raw_values.get("group", {})
     if not isinstance(users, Mapping) or not isinstance(groups, Mapping):
         return True  # reported elsewhere
     person, _, provider = name.rpartition("@")

@@ -254,7 +254,8 @@ def compute_hashes(
         if plugin.hash:
             digest.update(f"{plugin.name}\0{plugin.hash}\0".encode())
             shared_digest.update(plugin.hash.encode())
-    stable_digest, contracts_digest = digest.copy(), hashlib.sha256()
+    stable_digest = digest.copy()
+    contracts_digest = hashlib.sha256()
     others = included_companions(texts, file.parent, folder)
     own = {*companion_files(folder), *(folder / name for name in stored)}
     ordered = sorted(own, key=lambda path: (COMPANION_FOLDERS.index(path.relative_to(folder).parts[0]), path))

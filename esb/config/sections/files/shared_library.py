@@ -76,7 +76,8 @@ class SharedLibrary:
             _replace_file(self._lock_file, (_LOCK_HEADER + "".join(lines)).encode())
 
     def _describe(self, name: str) -> SharedFile:
-        shared, copy = self._shared.get(name), self._copy_path(name)
+        shared = self._shared.get(name)
+        copy = self._copy_path(name)
         there = None if shared is None else shared.read_bytes()
         here = copy.read_bytes() if copy.is_file() else None
         newest = there if there is not None else here or b""

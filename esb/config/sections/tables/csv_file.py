@@ -1,8 +1,7 @@
 """CSV files and workbooks that shape the configuration (`lookups/plants.csv`), read into records that know their line.
 
 `esb.message.csv.csv_reader` reads the records, as for messages. This module reports problems at their cell,
-and warns of
-the traces that a spreadsheet or its user leaves in a table of the configuration.
+and warns of the traces that a spreadsheet or its user leaves in a table of the configuration.
 """
 
 from __future__ import annotations
@@ -148,7 +147,8 @@ class CsvFile:
         self._max_rows = max_rows
         if data is None and path.stat().st_size <= MAX_BYTES:
             data = path.read_bytes()
-        self.data, self.form = data or b"", form
+        self.data = data or b""
+        self.form = form
         if data is None or (max_rows is None and data.count(b"\n") > MAX_LINES):
             message = f"the file has more than {MAX_LINES:,} lines or {MAX_BYTES // 1_000_000} MB"
             self.report_fault(CsvRecord([], "", 1), 0, "E351", message, "ask a target for such data, with enrich")
@@ -285,7 +285,9 @@ class CsvFile:
                 self.report_fault(record, index, "E351", message, hint)
 
     def _add_row(self, record: CsvRecord) -> None:
-        cells, width, given = record.cells, len(self.columns), len(record.cells)
+        cells = record.cells
+        width = len(self.columns)
+        given = len(record.cells)
         if not "".join(cells[width:]).strip():
             del cells[width:]
         if tuple([cell.strip() for cell in cells]) == self.columns:
@@ -331,7 +333,8 @@ class CsvFile:
         """The row as a mapping from column to value. Reports cells that do not have the type of their column."""
         result: dict[str, Any] = {}
         for index, name in enumerate(self.columns):
-            kind, text = types.get(name, "text"), row.cells[index]
+            kind = types.get(name, "text")
+            text = row.cells[index]
             if name not in without:
                 try:
                     value = cell_value(text, kind, self._mark_of(text), self.delimiter)
@@ -392,7 +395,8 @@ def read_csv_file(
     try:
         return CsvFile(path, form, diagnostics, mark, wanted, data=stored)
     except DecodeError as error:
-        message, hint = f"{LOOKUPS_FOLDER}/{name}: {error}", ""
+        message = f"{LOOKUPS_FOLDER}/{name}: {error}"
+        hint = ""
         if error.code == "M213" and form.encoding is None and error.line is not None:
             message = f"{LOOKUPS_FOLDER}/{name} is not UTF-8 in line {error.line}"
             data = path.read_bytes()

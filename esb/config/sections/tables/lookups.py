@@ -120,7 +120,8 @@ def postgres_servers(url: str) -> list[Remote]:
 
 def read_queries(raw_values: Mapping[str, Any], environment: str = "") -> list[LookupQuery]:
     """The lookups of a valid configuration whose rows come from a database."""
-    lookups, zone = raw_values.get("lookup", {}), raw_values.get("bus", {}).get("time_zone", "UTC")
+    lookups = raw_values.get("lookup", {})
+    zone = raw_values.get("bus", {}).get("time_zone", "UTC")
     return [
         LookupQuery(name, msgspec.convert(value, LookupOptions, dec_hook=decode_option), zone, environment)
         for name, value in lookups.items()
@@ -180,7 +181,8 @@ def _build_lookup(file: CsvFile, name: str, options: LookupOptions, diagnostics:
     rows = _index_rows(file, key, options)
     if file.has_errors():
         return None
-    columns, spellings = () if options.value else file.columns, index_spellings(rows, file.mark_of_keys)
+    columns = () if options.value else file.columns
+    spellings = index_spellings(rows, file.mark_of_keys)
     texts = frozenset(column for column, kind in options.types.items() if kind == "text")
     return Lookup(
         name, key, rows, columns, spellings=spellings, has_empty_key=not all(map(all, rows)), text_columns=texts
@@ -189,26 +191,31 @@ def _build_lookup(file: CsvFile, name: str, options: LookupOptions, diagnostics:
 
 def _check_source(options: LookupOptions, place: Place, diagnostics: Diagnostics) -> bool:
     """Whether the options say clearly where the rows come from. Reports any error."""
-    message, hint = "", 'write csv = "FILE", or sql = "SELECT ..." with its url'
+    message = ""
+    hint = 'write csv = "FILE", or sql = "SELECT ..." with its url'
     if bool(options.csv) == bool(options.sql):
         message = "a lookup needs either csv or sql"
     elif options.sql and not options.url.startswith((SQLITE_PREFIX, *POSTGRES_PREFIXES, "secret:")):
-        message, hint = (
-            "sql needs the url of its database",
-            'write url = "sqlite:FILE" or "postgresql://USER@HOST/NAME"',
-        )
+        message = "sql needs the url of its database"
+        hint = 'write url = "sqlite:FILE" or "postgresql://USER@HOST/NAME"'
     elif options.sql and (options.delimiter not in (None, ",") or options.decimal):
-        message, hint = "delimiter and decimal are only for CSV files", "leave it out"
+        message = "delimiter and decimal are only for CSV files"
+        hint = "leave it out"
     elif options.sql and (options.encoding or options.sheet or options.range):
-        message, hint = "encoding, sheet and range are only for files", "leave them out"
+        message = "encoding, sheet and range are only for files"
+        hint = "leave them out"
     elif options.csv and (options.url or options.password or options.every or options.time_zone):
-        message, hint = "url, password, every and time_zone need sql", "leave them out"
+        message = "url, password, every and time_zone need sql"
+        hint = "leave them out"
     elif options.tls and (options.csv or options.url.startswith(SQLITE_PREFIX)):
-        message, hint = "tls is for PostgreSQL", "leave it out"
+        message = "tls is for PostgreSQL"
+        hint = "leave it out"
     elif (tls := options.tls) and (tls.server_name or tls.client_ca or bool(tls.cert) != bool(tls.key)):
-        message, hint = "tls takes ca, and cert with key", "write both or neither, and no server_name or client_ca"
+        message = "tls takes ca, and cert with key"
+        hint = "write both or neither, and no server_name or client_ca"
     elif options.time_zone is not None and options.time_zone not in available_timezones():
-        message, hint = f'no time zone "{options.time_zone}"', 'write a name such as "Europe/Berlin"'
+        message = f'no time zone "{options.time_zone}"'
+        hint = 'write a name such as "Europe/Berlin"'
     elif _URL_WITH_PASSWORD.match(options.url):
         diagnostics.add(
             (*place, "url"), "E172", "the configuration contains a secret", 'write password = "secret:NAME"'

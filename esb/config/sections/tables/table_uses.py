@@ -35,7 +35,8 @@ def find_table_uses(config: Config) -> Iterator[TableUse]:
     """Every use of a table in a valid configuration."""
     values = config.raw_values
     for name, route in values.get("route", {}).items():
-        cases, sources = route.get("cases"), route.get("from", [])
+        cases = route.get("cases")
+        sources = route.get("from", [])
         if isinstance(cases, Mapping):
             yield TableUse("routing", cases["table"], ("route", name, "cases"), cases)
         elif cases:

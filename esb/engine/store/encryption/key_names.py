@@ -77,7 +77,8 @@ def _tail_forms(cipher: Cipher, text: str) -> list[str]:
 def _forms(cipher: Cipher, name: ScopedKey) -> list[ScopedKey]:
     """Scope and key of a row have the same key. An empty text has only one form."""
     scope, key = name
-    scopes, count = _tail_forms(cipher, scope), len(cipher.keys.all) + 1
+    scopes = _tail_forms(cipher, scope)
+    count = len(cipher.keys.all) + 1
     keys = _tail_forms(cipher, key) if scope == SOURCE_ID_SCOPE else cipher.index_forms(key)
     return [(scopes[at % len(scopes)], keys[at % len(keys)]) for at in range(count)]
 

@@ -85,7 +85,8 @@ def make_current(db: SealingConnection) -> bool:
         db.execute("INSERT OR REPLACE INTO store_key VALUES (?, 0)", (before.current,))
     db.execute("INSERT OR REPLACE INTO store_key VALUES (?, 1)", (db.cipher.key_id,))
     db.execute("DELETE FROM conversion")
-    db.indexer, db.is_converting = db.cipher, not is_new
+    db.indexer = db.cipher
+    db.is_converting = not is_new
     return not is_new
 
 

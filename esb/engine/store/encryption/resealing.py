@@ -48,18 +48,22 @@ class Table:
 
     def convert_next(self, after: RowKey | None, last: RowKey) -> list[RowKey]:
         """Converts the next chunk of the rows up to `last`, and returns the keys that they had."""
-        key, marks = ", ".join(self.key), ", ".join("?" * len(self.key))
+        key = ", ".join(self.key)
+        marks = ", ".join("?" * len(self.key))
         lower = "" if after is None else f"AND ({key}) > ({marks})"
-        rest, given = f"WHERE ({key}) <= ({marks}) {lower} ORDER BY {key} LIMIT ?", (*last, *(after or ()))
+        rest = f"WHERE ({key}) <= ({marks}) {lower} ORDER BY {key} LIMIT ?"
+        given = (*last, *(after or ()))
         sizes = " + ".join(f"coalesce(length({column}), 0)" for column in self.sealed)
-        query, limit = f"SELECT total(size) FROM (SELECT {sizes} AS size FROM {self.name} {rest})", CHUNK_ROWS
+        query = f"SELECT total(size) FROM (SELECT {sizes} AS size FROM {self.name} {rest})"
+        limit = CHUNK_ROWS
         while limit > 1 and self._db.execute(query, (*given, limit)).fetchone()[0] > CHUNK_BYTES:
             limit //= 2
         return self.convert(rest, (*given, limit))
 
     def convert(self, rest: str, given: Sequence[Any]) -> list[RowKey]:
         """Converts the rows that the end of a query selects, and returns the keys that they had."""
-        width, cipher = len(self.key), cipher_of(self._db)
+        width = len(self.key)
+        cipher = cipher_of(self._db)
         rows = self.read([*self.key, *self.sealed], rest, given)
         changes = [(*row[:width], *cells) for row in rows if any(cells := self._converted(cipher, row[width:]))]
         if changes:

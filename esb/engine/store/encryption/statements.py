@@ -11,7 +11,10 @@ from typing import Final, NamedTuple
 from esb.engine.store.encryption.columns import SEALED, Sealer
 from esb.errors import StoreError
 
-_OPEN, _FOLD, _FORMS, _END_FORMS = "/*open*/", "/*fold*/", "/*forms*/", "/*end*/"
+_OPEN = "/*open*/"
+_FOLD = "/*fold*/"
+_FORMS = "/*forms*/"
+_END_FORMS = "/*end*/"
 _TOKEN: Final = re.compile(r"--[^\n]*|/\*.*?\*/|x?'(?:[^']|'')*'|\"[^\"]*\"|\?\d*|[:@$]?\w+|\S", re.DOTALL)
 _END_OF_LIST: Final = frozenset(
     ("FROM", "WHERE", "RETURNING", "ON", "LIMIT", "ORDER", "GROUP", "UNION", "EXCEPT", "INTERSECT", ")", ";", "")
@@ -69,7 +72,8 @@ def prepare(sql: str, columns_of: Callable[[str], Sequence[str]]) -> Statement:
         if is_single and first in names and uses[names[first]] == 1:
             parameters.append((names[first], SEALED[table][column]))
         elif [word.lower() for word in words[first:end]] != ["excluded", ".", column]:
-            start, stop = tokens[first].start, tokens[end - 1].end
+            start = tokens[first].start
+            stop = tokens[end - 1].end
             sql = f"{sql[:start]}esb_seal('{table}', '{column}', {sql[start:stop]}){sql[stop:]}"
     return Statement(sql, parameters)
 
@@ -124,7 +128,8 @@ def _inserted(words: Sequence[str], at: int, table: str, columns_of: Callable[[s
 
 def _items(words: Sequence[str], start: int) -> list[tuple[int, int]]:
     """The ranges of tokens between the commas of the list that begins here."""
-    items, depth = [], 0
+    items = []
+    depth = 0
     for at in range(start, len(words)):
         word = words[at]
         if depth == 0 and (word == "," or word in _END_OF_LIST):

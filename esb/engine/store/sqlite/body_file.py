@@ -70,7 +70,9 @@ class BodyFile(Struct, frozen=True):
 
     def copy_to(self, folder: Path, sha256: bytes | None) -> None:
         """Copies and fsyncs the file as it is, and needs no key. An encrypted one is checked by its CRC."""
-        copy, digest, checksum = BodyFile(folder, self.name), hashlib.sha256(), Checksum(self.name)
+        copy = BodyFile(folder, self.name)
+        digest = hashlib.sha256()
+        checksum = Checksum(self.name)
         file, is_encrypted = self._open_stored()
         with file, (copy.encrypted_path if is_encrypted else copy.plain_path).open("wb") as target:
             while piece := file.read(PIECE_BYTES):

@@ -73,7 +73,8 @@ class BulkInsert:
 
 def padded_values(columns: Sequence[Sequence[Any]]) -> tuple[int, list[Any]]:
     """The number of rows, filled up to a power of two so that statements are reused, and the values row by row."""
-    count, width = len(columns[0]), len(columns)
+    count = len(columns[0])
+    width = len(columns)
     size = 1 << (count - 1).bit_length()
     values: list[Any] = [0] * (size * width)
     for at, cells in enumerate(columns):

@@ -63,11 +63,13 @@ class InflightJournal:
     full disk. `make_room` frees space when the file cannot grow, and returns whether it did."""
 
     def __init__(self, path: Path, make_room: Callable[[], bool] = lambda: False) -> None:
-        self._path, self._make_room = path, make_room
+        self._path = path
+        self._make_room = make_room
         self._file = file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             found = os.fstat(file).st_size
-            has_slots, size = found >= _FIRST_BYTES, max(found, _FIRST_BYTES)
+            has_slots = found >= _FIRST_BYTES
+            size = max(found, _FIRST_BYTES)
             os.ftruncate(file, size if has_slots else 0)
             os.posix_fallocate(file, 0, size)  # on a full disk a write to a page without room would kill the process
             self._map = mmap.mmap(file, size)
@@ -104,7 +106,8 @@ class InflightJournal:
                     raise as_disk_error(error, f"{self._path} cannot record more work in progress") from error
 
     def _grow(self) -> None:
-        end, added = len(self._map), SLOTS * _SLOT_BYTES
+        end = len(self._map)
+        added = SLOTS * _SLOT_BYTES
         os.posix_fallocate(self._file, end, added)
         self._map.resize(end + added)
         self._free += reversed(range(end, end + added, _SLOT_BYTES))
@@ -137,7 +140,10 @@ class InflightJournal:
 
     def enter_deliveries(self, rows: Sequence[int]) -> list[int]:
         """`enter` for the deliveries with these row numbers."""
-        free, mapped, kind, pack = self._free, self._map, _KIND_NUMBERS["delivery"], _ROW_SLOT.pack_into
+        free = self._free
+        mapped = self._map
+        kind = _KIND_NUMBERS["delivery"]
+        pack = _ROW_SLOT.pack_into
         if len(free) < len(rows):
             self.reserve(len(rows))
         slots = []
@@ -149,7 +155,9 @@ class InflightJournal:
 
     def leave_all(self, slots: Iterable[int]) -> None:
         """`leave` for each of the slots."""
-        free, mapped, size = self._free, self._map, _SLOT.size
+        free = self._free
+        mapped = self._map
+        size = _SLOT.size
         for slot in slots:
             if slot:
                 mapped[slot : slot + size] = _EMPTY

@@ -31,7 +31,9 @@ def save(
 ) -> list[StoredDelivery]:
     """Returns the new deliveries. They have the age of the list and its place in the line, so that none deletes a row
     of a later list."""
-    db, now, draft = transaction.db, transaction.now, Draft(None, None)
+    db = transaction.db
+    now = transaction.now
+    draft = Draft(None, None)
     params = read_params(select_value(db, "SELECT params FROM delivery WHERE id = ?", (whole.row,)))
     params = replace(params, values={**params.values, DELETED_KEY: str(count)})
     db.execute("UPDATE delivery SET params = ? WHERE id = ?", (pack(params), whole.row))

@@ -50,7 +50,9 @@ PIECE_BYTES = 8000
 megabytes would slow the search for the keys of all routes."""
 UNREAD_LIFETIME_S = 90 * 86400.0
 """How long a late fault waits for the next file of its folder. Only then is the `once_for` of its route known."""
-_PACKED, _LATE, _SHARED = "packed", "late", "shared"
+_PACKED = "packed"
+_LATE = "late"
+_SHARED = "shared"
 _UNREAD = "unread"
 """The state of a file whose first fault came after its split. It has no digests until the next file needs them."""
 _CLEAN = "clean"
@@ -165,7 +167,8 @@ def _entry_name(name: str) -> str:
 
 def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> None:
     """Marks the bad rows that this file corrects, and remembers the file if it has faults itself."""
-    db, message = transaction.db, progress.message
+    db = transaction.db
+    message = progress.message
     if not (file.digests or file.replaced or file.corrects or file.resembles):
         return
     for row in file.replaced:
@@ -284,11 +287,13 @@ def add_late_fault(transaction: Transaction, row: int, *, is_shared: bool = Fals
     if (whole := db.execute(_FILE_OF_PART, (row,)).fetchone()) is None:
         return
     part, whole_row, uid, route, packed = whole
-    source, entry = unpack_values(packed), _entry_name(uid)
+    source = unpack_values(packed)
+    entry = _entry_name(uid)
     if not file_name(source):
         return
     name = stored_name(db, (entry, f"{_LATE}/{part}"))
-    origin, found = origin_of(route, source), db.execute(_FIRST_PIECE, (entry, name[0])).fetchone()
+    origin = origin_of(route, source)
+    found = db.execute(_FIRST_PIECE, (entry, name[0])).fetchone()
     state, expires = found or (_UNREAD, transaction.now + UNREAD_LIFETIME_S)
     returned = _returned_text(*db.execute(_REASON_AND_TRACE, (row,)).fetchone())
     if found is None:
@@ -323,7 +328,8 @@ def _key_ending(name: str) -> str:
 
 def _update(db: sqlite3.Connection, file: FaultyFile) -> None:
     """Further pieces expire after the first, so that a file is found whole or not at all."""
-    entry, long_fields = _entry_name(file.uid), {}
+    entry = _entry_name(file.uid)
+    long_fields = {}
     if len(file.digests) > PIECE_BYTES:  # packing would copy them
         long_fields = {"digests": file.digests, "likenesses": file.likenesses}
         file = msgspec.structs.replace(file, digests=b"", likenesses=b"")
@@ -339,7 +345,8 @@ def _update(db: sqlite3.Connection, file: FaultyFile) -> None:
 
 def _join_pieces(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
     """The file as it was saved. Each further piece names its place, because sealed keys have no order."""
-    fields, has_first = defaultdict[str, BytesIO](BytesIO), False
+    fields = defaultdict[str, BytesIO](BytesIO)
+    has_first = False
     late: dict[str, dict[int, int]] = {_LATE: {}, _SHARED: {}}
     for is_further, stored in db.execute(_READ, (_entry_name(uid),)):
         field, at, piece = msgspec.msgpack.decode(stored) if is_further else (_PACKED, 0, stored)
@@ -378,7 +385,8 @@ def has_bad_parts(db: sqlite3.Connection, row: int) -> bool:
 def is_in_returned_order(db: sqlite3.Connection, rows: Iterable[int], head: bytes, *, is_whole: bool) -> bool:
     """Whether the lines and reasons of these bad rows are in this order in the head of a returned file. Only the last
     ones may be missing, and only if the head is not the whole file."""
-    query, letters = _REASON_AND_TRACE, _letters(head)
+    query = _REASON_AND_TRACE
+    letters = _letters(head)
     places = [letters.find(_returned_text(*found)) for row in rows for found in db.execute(query, (row,)).fetchall()]
     seen = places if is_whole else places[: sum(at >= 0 for at in places)]
     return all(a < b for a, b in pairwise([-1, *seen]))

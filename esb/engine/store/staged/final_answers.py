@@ -140,7 +140,8 @@ def _made(
     db: sqlite3.Connection, row: AnswerRow, sent: Mapping[tuple[int, str], RequestRow | None]
 ) -> EarlierRequest | None:
     """The request of the last run; None when it only reads, undoes another one, or was never sent."""
-    found, delivery = replace(_stored(row), about=row.about), sent.get((row.step, row.target))
+    found = replace(_stored(row), about=row.about)
+    delivery = sent.get((row.step, row.target))
     if row.label == READ_LABEL or row.target.startswith(UNDO_PREFIX):
         return None
     if not found.target:

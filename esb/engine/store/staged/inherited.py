@@ -15,7 +15,8 @@ from esb.engine.store.outbox.rows import MESSAGE_CELLS, Draft
 from esb.message.delivery_marks import VARIABLES_KEY
 
 _OF_PARENT: Final = "(SELECT whole.{} FROM message whole WHERE whole.id = m.parent)"
-_OWN, _WHOLE = opened("m.source"), opened(_OF_PARENT.format("source"))
+_OWN = opened("m.source")
+_WHOLE = opened(_OF_PARENT.format("source"))
 _MARKED: Final = {
     "headers": ("m.headers = x''", _OF_PARENT.format("headers")),
     "table_hash": ("m.table_hash = '^'", _OF_PARENT.format("table_hash")),

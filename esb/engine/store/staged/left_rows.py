@@ -39,7 +39,8 @@ _PLACE = "UPDATE delivery SET due = ?, seq = ?, line = ?, note = ? WHERE id = ?"
 def take_out(transaction: Transaction, item: Settlement) -> tuple[Settlement, list[StoredDelivery]]:
     """Returns the outcome of the part, and the deliveries that are due. In a line the rows get the place of their part,
     so that no newer value overtakes them."""
-    db, left = transaction.db, item.delivery.left_rows or {}
+    db = transaction.db
+    left = item.delivery.left_rows or {}
     part = _PART.read(db.execute(_READ_PART, (item.delivery.row,)).fetchone())
     (stored,) = transaction.read_deliveries((item.delivery.row,))
     try:
@@ -67,7 +68,8 @@ def take_out(transaction: Transaction, item: Settlement) -> tuple[Settlement, li
 def _messages_of(db: sqlite3.Connection, stored: StoredDelivery, keys: BusinessKeys) -> Iterator[NewMessage]:
     (part,) = stored_messages(db, [stored.message], partial(file_of, db))
     decisions: dict[str, Any] = unpack_values(part.trace)
-    rows, sent = msgspec.convert(decisions.pop("rows"), PartRows), DeliveryRows.of(stored.values)
+    rows = msgspec.convert(decisions.pop("rows"), PartRows)
+    sent = DeliveryRows.of(stored.values)
     assert sent is not None
     assert sent.layout is not None
     if len(stored.left_rows or ()) < len(sent.index_steps):
@@ -77,7 +79,8 @@ def _messages_of(db: sqlite3.Connection, stored: StoredDelivery, keys: BusinessK
     inputs = rows.layout.divide(part.body or b"" if part.body_file is None else part.body_file.read())
     output = stored.content if stored.body_file is None else file_of(db, stored.body_file).read()
     outputs = sent.layout.divide(output or b"")
-    places, uids = rows.places(count, part.last), NumberedUids(stored.id, "row")
+    places = rows.places(count, part.last)
+    uids = NumberedUids(stored.id, "row")
     others = tuple(name for (name,) in db.execute(_OTHERS, (stored.message, stored.target)))
     alone = DeliveryRows(sent.whole, [], round=stored.round, part_row=stored.message, others=others)
     for at, may_have_arrived in (stored.left_rows or {}).items():

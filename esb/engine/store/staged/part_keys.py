@@ -272,7 +272,8 @@ class PartKeys:
         state = DUPLICATE_STATES.get(key.duplicate, "dropped")
         reason = f"duplicate of message {holder.uid}"
         if holder.payload != key.payload:
-            state, reason = "quarantined", f"conflict: message {holder.uid} has the same once key with other values"
+            state = "quarantined"
+            reason = f"conflict: message {holder.uid} has the same once key with other values"
         mark_held(self._transaction, uid, state)
         return state, reason, "duplicate" if holder.payload == key.payload else "conflict"
 

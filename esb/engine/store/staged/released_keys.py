@@ -55,7 +55,8 @@ def may_repeat(transaction: Transaction, message: OpenMessage) -> bool:
 def claim_key(transaction: Transaction, claim: KeyClaim) -> KeyHolder | None:
     """Gives the key to the message, or returns the other message that keeps it. One that has ended without any effect
     loses it. A claim can be repeated after a crash."""
-    db, key = transaction.db, with_stored_spelling(transaction, claim.as_acceptance()).key
+    db = transaction.db
+    key = with_stored_spelling(transaction, claim.as_acceptance()).key
     name = (key_scope(claim.route, claim.caller), str(key))
     found = find_entry(transaction, name)
     if found is not None and (found.message == claim.uid or claim.may_repeat):

@@ -41,14 +41,17 @@ def find_originals(db: sqlite3.Connection, returned: OpenMessage, head: bytes) -
     Their file is chosen by its folder, then by the lines of its bad rows, its name, and their cells. Of equal files
     the last one counts, because each has returned these rows."""
     head, name = head.replace(b"\0", b""), received_name(returned.source)  # UTF-16 has these bytes
-    words, stem, origin = set(_WORD.findall(head)), _stem(name), origin_of(returned.route, returned.source)
+    words = set(_WORD.findall(head))
+    stem = _stem(name)
+    origin = origin_of(returned.route, returned.source)
     # A cell or the error of a database may name a line too.
     lines = [list(map(int, reversed(found))) for found in map(_LINE.findall, head.splitlines()) if found]
     may_lack_lines = not lines or ".bad." in name
     files = db.execute(_FILES, (returned.row, returned.route)).fetchall()
     best: tuple[tuple[float, ...], list[int]] = ((), [BEFORE_ALL] if files else [])
     for file, packed in files:
-        source, bad = unpack_values(packed), db.execute(_BAD_ROWS, (file,)).fetchall()
+        source = unpack_values(packed)
+        bad = db.execute(_BAD_ROWS, (file,)).fetchall()
         by_line = {part_line(trace): row for row, trace, *_ in bad}
         named = [row for some in lines if (row := next(filter(None, map(by_line.get, some)), None))]
         if named or (bad and may_lack_lines):

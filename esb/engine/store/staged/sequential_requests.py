@@ -73,7 +73,8 @@ class KnownSequence(Struct, frozen=True):
     number: int
 
     def followed_by(self, newest: SequenceState) -> SequenceState:
-        answers, requests = {**self.before.answers, **newest.answers}, {**self.before.requests, **newest.requests}
+        answers = {**self.before.answers, **newest.answers}
+        requests = {**self.before.requests, **newest.requests}
         return replace(newest, answers=answers, requests=requests)
 
 

@@ -285,7 +285,8 @@ def commit_turns(transaction: Transaction, turns: Sequence[RequestTurn]) -> list
 
 def _resume_calls(transaction: Transaction, turn: RequestTurn, promoted: list[StoredDelivery]) -> Progress:
     """The progress without the messages in whose place earlier ones go on. Adds the deliveries that become due."""
-    caller, made = turn.progress.message.row, []
+    caller = turn.progress.message.row
+    made = []
     for new in turn.progress.made:
         due = resume_call(transaction, caller, turn.calls[new.uid], new) if new.uid in turn.calls else None
         promoted += due or []

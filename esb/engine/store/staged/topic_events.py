@@ -110,10 +110,8 @@ def count_available(db: sqlite3.Connection, wanted: SubscriptionSpec) -> int:
     """How many events a new subscription would get at once; 0 for one that existed before."""
     if read_subscription(db, wanted.name) is not None:
         return 0
-    last, known = (
-        find_position(db, wanted.start),
-        [name for name in read_topics(db) if topic_matches(wanted.pattern, name)],
-    )
+    last = find_position(db, wanted.start)
+    known = [name for name in read_topics(db) if topic_matches(wanted.pattern, name)]
     counted = [db.execute("SELECT count(*) FROM event WHERE topic = ? AND seq > ?", (name, last)) for name in known]
     return sum(found.fetchone()[0] for found in counted)
 

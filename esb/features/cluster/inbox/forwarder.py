@@ -85,7 +85,8 @@ class HomeForwarder:
     async def many(self, messages: Sequence[Incoming], /) -> Results:
         until = monotonic() + WAIT_S
         while messages and not self._is_direct():
-            inbox, is_home = self._inboxes[self._route], self._homes.is_here(self._route)
+            inbox = self._inboxes[self._route]
+            is_home = self._homes.is_here(self._route)
             if is_home and not await inbox.blocks_callers(can_wait=not messages[0].urgent):
                 await inbox.overtake(self._route, self._acceptor.name, messages)
                 break
@@ -135,7 +136,8 @@ class HomeForwarder:
                 bodies = [await self._store.body_rows.read_new(written)]
             finally:
                 self._store.bodies.remove([written.file] if written.file else [])
-        reply, unreported = self._acceptor.reply, dict(enumerate(messages[: len(bodies)]))
+        reply = self._acceptor.reply
+        unreported = dict(enumerate(messages[: len(bodies)]))
         frame = InboxFrame(
             kind="offer" if reply.kind == "stored" else "request",
             route=self._route,
@@ -189,7 +191,8 @@ class HomeForwarder:
         is_abandoned = unreported[0].is_abandoned if len(unreported) == 1 else None
         with self._channel.expect() as (address, answers), ExitStack() as watchers:
             await self._publish(inbox, replace(frame, reply_to=address))
-            answer, has_begun = await next_answer(answers), False
+            answer = await next_answer(answers)
+            has_begun = False
             while answer is not None and not answer.results:
                 if answer.stored is None:
                     await self._channel.answer(answer.reply_to, InboxAnswer())
@@ -197,7 +200,8 @@ class HomeForwarder:
                         watchers.callback(asyncio.ensure_future(self._watch(answer.reply_to, is_abandoned)).cancel)
                 elif answer.stored in unreported:
                     notify_stored(unreported.pop(answer.stored))
-                answer, has_begun = await next_answer(answers, reply_s), True
+                answer = await next_answer(answers, reply_s)
+                has_begun = True
         if answer is not None and any(result.kind != "Closing" for result in answer.results):
             return [_to_accepted(result) for result in answer.results]
         if answer is not None or not has_begun or frame.kind == "offer":
@@ -241,7 +245,8 @@ def _name_variant(plan: Acceptance) -> str:
 
 def _small_bodies(messages: Sequence[Incoming]) -> list[bytes]:
     """The bodies of the first messages that are in memory and fit one frame."""
-    bodies, size = list[bytes](), 0
+    bodies = list[bytes]()
+    size = 0
     for message in messages:
         if not isinstance(message.body, bytes) or (size := size + len(message.body)) > MAX_BODY_BYTES:
             break

@@ -72,13 +72,16 @@ class Inbox:
         self._earlier: Sequence[Inbox] = ()
         self._received: list[tuple[ReceivedFrame, InboxFrame | None]] = []
         self._arrived = asyncio.Event()
-        self._fence, self._fence_due = "", 0.0
+        self._fence = ""
+        self._fence_due = 0.0
         self._emptied_on: int | None = None
         """The number of the connection on which the last fence came back."""
         self._counting: asyncio.Task[None] | None = None
         self._counted_at = 0.0
-        self._read_at, self._read_on = 0.0, 1
-        """The time and the connection of the last count that found a consumer."""
+        self._read_at = 0.0
+        """The time of the last count that found a consumer."""
+        self._read_on = 1
+        """The connection of that count."""
         self._consumers: int | None = None
         self._unread_since: float | None = None
         self._is_home_up = True
@@ -142,7 +145,8 @@ class Inbox:
     async def overtake(self, route: str, source: str, messages: Sequence[Incoming]) -> None:
         """Prepares for messages of the home's own callers while it `may_have_deposits`. Raises StoreError."""
         await save_keys(self._bus, self.queue, route, source, messages)
-        self._fence, self._has_saved_keys = "", True
+        self._fence = ""
+        self._has_saved_keys = True
 
     async def watch_reader(self) -> None:
         """Renews the lease of the home, and lets other nodes notice its return. Runs until cancelled."""
@@ -157,7 +161,8 @@ class Inbox:
             await asyncio.wait([self._counting])
         was_up, self._is_home_up = self._is_home_up, self._channel.node.homes.is_up(self.leading_route or "")
         if self._is_home_up and not was_up and self._unread_since is not None:
-            self._unread_since, self._read_on = monotonic(), 0  # it announces its return before it reads
+            self._unread_since = monotonic()
+            self._read_on = 0  # it announces its return before it reads
         if self._unread_since is None:
             return True if self._consumers and self._channel.node.control_channel.connected else None
         grace_s = READER_GRACE_S * (1 if self._read_on == self._connection else RECONNECT_GRACES)
@@ -179,8 +184,10 @@ class Inbox:
         if self._consumers:
             if asked_at > self._read_at + READER_LEASE_S:  # deposits of the gap may still be on their way
                 self._fall_behind()
-            self._read_at, self._read_on = asked_at, self._connection
-        self._counting, self._counted_at = None, monotonic()
+            self._read_at = asked_at
+            self._read_on = self._connection
+        self._counting = None
+        self._counted_at = monotonic()
         self._unread_since = (self._unread_since or self._counted_at) if self._consumers == 0 else None
 
     def _fall_behind(self) -> None:
@@ -193,7 +200,8 @@ class Inbox:
         return self._broker.permanent_locks.connection_count
 
     def _is_read_here(self) -> bool:
-        route, find_worker = self.leading_route, self._bus.cluster.forwarding.owner_before_planning
+        route = self.leading_route
+        find_worker = self._bus.cluster.forwarding.owner_before_planning
         is_own = route is None or (self._channel.node.homes.is_here(route) and find_worker(route, _ANY_MESSAGE) is None)
         return is_own and not self._bus.store.is_draining
 
@@ -257,12 +265,15 @@ class Inbox:
         self.problem = ""
 
     async def _handle(self, frames: Sequence[InboxFrame]) -> None:
-        kind, route = frames[0].kind, frames[0].route
+        kind = frames[0].kind
+        route = frames[0].route
         messages = [to_incoming(item) for frame in frames for item in frame.messages]
         if kind == "fence":
             await self.has_reader()  # callers who waited for the fence need the lease
             if any(frame.reply_to.id == self._fence for frame in frames):
-                self._fence, self._emptied_on, self._has_saved_keys = "", self._connection, False
+                self._fence = ""
+                self._emptied_on = self._connection
+                self._has_saved_keys = False
                 await self._bus.store.write(partial(forget_keys, self.queue))
         elif route in self._by_route and not self._channel.node.homes.is_here(route):
             if self._by_route[route] is self:

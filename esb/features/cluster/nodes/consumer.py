@@ -70,8 +70,11 @@ class DeliveryConsumer:
         self._wait_until_free = wait_until_free
         self._flow_control: FlowControl | None = None
         self._ready = ReadyRows()
-        self.next, self.next_ready, self.requeue = self._ready.next, self._ready.next_ready, self._ready.requeue
-        self.arrival, self.take_ready = self._ready.arrival, self._ready.take
+        self.next = self._ready.next
+        self.next_ready = self._ready.next_ready
+        self.requeue = self._ready.requeue
+        self.arrival = self._ready.arrival
+        self.take_ready = self._ready.take
         self._frames = UnackedFrames(broker.acknowledge)
         self._key_order = KeyOrder(self._make_ready)
         self._local_count = self._unpacking_count = 0
@@ -87,7 +90,9 @@ class DeliveryConsumer:
         returns how many deliveries the lane starts at once if starts are recorded for other nodes, otherwise 0. That
         number limits the prefetch, because every received delivery counts as started if this node dies.
         """
-        self._flow_control, self._skips_stuck, self._recorded_begins = flow_control, skips_stuck, recorded_begins
+        self._flow_control = flow_control
+        self._skips_stuck = skips_stuck
+        self._recorded_begins = recorded_begins
 
     # DeliveryQueue (see delivery/lane_context.py)
 
@@ -257,7 +262,8 @@ class DeliveryConsumer:
         ended: list[WireDelivery] = []
         states: list[SendingState] = []
         for item in content.deliveries:
-            state, receipt = self._frames.unwritten_outcome(content.node, item), self._receipts.find(content.node, item)
+            state = self._frames.unwritten_outcome(content.node, item)
+            receipt = self._receipts.find(content.node, item)
             if receipt is not None:
                 known_receipts[item.row] = receipt
                 state = state or receipt.state
@@ -344,7 +350,8 @@ class DeliveryConsumer:
         """Returns a future that is resolved when the outcome is on disk. The frame is acknowledged only when the origin
         node has the outcome, so that no delivery is stuck there if this node dies in between."""
         frame, delivery = entry
-        receipt, number = self._make_receipt(item, delivery), item.delivery.row
+        receipt = self._make_receipt(item, delivery)
+        number = item.delivery.row
         if frame.node != self._store.node:
             return self._receipts.add(frame.node, receipt, lambda: self._frames.mark_reported(number))
         return self._sent_deliveries.settle(receipt)
@@ -376,7 +383,8 @@ class DeliveryConsumer:
 
     def _repeat_outcome(self, row: StoredDelivery, receipt: DeliveryReceipt) -> Settlement:
         """The outcome of a known receipt, to be reported once more."""
-        row.left_rows, row.deletion = receipt.left_rows, receipt.deletion
+        row.left_rows = receipt.left_rows
+        row.deletion = receipt.deletion
         return Settlement(
             delivery=row,
             state=receipt.state,
@@ -392,7 +400,8 @@ class DeliveryConsumer:
     def _on_settled(
         self, item: Settlement, entry: tuple[UnackedFrame, WireDelivery], done: asyncio.Future[SettlementResult]
     ) -> None:
-        row, (frame, answered) = item.delivery, entry
+        row = item.delivery
+        frame, answered = entry
         current = self._frames.get(row.row)
         if _failed(done) or current is None:
             return

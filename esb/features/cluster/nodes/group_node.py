@@ -157,7 +157,10 @@ class GroupNode:
     is_clustered = True
 
     def __init__(self, setup: Setup, context: ClusterContext) -> None:
-        config, services, store, clock = setup.running.config, setup.running.services, setup.store, setup.clock
+        config = setup.running.config
+        services = setup.running.services
+        store = setup.store
+        clock = setup.clock
         self.topology = Topology(config.bus.name)
         self.queues = {queue: spec.name for spec in config.targets.values() for queue in self._queue_names(spec)}
         self.node = store.node
@@ -189,7 +192,8 @@ class GroupNode:
             self.lost_keys,
         )
         self.mark = StoreMark(store, self.broker, self.lost_keys.announce_restore)
-        self.broker.check_mark, self.broker.write_mark = self._check_connection, self.mark.write
+        self.broker.check_mark = self._check_connection
+        self.broker.write_mark = self.mark.write
         self.positions: dict[str, SharedPosition] = {}
         self.register = SharedRegister(self.broker, services.health)
         self.position_of = partial(SharedPosition, store, services, self.broker, self.register)
@@ -278,7 +282,8 @@ class GroupNode:
     def _attach_lane(self, lane: Lane) -> None:
         """Connects a new lane to its consumer. Frames on their way to the broker continue; later ones go to the queues
         of this lane."""
-        consumer, publisher = self.consumers[lane.name], self._publishers.get(lane.name)
+        consumer = self.consumers[lane.name]
+        publisher = self._publishers.get(lane.name)
         consumer.attach_lane(
             lane.flow, skips_stuck=lane.spec.when_stuck == "skip", recorded_begins=lane.outcomes.policy.recorded_begins
         )
@@ -365,7 +370,8 @@ class GroupNode:
     async def finish_lane(self, lane: Lane) -> None:
         """Drains the queues of an ended lane that no other lane uses. Returns when they have no delivery of this node,
         so that the deliveries of a removed target can be moved."""
-        target, consumer = lane.name, lane.queue
+        target = lane.name
+        consumer = lane.queue
         assert isinstance(consumer, DeliveryConsumer)
         if target in self._publishers:
             await self._publishers[target].wait_until_idle()
@@ -426,7 +432,8 @@ class GroupNode:
 
     async def start(self) -> None:
         """Starts all tasks."""
-        self._is_started, start_task = True, self._start_task
+        self._is_started = True
+        start_task = self._start_task
         await self.receipts.load()
         await self.homes.load()
         node = self.topology.receipt_queue(self.node)
@@ -539,7 +546,8 @@ class LostFrames:
                     log.warning("queue %s cannot be checked for lost deliveries now: %s", queue, describe(error))
 
     async def _check(self, queue: str, target: str) -> None:
-        spec, suspects = self._sent_deliveries.targets.get(target), self._suspects.get(queue)
+        spec = self._sent_deliveries.targets.get(target)
+        suspects = self._suspects.get(queue)
         now = asyncio.get_running_loop().time()
         if spec is None or spec.limit is not None or (suspects is not None and now < suspects.until):
             return

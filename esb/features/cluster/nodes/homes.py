@@ -111,7 +111,9 @@ class Homes:
 
     async def load(self) -> None:
         """Reads the homes that an earlier run has saved."""
-        self._claims, self._key_nodes = await self._store.query(read_claims), await self._store.query(read_key_nodes)
+        claims = await self._store.query(read_claims)
+        self._key_nodes = await self._store.query(read_key_nodes)
+        self._claims = claims
         if self.groups or self._claims:
             self._own_stores.update(await asyncio.to_thread(read_store_ids, self._workers.folder))
         if self._workers.number == 1:  # `esb check` does not know a broker of `--broker`
@@ -169,18 +171,22 @@ class Homes:
         self._changed = asyncio.Event()
 
     def _is_own(self, node: str | None) -> bool:
-        member, machine = self._members.members.get(node or ""), self._members.local.machine_id
+        member = self._members.members.get(node or "")
+        machine = self._members.local.machine_id
         return node in self._own_stores or (member is not None and machine != "" and member.machine_id == machine)
 
     def _may_be_outdated(self) -> bool:
         return self._seen is None or asyncio.get_running_loop().time() > self._checked_at + FROZEN_AFTER_S
 
     async def _update(self) -> None:
-        loop, hashes = asyncio.get_running_loop(), {it.id: it.config_hash for it in self._members.members.values()}
+        loop = asyncio.get_running_loop()
+        hashes = {it.id: it.config_hash for it in self._members.members.values()}
         seen = self.groups and (self._broker.permanent_locks.connection_count, self._membership.connected, hashes)
         must_read = self._may_be_outdated() or seen != self._seen or loop.time() > self._read_at + READ_INTERVAL_S
         if must_read:
-            self._seen, self._read_at, self._checked_at = seen, loop.time(), 0.0
+            self._seen = seen
+            self._read_at = loop.time()
+            self._checked_at = 0.0
         for group in dict.fromkeys(self.groups.values()):
             if must_read:
                 await self._save({resource: await self._read_claim(resource) for resource in group.resources})
@@ -192,7 +198,8 @@ class Homes:
 
     async def _read_claim(self, resource: str) -> Claim:
         """Reads the chain of a resource. The saved locks are declared again, because the broker may have lost them."""
-        claim, lock_name = self._claims.get(resource, Claim()), partial(self._topology.home_lock_name, resource)
+        claim = self._claims.get(resource, Claim())
+        lock_name = partial(self._topology.home_lock_name, resource)
         holders = [await self._lock(resource, step, holder) for step, holder in enumerate(claim.holders)]
         while await self._broker.permanent_locks.is_held(lock_name(len(holders))):
             holders.append(await self._lock(resource, len(holders), self._store.node))
@@ -215,7 +222,8 @@ class Homes:
     def _choose(self, group: RouteGroup, claim: Claim) -> str | None:
         """The node that should be the home of a resource; None while this node cannot tell."""
         first_worker = self._store.node if self._workers.number == 1 else None
-        homes, named = self.find_homes(group), self._find_node(group.node)
+        homes = self.find_homes(group)
+        named = self._find_node(group.node)
         if claim.home not in homes:
             return next(iter(homes), first_worker if group.node is None else named)
         # A new node may have old files, so it moves a home only to itself.
@@ -231,7 +239,8 @@ class Homes:
 
     async def _lock(self, resource: str, step: int, node: str) -> str:
         """Returns the holder of a lock in a chain, which is `node` if the lock was free."""
-        prefix, name = self._topology.receipt_queue(""), self._topology.home_lock_name(resource, step)
+        prefix = self._topology.receipt_queue("")
+        name = self._topology.home_lock_name(resource, step)
         return (await self._broker.permanent_locks.acquire(name, prefix + node)).removeprefix(prefix)
 
     async def _save(self, claims: dict[str, Claim]) -> None:
@@ -250,7 +259,8 @@ class Homes:
             save_homes(transaction.db, saved, key_nodes)
             return saved
 
-        self._claims, self._key_nodes = await self._store.write(save), key_nodes
+        self._claims = await self._store.write(save)
+        self._key_nodes = key_nodes
         for home in {claim.home for claim in claims.values() if claim.home} - self._own_stores:
             self._members.add_missing(home)
 
@@ -267,7 +277,8 @@ class Homes:
 
     def _report_health(self) -> None:
         reason = "; ".join(fault for group in dict.fromkeys(self.groups.values()) for fault in self._list_faults(group))
-        now, services = asyncio.get_running_loop().time(), self._running.services
+        now = asyncio.get_running_loop().time()
+        services = self._running.services
         self._faulty_since = (self._faulty_since or now) if reason else None
         if self._faulty_since is not None and now - self._faulty_since >= REPORT_AFTER_S:
             services.health("homes", "degraded", reason)

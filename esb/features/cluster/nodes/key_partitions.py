@@ -82,7 +82,8 @@ class KeyPartitions:
     def apply_homes(self, has_homes: bool) -> None:
         """With homes the partitions only carry messages from the time before, and own no aggregation group."""
         if has_homes != self._has_homes:
-            self._has_homes, self._connection_count = has_homes, 0
+            self._has_homes = has_homes
+            self._connection_count = 0
 
     def owns(self, queue: str) -> bool:
         """Whether this node owns the partition of a queue."""
@@ -168,7 +169,8 @@ class KeyPartitions:
     async def _resolve_owner(self, number: int) -> None:
         """Finds the owner of a partition, which is the last node that locked it. If that node was removed from the
         group, or there is none, this node may lock it."""
-        step, owner = self._steps[number], ""
+        step = self._steps[number]
+        owner = ""
         while await self._broker.permanent_locks.is_held(self._lock_name(number, step)):
             owner = await self._lock(number, step)
             step += 1
@@ -264,7 +266,8 @@ class KeyPartitions:
         self._health("keys", "degraded" if reason else "up", reason)
 
     def _describe_absent(self, member: Member) -> str:
-        count, name = list(self.owners.values()).count(member.id), self._membership.member_list.display_name(member)
+        count = list(self.owners.values()).count(member.id)
+        name = self._membership.member_list.display_name(member)
         return (
             f"{count} of {PARTITION_COUNT} key partitions wait for node {name}, whose store has their groups:"
             f" start it or its standby, or run esb nodes forget {name} if it will never come back"

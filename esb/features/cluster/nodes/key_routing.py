@@ -82,7 +82,8 @@ _decode = msgspec.json.Decoder(ForwardedState).decode
 def delivery_to_key_owner(arrival: Arrival) -> NewDelivery | None:
     """The delivery that forwards a message to the node that owns its key. None when the message is there already or
     needs no forwarding. A message whose key had another text in format 1 goes to the owner of that text first."""
-    row, is_forwarded = arrival.row, Stage.parse(arrival.row.stage).kind == "fold-here"
+    row = arrival.row
+    is_forwarded = Stage.parse(arrival.row.stage).kind == "fold-here"
     name = arrival.name if is_forwarded else arrival.former or arrival.name
     if (is_forwarded and arrival.former is None) or arrival.planner.route.steps[arrival.stop].step.of_parts:
         return None

@@ -120,7 +120,9 @@ class Leases:
 
     async def _acquire(self, name: str, source: str, *, can_wait: bool, is_strict: bool, has_siblings: bool) -> bool:
         """Returns whether the source may run. It may not if the broker is away, and another node had the lease."""
-        locks, away, refused = self._broker.exclusive_locks, 0.0, 0.0
+        locks = self._broker.exclusive_locks
+        away = 0.0
+        refused = 0.0
         while not locks.holds(name):
             if self._broker.connected:
                 away, refused = 0.0, refused + CHECK_INTERVAL_S

@@ -42,7 +42,8 @@ class LostKeys:
 
     async def announce_restore(self, copied_at: float) -> None:
         """Tells the group that this node lacks the messages which it accepted after that time."""
-        node, generation = self._store.node, self._store.start.generation
+        node = self._store.node
+        generation = self._store.start.generation
         await self._membership.is_loaded.wait()
         if self._members.active_notice(SCOPE, name := f"{node} {generation}") is None:
             # A generation is the time of its restore, in whole seconds.

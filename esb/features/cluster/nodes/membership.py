@@ -97,7 +97,8 @@ class Membership:
         apply_notice: Callable[[Notice], None],
     ) -> None:
         self.member_list = MemberList(local)
-        self.local_id, self.local_name = local.id, local.name
+        self.local_id = local.id
+        self.local_name = local.name
         self.handle_request: RequestHandler = refuse_request
         self.message_handlers: dict[str, Callable[[bytes], Awaitable[None]]] = {}
         self.notice_handlers: dict[str, Callable[[Notice], None]] = {}
@@ -189,7 +190,8 @@ class Membership:
 
     def _log_silent(self) -> None:
         """Logs each silent node once. Its return is logged when it sends a message."""
-        now, silent = self._clock.now(), self.silent_members
+        now = self._clock.now()
+        silent = self.silent_members
         for item in silent:
             if item.id not in self._reported_silent:
                 message = (
@@ -237,7 +239,8 @@ class Membership:
 
     async def _on_connected(self) -> None:
         """Sends all notices after each connection, and asks the others for theirs."""
-        self._echo_at, self._connected_at = asyncio.get_running_loop().time(), self._clock.now()
+        self._echo_at = asyncio.get_running_loop().time()
+        self._connected_at = self._clock.now()
         await self._send_news(self._make_news(requests_news=True, notices=self.member_list.notices))
 
     async def _on_closing(self) -> None:
@@ -247,7 +250,8 @@ class Membership:
 
     def _save(self) -> asyncio.Future[None]:
         self._saved_at = asyncio.get_running_loop().time()
-        members, data = self.member_list, self.member_list.encode()
+        members = self.member_list
+        data = self.member_list.encode()
         losses = {
             item.name: item.reason if members.is_forgotten(item.name) else None
             for item in members.notices

@@ -207,7 +207,8 @@ class Publisher:
     def _take_similar(self, first: StoredDelivery) -> Sequence[StoredDelivery]:
         """Further deliveries to publish with the first one: a few if they must not be sent twice, otherwise as many as
         a frame holds."""
-        rows, needs_begin_record = [first], self._lane.needs_begin_record(first)
+        rows = [first]
+        needs_begin_record = self._lane.needs_begin_record(first)
         while len(rows) < (MAX_SINGLE_FRAMES if needs_begin_record else MAX_FRAME_DELIVERIES):
             row = self._window.next_ready()
             if row is None:

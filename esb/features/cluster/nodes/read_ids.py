@@ -27,8 +27,12 @@ from esb.plugin.sources import Accepted, Incoming, PlanResult
 DIGEST_BYTES: Final = 8
 MAX_IDS: Final = 500_000
 """Ids that a source passes on when it stops."""
-RECENT_POSITIONS, MIN_RECENT_IDS, MAX_RECENT_IDS = 3600, 2000, 100_000
-"""A running source publishes only the ids of its last positions, within these bounds, because it does so often."""
+
+# A running source publishes only the ids of its last positions, within these bounds, because it does so often.
+RECENT_POSITIONS = 3600
+MIN_RECENT_IDS = 2000
+MAX_RECENT_IDS = 100_000
+
 COMMIT_WAIT_S: Final = 2.0
 """Seconds that a cancelled source waits for its commit, whose ids would be missing otherwise."""
 

@@ -214,7 +214,8 @@ def _group_by_node(pending: Sequence[PendingReceipt]) -> Sequence[Sequence[Pendi
     for item in pending:
         group, size = last.get(item.node, ([], 0))
         if not group or len(group) >= MAX_FRAME_DELIVERIES or size >= MAX_FRAME_BYTES:
-            group, size = [], 0
+            group = []
+            size = 0
             groups.append(group)
         group.append(item)
         last[item.node] = group, size + len(_encode(item.receipt))

@@ -148,7 +148,9 @@ class SentDeliveries:
     def _commit(
         self, row: StoredDelivery, receipt: DeliveryReceipt, by: str, *, late: bool = False
     ) -> asyncio.Future[SettlementResult]:
-        row.delivered_by, row.left_rows, row.deletion = by, receipt.left_rows, receipt.deletion
+        row.delivered_by = by
+        row.left_rows = receipt.left_rows
+        row.deletion = receipt.deletion
         spec = self.targets.get(row.target)
         is_unsure = receipt.state == "due" and receipt.maybe_sent and receipt.note not in QUESTION_NOTES
         settlement = Settlement(

@@ -101,7 +101,8 @@ def _decode_reset(saved: bytes | None) -> Reset:
 
 def _replaces_reset(found: bytes, own: bytes | None) -> bool:
     """A node misses a reset while it is down. Each other node saves it with the same id, and with its own time."""
-    theirs, ours = _decode_reset(found), _decode_reset(own)
+    theirs = _decode_reset(found)
+    ours = _decode_reset(own)
     return found != own and (theirs.id == ours.id or theirs.at > ours.at)
 
 
@@ -151,7 +152,8 @@ class PositionPlacement(Struct, frozen=True):
 
     def _with_skipping(self, accept: ClosableAccept, state: SourceState) -> ClosableAccept:
         """A sender that waits for a reply is not skipped: only the other node has that reply."""
-        position, spec = self.running.get(state.name), state.spec
+        position = self.running.get(state.name)
+        spec = state.spec
         is_polled = spec.component.position is not None and spec.component.lag is None
         skips = spec.reply.kind == "stored" and (is_polled or spec.may_reread)
         if position is None or not (skips or position.id_suffix):
@@ -198,7 +200,8 @@ class SharedPosition:
                 break
             await asyncio.sleep(INTERVAL_S)
         foreign = await self._services.checkpoint(f"ids.{self._source}", "") or b""
-        own, expire = await self._read_store(), self._source in source_id_lifetimes(self._services.config)
+        own = await self._read_store()
+        expire = self._source in source_id_lifetimes(self._services.config)
         self.ids = ReadIds(
             foreign, digests if digests or expire else foreign, _decode_reset(own.reset).id, expire=expire
         )
@@ -263,7 +266,8 @@ class SharedPosition:
         while not await wait_for_event(self._has_ended, INTERVAL_S * min(failures + 1, REPEAT_INTERVALS)):
             try:
                 await self._publish(is_holder, self.ids.take_recent())
-                failures, self.problem = 0, ""
+                failures = 0
+                self.problem = ""
             except Misnamed:
                 self._state.changed.set()  # closes the source, and its next start reports the reason
             except _FAILURES as error:
@@ -275,7 +279,8 @@ class SharedPosition:
         own = replace(await self._number_change(), ids=ids, bodies=dict(self.bodies))
         now = asyncio.get_running_loop().time()
         if not is_holder():
-            self._is_compared, self._sent = False, None
+            self._is_compared = False
+            self._sent = None
             return
         if not self._is_compared and (await self._read_broker()).version.number > own.version.number:
             self._state.changed.set()  # another node has run it meanwhile, and only a closed source takes a position
@@ -286,11 +291,13 @@ class SharedPosition:
             if len(body) > MAX_ANSWER_BYTES:  # the broker would close the channel of the deliveries
                 raise Rejected(f"it has more than {MAX_ANSWER_BYTES >> 20} MiB")
             await self._broker.publish_position(self._source, body)
-            self._sent, self._send_again_at = own, now + REPEAT_INTERVALS * INTERVAL_S
+            self._sent = own
+            self._send_again_at = now + REPEAT_INTERVALS * INTERVAL_S
 
     async def _number_change(self) -> Position:
         """The position in the store, with a new number if it has changed."""
-        count, own = self.ids.stored_count, await self._read_store()
+        count = self.ids.stored_count
+        own = await self._read_store()
         if own.digest == own.version.digest and count == self._numbered_count:
             return own
         version = replace(self._advance(own.version), digest=own.digest)
@@ -306,8 +313,11 @@ class SharedPosition:
         await self._services.save_checkpoint(f"version.{self._source}", msgspec.msgpack.encode(version))
 
     async def _read_store(self) -> Position:
-        read, source, component = self._services.checkpoint, self._source, self._state.spec.component
-        version, checkpoint = await read(f"version.{source}", ""), await read(source, "")
+        read = self._services.checkpoint
+        source = self._source
+        component = self._state.spec.component
+        version = await read(f"version.{source}", "")
+        checkpoint = await read(source, "")
         offsets = await self._store.sources.positions(source)
         if offsets or (checkpoint and component.lag):  # with workers this opens every store
             offsets = await self._services.positions(source)

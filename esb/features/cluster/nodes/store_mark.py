@@ -80,7 +80,8 @@ class StoreMark:
         """Compares the store with the broker's mark. Raises StoreSuperseded: S721 for an old store,
         S563 when another process has taken over."""
         async with self._lock:
-            self._may_write, has_lock = False, self._broker.has_node_lock
+            self._may_write = False
+            has_lock = self._broker.has_node_lock
             try:
                 found = await self.read(self._store.node)
                 if self._own is None:
@@ -93,10 +94,12 @@ class StoreMark:
                 self._check_at = asyncio.get_running_loop().time() + (RETRY_DELAY_S if self.problem else 0.0)
                 self._report(describe(error))
                 return
-            self._may_write, self._marked_commits = has_lock, None
+            self._may_write = has_lock
+            self._marked_commits = None
 
     async def _check_first(self, found: Mark | None) -> None:
-        store, generation = self._store, self._store.start.generation
+        store = self._store
+        generation = self._store.start.generation
         saved = await store.query(marks.read_mark)
         verdict = marks.judge_at_start(saved, found, generation)
         number = max(item.number if item else 0 for item in (saved, found))
@@ -110,7 +113,8 @@ class StoreMark:
             self._end(f"{text}. The next start is paused, as after a restore", "S721")
         if verdict == "restored":
             await self._on_restored(own.time)
-        self._own, self._confirmed = own, number
+        self._own = own
+        self._confirmed = number
 
     def _end(self, reason: str, code: str) -> NoReturn:
         error = StoreSuperseded(reason, code=code)
@@ -133,18 +137,22 @@ class StoreMark:
                 with suppress(TimeoutError, Unconfirmed, Disconnected):  # the broker's own health names these
                     async with asyncio.timeout(CONFIRM_WAIT_S):
                         await self._broker.publish_mark(self._frames.seal_with(msgspec.msgpack.encode(mark), outline))
-                    self._confirmed, self._was_rejected, self.problem = mark.number, False, ""
+                    self._confirmed = mark.number
+                    self._was_rejected = False
+                    self.problem = ""
             except Rejected as error:
                 if self._was_rejected:
                     self._report(str(error))
-                self._may_write, self._was_rejected = False, True  # the next check declares a missing queue again
+                self._may_write = False
+                self._was_rejected = True  # the next check declares a missing queue again
             except EsbError as error:
                 log.warning("the mark of the store cannot be saved now: %s", describe(error))
 
     async def _raise_number(self, own: Mark) -> None:
         mark = replace(own, number=own.number + 1, time=self._store.clock.now())
         await self._store.write(partial(marks.save_mark, mark=mark))
-        self._own, self._marked_commits = mark, self._store.commit_count
+        self._own = mark
+        self._marked_commits = self._store.commit_count
 
     def _report(self, reason: str) -> None:
         if not self.problem:

@@ -60,8 +60,8 @@ COUNT_TIMEOUT_S = 2.0
 """Seconds for counting a queue. A caller or a command waits meanwhile."""
 BLOCKED_POLL_S = 0.5
 """Seconds between two checks of whether the broker reads again."""
-MIN_RECONNECT_DELAY_S, MAX_RECONNECT_DELAY_S = 0.2, 3.0
-"""Seconds between two attempts to connect: the first delay, and the longest."""
+MIN_RECONNECT_DELAY_S = 0.2
+MAX_RECONNECT_DELAY_S = 3.0
 CHECK_INTERVAL_S = 5.0
 """Seconds between two checks of the queues, locks and consumers."""
 

@@ -76,7 +76,8 @@ def parse_server(bus: BusSettings, secrets: Secrets, folder: Path) -> Server:
 def _parse_host(address: str, port: int) -> tuple[str, int]:
     name, colon, number = address.rpartition(":")
     if not colon or address.endswith("]"):
-        name, number = address, str(port)
+        name = address
+        number = str(port)
     if not name or not number.isdecimal() or int(number) > 65_535:
         raise ValueError(f"{address!r} is not a host and port")
     return name.strip("[]"), int(number)

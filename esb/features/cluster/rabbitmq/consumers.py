@@ -84,7 +84,9 @@ class Consumers:
         if consumer is None:
             self.by_queue[queue] = QueueConsumer(queue, handler, prefetch)
         else:
-            consumer.is_wanted, consumer.handler, consumer.prefetch = True, handler, prefetch
+            consumer.is_wanted = True
+            consumer.handler = handler
+            consumer.prefetch = prefetch
         self._wake()
 
     async def stop(self, queue: str) -> None:
@@ -179,7 +181,8 @@ class Consumers:
             assert self._connection is not None
             consumer.channel = await self._connection.channel(publisher_confirms=False)
             consumer.generation += 1
-        channel, generation = consumer.channel, consumer.generation
+        channel = consumer.channel
+        generation = consumer.generation
         assert channel is not None
 
         async def arrived(message: AbstractIncomingMessage) -> None:

@@ -42,8 +42,8 @@ SEND_TIMEOUT_S = 3.0
 """Seconds for sending one message. A broker that is short of memory accepts none and reports nothing."""
 BLOCKED_POLL_S = 1.0
 """Seconds between two checks of whether the broker reads again."""
-MIN_RECONNECT_DELAY_S, MAX_RECONNECT_DELAY_S = 0.2, 3.0
-"""Seconds between two attempts to connect: the first delay, and the longest."""
+MIN_RECONNECT_DELAY_S = 0.2
+MAX_RECONNECT_DELAY_S = 3.0
 
 
 class RabbitMQControlChannel:
@@ -188,7 +188,9 @@ class RabbitMQControlChannel:
         )
         await queue.bind(exchange, timeout=CONNECT_TIMEOUT_S)
         await queue.consume(self._receive, timeout=CONNECT_TIMEOUT_S)
-        self._channel, self._exchange, self._queue = channel, exchange, queue.name
+        self._channel = channel
+        self._exchange = exchange
+        self._queue = queue.name
         self._health("control", "up", "")
 
     async def _receive(self, message: AbstractIncomingMessage) -> None:

@@ -22,9 +22,10 @@ from esb.features.cluster.rabbitmq.connect import (
 from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
 from esb.features.cluster.rabbitmq.topology import MARK_ARGUMENTS
 
-EMPTY_WAIT_S, EMPTY_POLL_S = 2.0, 0.05
-"""Seconds for which an empty queue is read again, and between two reads. A queue looks empty while another reader holds
-its record."""
+# Seconds for which an empty queue is read again, and between two reads. A queue looks empty while another reader holds
+# its record.
+EMPTY_WAIT_S = 2.0
+EMPTY_POLL_S = 0.05
 
 
 async def read_mark(server: Server, host: int, queue: str, *, may_declare: bool) -> bytes | None:

@@ -137,7 +137,8 @@ class DeclaredQueues:
         self._on_lost = on_lost
         self._identity = QueueIdentity(topology, node)
         self._channel = ReopenedChannel()
-        self._counting_channel, self._counting_turn = ReopenedChannel(), asyncio.Lock()
+        self._counting_channel = ReopenedChannel()
+        self._counting_turn = asyncio.Lock()
         self.refused: dict[str, str] = {}
         """The reason for each queue that cannot be used."""
         self.empty: set[str] = set()
@@ -149,7 +150,8 @@ class DeclaredQueues:
     async def on_connected(self, publishing: AbstractConnection, other: AbstractConnection) -> None:
         """Declares every queue with its arguments. A queue that exists with other arguments is refused; the other
         queues still work."""
-        self._channel, self._counting_channel = ReopenedChannel(other), ReopenedChannel(other)
+        self._channel = ReopenedChannel(other)
+        self._counting_channel = ReopenedChannel(other)
         self._identity_due = asyncio.get_running_loop().time() + IDENTITY_INTERVAL_S
         await self._identity.on_connected(publishing)
         queues = self._all()

@@ -86,14 +86,17 @@ def save_owners(transaction: Transaction, keys: Sequence[tuple[ClusterKey, str]]
     The node that has decided may be new, or older, or may not have heard of a loss. So a message also goes on when its
     key is lost as far as this node knows.
     """
-    db, count = transaction.db, 0
+    db = transaction.db
+    count = 0
     for item, name in keys:
         key = item.scope, item.key
-        in_keyring, in_ledger = stored_name(db, key, "keyring"), stored_name(db, key)
+        in_keyring = stored_name(db, key, "keyring")
+        in_ledger = stored_name(db, key)
         for row, sha256 in db.execute(_WAITING, in_ledger).fetchall():
             stage = str(Stage("taken" if sha256 == item.sha256 else "conflict", name))
             if item.node == node or is_lost(item):
-                stage, before = KEY_OWNED, _read_owner(transaction, item, in_keyring)
+                stage = KEY_OWNED
+                before = _read_owner(transaction, item, in_keyring)
                 if item.is_taken_over or is_lost(item) or (before is not None and is_lost(before)):
                     db.execute(_TAKE_OVER, in_ledger)
             db.execute("UPDATE message SET stage = ? WHERE id = ?", (stage, row))

@@ -37,7 +37,9 @@ def check_addresses(
         shape = _FIELD.sub("X", text)
         text = f"//{text}" if _WITHOUT_SCHEME.fullmatch(shape) else text
         for field in (field for field in _FIELD.finditer(text) if field[1] in given):
-            value, before, after = str(given[field[1]]), text[: field.start()], text[field.end() :]
+            value = str(given[field[1]])
+            before = text[: field.start()]
+            after = text[field.end() :]
             filled = _FIELD.sub(lambda other: str(known.get(other[1])), before)
             if _ODBC.search(shape):
                 fault = "no ;" if ";" in value else ""
@@ -57,7 +59,8 @@ def _find_fault(value: str, filled: str, before: str, after: str) -> str:
         return "" if re.fullmatch(r"[\w+-]+", value) else "only letters and digits"
     if "?" in begun or "#" in begun:
         return "no & ; or #" if re.search("[&;#]", value) else ""
-    host_begin, host_end = re.split("//|[@,]", before)[-1], re.split("[/?#]", after)[0]
+    host_begin = re.split("//|[@,]", before)[-1]
+    host_end = re.split("[/?#]", after)[0]
     if "/" in begun or (value.startswith("/") and not host_end and re.search(r"[\w\]}]$", begun)):
         has_parent = ".." in re.split(r"[/\\;]", unquote(begun.rpartition("/")[2] + value))
         return 'no ? or #, and no ".."' if has_parent or re.search("[?#]", value) else ""

@@ -82,7 +82,8 @@ def _list_postgres_files(url: str) -> list[str]:
 
 def _of_component(outline: Outline, spec: ComponentSpec) -> Iterator[Claim]:
     component = spec.component
-    user, place = f"{component.kind} {component.name}", (*spec.place, component.name)
+    user = f"{component.kind} {component.name}"
+    place = (*spec.place, component.name)
     if component.reach is not None:
         reach = component.reach(spec.options)
     else:
@@ -147,7 +148,8 @@ def guard_draft(file: Path, registry: Registry, on_disk: Mapping[str, str], draf
 
 
 def _check(allowance: Allowance, disk: Outline, draft: Outline) -> Iterator[Problem]:
-    old, new = section_of(disk.values, "bus"), section_of(draft.values, "bus")
+    old = section_of(disk.values, "bus")
+    new = section_of(draft.values, "bus")
     fixed: list[Place] = [("bus", key) for key in FIXED_BUS_KEYS if old.get(key) != new.get(key)]
     if disk.values.get("include") != draft.values.get("include"):
         fixed.append(("include",))
@@ -221,7 +223,8 @@ class Allowance:
             hint = f'the file on disk can allow it: [bus] drafts_allow = ["{claim.kind}"]'
             problem = Problem("C951", f"a draft cannot name or change {_NOUNS[claim.kind]} {claim.name}", hint)
             return None if claim.kind in self._words else problem
-        path, is_named = Path(claim.name), (claim.kind, claim.name, claim.user) in self._named
+        path = Path(claim.name)
+        is_named = (claim.kind, claim.name, claim.user) in self._named
         shown = path.relative_to(self._folder) if path.is_relative_to(self._folder) else path
         if not is_named and not any(path.is_relative_to(root) for root in self._roots):
             hint = 'the file on disk can allow a folder: [bus] drafts_allow = ["/FOLDER"]'

@@ -44,7 +44,8 @@ class WrittenValue(Struct, frozen=True):
 
 def _list_literals(text: str, file: str) -> Iterator[WrittenValue]:
     values = syntax.parse(text, file)
-    positions, end = Positions(text), 0
+    positions = Positions(text)
+    end = 0
     found = [WrittenValue(place, value, *positions.span(place)) for place, value in leaves(values)]
     for item in [*sorted(found, key=lambda one: one.start), None]:
         for match in _ASSIGNMENT.finditer(text, end, len(text) if item is None else item.start):
@@ -96,7 +97,8 @@ class HiddenTexts:
             value = "" if old is None else self._text[old.start : old.end]
             if old is None or not _may_move(old, item, value):
                 line, column = Positions(edited).position_at(item.start)
-                message, hint = "this mark does not stand for a hidden value of this key", "write the whole value"
+                message = "this mark does not stand for a hidden value of this key"
+                hint = "write the whole value"
                 raise ConfigError(Problem("C951", message, hint, self._file, line, column))
             changes.append((item, value))
         return _replace(edited, changes)
@@ -124,7 +126,8 @@ def _may_move(old: WrittenValue, new: WrittenValue, value: str) -> bool:
 
 
 def _replace(text: str, changes: list[tuple[WrittenValue, str]]) -> str:
-    parts, end = [], 0
+    parts = []
+    end = 0
     for item, value in changes:
         parts += [text[end : item.start], value]
         end = item.end

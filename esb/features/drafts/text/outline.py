@@ -44,7 +44,8 @@ def section_of(values: Mapping[str, Any], key: str) -> Mapping[str, Any]:
 
 def read_outline(file: Path, registry: Registry, texts: Mapping[str, str], *, environment: bool = True) -> Outline:
     """Raises ConfigError for a text that is not TOML. Other errors are left to the loader."""
-    diagnostics, known = Diagnostics(SourceMap()), registry.components
+    diagnostics = Diagnostics(SourceMap())
+    known = registry.components
     empty_snapshot = None if environment else Path(os.devnull)
     files = ConfigFiles(file, diagnostics, texts, empty_snapshot)
     merged = files.merge(known)
@@ -69,7 +70,9 @@ def read_outline(file: Path, registry: Registry, texts: Mapping[str, str], *, en
 def _without_rows(context: ParseContext, name: str, route: Mapping[str, Any]) -> Mapping[str, Any]:
     """Replaces a routing table by its last case. Rows name only targets and maps, and that case must be seen whether or
     not the table can be read."""
-    cases, place, source_map = route.get("cases"), ("route", name, "cases"), context.diagnostics.source_map
+    cases = route.get("cases")
+    place = ("route", name, "cases")
+    source_map = context.diagnostics.source_map
     if not isinstance(cases, Mapping):
         return route
     for within, text in find_compared(cases).items():

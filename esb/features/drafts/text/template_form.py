@@ -28,7 +28,8 @@ _PROBE: Final = "zqprobezq"
 
 def write_form_route(config: Config, registry: Registry, template: str, route: str, fields: Mapping[str, str]) -> str:
     """The TOML of the route. An empty field takes its default. Raises ConfigError, whose places are the fields."""
-    spec, values = config.templates[template], {}
+    spec = config.templates[template]
+    values = {}
     problems = [
         Problem("C951", "the template has no such field", place=name) for name in fields if name not in spec.params
     ]

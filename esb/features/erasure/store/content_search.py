@@ -41,7 +41,9 @@ MIN_BASE64_BYTES: Final = 6
 TOKEN_HEAD_BYTES: Final = 12
 """The tokens of one key begin alike, so one search for their beginning rules out most content."""
 
-_GZIP, _ZIP, _ZLIB = b"\x1f\x8b\x08", b"PK\x03\x04", (b"x\x01", b"x^", b"x\x9c", b"x\xda")
+_GZIP = b"\x1f\x8b\x08"
+_ZIP = b"PK\x03\x04"
+_ZLIB = (b"x\x01", b"x^", b"x\x9c", b"x\xda")
 _UNPACK_ERRORS: Final = (ValueError, OSError, EOFError, RuntimeError, zipfile.BadZipFile, zlib.error, lzma.LZMAError)
 _JSON_ESCAPES: Final = re.compile(r'\\(?:u[0-9a-fA-F]{4}(?:\\u[0-9a-fA-F]{4})*|["\\/nrt])')
 _ENTITY: Final = re.compile(r"&#?[0-9A-Za-z]{1,32};")
@@ -150,7 +152,8 @@ class ContentSearch:
             return Result.FOUND if self.is_in(first) else Result.UNREADABLE
 
     def _search_plain(self, piece: bytes, pieces: Iterator[bytes]) -> Result:
-        result, columns = Result.NOTHING, self._find_columns(piece)
+        result = Result.NOTHING
+        columns = self._find_columns(piece)
         while not (self.is_in(piece) or self._is_in_columns(piece, columns)):
             if is_binary(piece):
                 result = Result.UNREADABLE
@@ -169,7 +172,8 @@ class ContentSearch:
         return any(at in columns and cell in self._forms for line in lines for at, cell in enumerate(_split_line(line)))
 
     def _search_archive(self, first: bytes, pieces: Iterator[bytes], depth: int) -> Result:
-        file, result = BytesIO(), Result.NOTHING
+        file = BytesIO()
+        result = Result.NOTHING
         for piece in chain([first], pieces):
             if file.write(piece) and file.tell() > MAX_ARCHIVE_BYTES:
                 return Result.UNREADABLE

@@ -32,8 +32,11 @@ from esb.features.erasure.store.family import Family, FamilySearch, Member, Sour
 from esb.features.erasure.store.subject import ERASED, Subject
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 
-_LAST, _HEADERS, _CALLER = 1, 2, 4
-"""Places in `about`, which is a `GroupOrigin`: the row of the last member, its headers, source fields and caller."""
+# Places in `about`, which is a `GroupOrigin`: the row of the last member, its headers, source fields and caller.
+_LAST = 1
+_HEADERS = 2
+_CALLER = 4
+
 _REMOVE = "DELETE FROM item WHERE message IN (SELECT value FROM json_each(?)) RETURNING round, step, value IS NOT NULL"
 _SHRINK = "UPDATE state SET about = ?1, held = max(held - ?2, 0), since = iif(held > ?2, since, NULL) WHERE rowid = ?3"
 _NEWEST = f"""SELECT m.id, {inherited.HEADERS}, {inherited.SOURCE}, m.caller
@@ -215,7 +218,8 @@ def _decide(
     known: Sequence[Copies],
 ) -> Plan:
     members = [item for item in (*family.own.values(), *family.shared.values()) if not item.is_erased]
-    plan, coverage = Plan(family, {}, {}), holds.read_coverage(db, sources)
+    plan = Plan(family, {}, {})
+    coverage = holds.read_coverage(db, sources)
     in_groups = read_members(db)
     for item in members:
         if hold := coverage.find_hold(item.row, item.route):
@@ -334,12 +338,15 @@ def erase_rest(transaction: Transaction, sources: Sources, receipt: str) -> tupl
     waiting = [item for item in read_unfinished(transaction.db) if item.id == receipt]
     if not waiting or waiting[0].subject is None:
         return Plan(Family(), {}, {}), Effects()
-    plan, act = plan_rest(transaction.db, sources, waiting[0]), OperatorAction(what="erase", actor="bus")
+    plan = plan_rest(transaction.db, sources, waiting[0])
+    act = OperatorAction(what="erase", actor="bus")
     return plan, _apply(transaction, waiting[0].subject, plan, receipt, act)
 
 
 def _apply(transaction: Transaction, subject: Subject, plan: Plan, receipt: str, act: OperatorAction) -> Effects:
-    db, rows, own = transaction.db, list(plan.erased), plan.family.own
+    db = transaction.db
+    rows = list(plan.erased)
+    own = plan.family.own
     effects = count_effects(db, plan)
     own_keys = _read_keys(db, [row for row in rows if row in own])
     effects.groups = erase_from_groups(db, plan.erased, partial(_is_own_key, db, subject, own_keys, own))
@@ -386,7 +393,8 @@ def _is_own_key(
 
 def _end_deliveries(transaction: Transaction, messages: Sequence[int]) -> None:
     """Drops the deliveries that wait or are dead, lets the next ones of their order keys go on, and blanks all."""
-    db, given = transaction.db, _ids(messages)
+    db = transaction.db
+    given = _ids(messages)
     lines: dict[tuple[str, str], None] = {}
     forwarded: list[int] = []
     for row, target, state, size, line, key, accepted_at, _ in db.execute(_DELIVERIES, given).fetchall():
@@ -422,7 +430,8 @@ def _end_message(transaction: Transaction, member: Member) -> None:
 
 
 def _save_rest(db: sqlite3.Connection, subject: Subject, plan: Plan, receipt: str) -> None:
-    rest, family = Unfinished(receipt), plan.family
+    rest = Unfinished(receipt)
+    family = plan.family
     if plan.waits:
         own, shared = ([row for row in plan.waiting if row in rows] for rows in (family.own, family.shared))
         rest = Unfinished(receipt, subject, own, shared, sorted(family.wholes), plan.waiting_copies)

@@ -181,7 +181,8 @@ class FamilySearch:
         return self._family
 
     def _add(self, member: Member, *, is_own: bool) -> None:
-        own, shared = self._family.own, self._family.shared
+        own = self._family.own
+        shared = self._family.shared
         is_own = is_own and (member.values or frozenset()) <= self._spellings and not self._has_others(member)
         is_own = is_own and not self._may_have_unkeyed_rows(member)
         if member.row in own or (member.row in shared and not is_own):
@@ -223,7 +224,8 @@ class FamilySearch:
 
     def _add_successors(self, member: Member) -> None:
         is_own = member.row in self._family.own
-        kind, has_known_parts = "own" if is_own else "shared", not is_own and member.row in self._family.wholes
+        kind = "own" if is_own else "shared"
+        has_known_parts = not is_own and member.row in self._family.wholes
         has_only_value = member.values is not None and member.values <= self._spellings
         for child in self._read("WHERE m.parent = ?", member.row):
             if child.made == "part" and has_known_parts and child.values is None:

@@ -233,11 +233,14 @@ def _read_chunks(db: sqlite3.Connection, table: str, columns: Sequence[str] = ("
     described = db.execute("SELECT name, pk FROM pragma_table_info(?)", (table,)).fetchall()
     key = [name for name, place in sorted(described, key=lambda item: item[1]) if place] or ["rowid"]
     names = [*key, *([name for name, _ in described] if "*" in columns else columns)]
-    order, cipher = ", ".join(f'"{name}"' for name in key), cipher_of(db)
+    order = ", ".join(f'"{name}"' for name in key)
+    cipher = cipher_of(db)
     select = "SELECT {} FROM {}".format(", ".join(f'"{name}"' for name in names), f'"{table}"')
-    condition, last = "", ()
+    condition = ""
+    last = ()
     while found := read_stored(db, f"{select} {condition} ORDER BY {order} LIMIT {ROWS_PER_STEP}", last):
-        condition, last = f"WHERE ({order}) > ({', '.join('?' * len(key))})", found[-1][: len(key)]
+        condition = f"WHERE ({order}) > ({', '.join('?' * len(key))})"
+        last = found[-1][: len(key)]
         rows = [dict(zip(names, cells, strict=True)) for cells in found]
         for row in rows if cipher.is_on else ():
             if table in KEY_TABLES:

@@ -21,7 +21,8 @@ def read_own_rows(db: sqlite3.Connection, row: int, key: str, spellings: set[str
     if rows is None or key not in rows.keys:
         return []
     (part,) = stored_messages(db, [row], partial(file_of, db))
-    bodies, values = rows.layout.divide(read_body(part)), unpack_keys(keys).get(key, ())
+    bodies = rows.layout.divide(read_body(part))
+    values = unpack_keys(keys).get(key, ())
     count = len(values) // len(bodies)
     of_rows = (set(filter(None, values[at * count : (at + 1) * count])) for at in range(len(bodies)))
     return [body for body, own in zip(bodies, of_rows, strict=True) if own and own <= spellings]

@@ -51,13 +51,16 @@ def only_token(value: str) -> str:
 def find_other_tokens(db: sqlite3.Connection, tokens: Tokens, name: str, value: str) -> dict[int, set[str]]:
     """The rows of the messages whose key of this name is a token that cannot be computed, so that it may be anybody's.
     Each has its `KIND.KEY_ID`."""
-    find, rows = tokens.finder_of_others(value), db.execute(_KEY_VALUES, (name, cipher_of(db).is_on))
+    find = tokens.finder_of_others(value)
+    rows = db.execute(_KEY_VALUES, (name, cipher_of(db).is_on))
     return {row: others for row, key in rows if (others := find(key.encode()))}
 
 
 def read_tokens(config: Config) -> Tokens:
     """Reads all keys of the steps' secrets: stored messages may have the tokens of an older one."""
-    secrets, makers, problems = Secrets(config.secrets, config.folder), set(), set()
+    secrets = Secrets(config.secrets, config.folder)
+    makers = set()
+    problems = set()
     for secret, make in {effect.tokens for effect in _effects(config) if effect.tokens}:
         try:
             makers |= {(make, key) for key in parse_keys(secrets.read(secret), secret).all}

@@ -79,7 +79,8 @@ def erase_copied_keys(db: sqlite3.Connection, links: Collection[str]) -> None:
 
 def erase_reports(transaction: Transaction, uids: Collection[str]) -> None:
     """Deletes the responses and reasons in comparisons of targets, acknowledgements and replays."""
-    db, given = transaction.db, _listed(uids)
+    db = transaction.db
+    given = _listed(uids)
     db.execute(f"DELETE FROM heard WHERE message IN {_IN}", given)
     db.execute(f"UPDATE comparison SET example = '' WHERE message IN {_IN}", given)
     answered = db.execute("SELECT id, messages FROM awaited WHERE reason <> ''").fetchall()
@@ -92,7 +93,8 @@ def erase_from_journal(transaction: Transaction, subject: Subject, uids: Collect
     """Removes the value from the reasons that people have given, and from the paths of views and refused requests.
     Returns the number of records. A short value is in many reasons by chance, and is removed only from those about
     these messages."""
-    count, condition = 0, f"(why <> '' OR what IN {_REQUESTS}) AND NOT {journal_chain.IS_CHAIN_ACTION}"
+    count = 0
+    condition = f"(why <> '' OR what IN {_REQUESTS}) AND NOT {journal_chain.IS_CHAIN_ACTION}"
     for item in journal_chain.read_records(transaction.db, condition):
         is_distinct = subject.is_distinct
         has_reason = subject.is_in(item.why) and (is_distinct or item.object.partition(" ")[2][:36] in uids)

@@ -62,7 +62,8 @@ class Choices:
     """The choices that the maps of one route read. The schemas are read at the first question."""
 
     def __init__(self, config: Config, route: str, environment: Environment) -> None:
-        self._config, self._environment = config, environment
+        self._config = config
+        self._environment = environment
         # A branch that only a copy or a request reads is still missing in the result.
         self._steps = steps_of(config.routes[route], config.targets, without=BY_STEPS)
 
@@ -87,7 +88,8 @@ class Choices:
 
     def read_others(self, rule: Computed) -> str:
         """The expression that also reads the counterparts which no rule reads yet; "" if there are none."""
-        text, others = rule.text, defaultdict[tuple[int, int], dict[str, None]](dict)
+        text = rule.text
+        others = defaultdict[tuple[int, int], dict[str, None]](dict)
         for fork in (fork for fork in self._list_forks(rule) if fork.counterpart and not fork.is_read):
             owner = _LAST_STEP.sub("", text[fork.whole.start : fork.step.end])
             other = owner + field_step(fork.counterpart, "") + text[fork.step.end : fork.whole.end]
@@ -103,7 +105,8 @@ class Choices:
         """Whether the rule, made optional, would give nothing for a branch that may have the value under another name.
         That is not so for a field which its own branch lacks, where the sample has that branch."""
         for fork in self._list_forks(rule):
-            is_failing, owner = error.text == rule.text, getattr(error, "owner", None)
+            is_failing = error.text == rule.text
+            owner = getattr(error, "owner", None)
             is_below = is_failing and fork.step.end <= error.offset < fork.whole.end
             is_here = is_failing and fork.step.operand.end <= error.offset < fork.step.end
             is_beside = is_here and isinstance(owner, dict) and not owner.keys().isdisjoint(fork.companions)
@@ -125,12 +128,14 @@ class Choices:
                 yield from self._list_forks_at(rule, step, whole, path, rest)
 
     def _list_forks_at(self, rule: Computed, step: Any, whole: Any, path: Keys, rest: Keys) -> Iterator[_Fork]:
-        above, name = path[:-1], path[-1]
+        above = path[:-1]
+        name = path[-1]
         owner = next((found for body in self._bodies if (found := body.at(above)).field(name)), UNKNOWN_SHAPE)
         is_many = "[*]" in rule.text[step.start : step.end]  # each item has its own branch
         for own, others in _list_rivals(owner, name):
             other = min(others) if len(own) == len(others) == 1 else name if rest else ""
-            mine, its = owner.at((name, *rest)), owner.at((other, *rest))
+            mine = owner.at((name, *rest))
+            its = owner.at((other, *rest))
             fits = other != name and not is_many and _has_path(owner, (other, *rest)) and _is_same_kind(mine, its)
             is_read = self._is_read(rule.place, (*path, *rest), (*above, other, *rest))
             is_alike = fits and mine.fields().keys() <= its.fields().keys()

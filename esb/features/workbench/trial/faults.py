@@ -57,7 +57,8 @@ def locate_entries(config: Config) -> dict[str, Place]:
 
 def describe_error(loaded: LoadedWork, config: Config, error: BaseException, fallback: Place) -> Fault:
     """An error at the line of its field or its expression, or else at `fallback`."""
-    label, text = getattr(error, "place", ""), getattr(error, "text", "")
+    label = getattr(error, "place", "")
+    text = getattr(error, "text", "")
     written = (place for place, value in leaves(config.raw_values) if text and value in (text, f"{{{text}}}"))
     place = locate_entries(config).get(label) or next(written, fallback)
     problem = Problem(getattr(error, "code", ""), str(error).removeprefix(f"{label}: "))
@@ -72,10 +73,12 @@ def describe_field_errors(
     groups = group_by(errors, lambda item: item.error.place if item.error.place in places else item.field.place)
     finder = RemedyFinder(loaded.text, config, choices)
     for label, group in groups.items():
-        found, rules = first_of_each(group, _cause_of), {item.field.place for item in group}
+        found = first_of_each(group, _cause_of)
+        rules = {item.field.place for item in group}
         distinct = list({str(item.error): item for item in reversed(found)}.values())[::-1]
         shown = found if len(found) <= MAX_CASES else distinct[:MAX_CASES]
-        own, problem = places.get(label) or _find_step(config, found[0]) or fallback, Problem(found[0].error.code, "")
+        own = places.get(label) or _find_step(config, found[0]) or fallback
+        problem = Problem(found[0].error.code, "")
         fault = loaded.describe(config.locate(own, problem))
         fields = [loaded.describe(config.locate(places.get(name, own), problem)) for name in rules]
         place = fault["place"] or label.split(".", 2)[-1]

@@ -32,7 +32,8 @@ def open_given_schema(job: Job) -> Schema | None:
     by_name = {posixpath.basename(path): content for path, content in files.items()}
     named = {posixpath.basename(one) for path in schemas for one in list_references(files[path])}
     mains = [path for path in schemas if posixpath.basename(path) not in named] or schemas
-    choices, (file, _, part) = {path.split("/", 3)[3]: path for path in mains}, job.work.part.partition("#")
+    choices = {path.split("/", 3)[3]: path for path in mains}
+    file, _, part = job.work.part.partition("#")
     if len(mains) > 1 and file not in choices:
         raise OpenChoice("the folder", "schema", "", sorted(choices), is_file=True)
     main = posixpath.normpath(path := choices.get(file, mains[0]))
@@ -75,7 +76,8 @@ def find_shape(job: Job, steps: Sequence[Mapping[str, Any]]) -> Schema | None:
 
 def with_accepts(text: str, target: str, schema: Schema) -> str:
     """The section of a target, which accepts the schema."""
-    positions, value = Positions(text), format_value(schema.contract)
+    positions = Positions(text)
+    value = format_value(schema.contract)
     if (place := ("target", target, "accepts")) in positions:
         start, end = positions.span(place)
         return text[:start] + value + text[end:]

@@ -21,10 +21,12 @@ Chain = tuple[FieldNode, ...]
 
 def rank_fields(root: FieldNode, choice: Choice) -> list[list[str]]:
     """The steps to the best fields, or for a loop to the best groups. Names count, a wanted value, and the item."""
-    wanted, inner = Name(choice.path, "xml"), Name(choice.path, "xml", choice.fields)
+    wanted = Name(choice.path, "xml")
+    inner = Name(choice.path, "xml", choice.fields)
 
     def score(chain: Chain) -> float:
-        node, steps = chain[-1], tuple(one["step"] for one in chain)
+        node = chain[-1]
+        steps = tuple(one["step"] for one in chain)
         names = [one.get("name") or one.get("key") or one["step"].partition("=")[2] for one in chain]
         is_in_item = bool(choice.item) and steps[: len(choice.item)] == choice.item
         start = len(choice.item) if is_in_item else 0
@@ -52,6 +54,7 @@ def _has_fields(node: FieldNode) -> bool:
 
 
 def _can_be_list(chain: Chain, choice: Choice) -> bool:
-    node, is_item = chain[-1], tuple(one["step"] for one in chain) == choice.item
+    node = chain[-1]
+    is_item = tuple(one["step"] for one in chain) == choice.item
     is_group = "values" not in node and "key" in node and len(chain) > 1
     return "children" in node and not is_item and ("count" in node or is_group)

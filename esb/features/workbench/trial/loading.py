@@ -68,8 +68,10 @@ class LoadedWork(Struct, frozen=True):
 
     def describe(self, problem: Problem) -> Fault:
         """A problem with its line in the excerpt or in a table."""
-        file, line = Path(problem.file or ""), problem.line or 0
-        is_own, is_table = file == self.path and line > self.offset, file.parent.name == LOOKUPS_FOLDER
+        file = Path(problem.file or "")
+        line = problem.line or 0
+        is_own = file == self.path and line > self.offset
+        is_table = file.parent.name == LOOKUPS_FOLDER
         is_shown = is_own and (self.runs == "all" or line - self.offset <= self.text.count("\n") + 1)
         text = "; ".join(filter(None, (problem.message, problem.hint)))
         return {
@@ -101,7 +103,8 @@ def load_work(job: Job, registry: Registry) -> LoadedWork:
 def load_steps(job: Job, registry: Registry, failed: LoadedWork) -> Iterator[LoadedWork]:
     """Stand-ins for a route that cannot run: its steps between two folders, and then only those up to its `read`."""
     needed = select_needed(job.texts, job.work.route, job.work.text)
-    route, sections = choose_route(job.work.route, job.work.text), split_sections(job.work.text)
+    route = choose_route(job.work.route, job.work.text)
+    sections = split_sections(job.work.text)
     try:
         values = syntax.parse("".join(item.text for item in sections if item.key == f"route.{route}"), "")
         steps: list[Any] = list(values["route"][route]["do"])
@@ -152,7 +155,9 @@ def _uses_marks(texts: Iterable[str]) -> bool:
 
 def _hide_columns(config: Config) -> Config:
     """The configuration with `***` in the hidden columns of its lookups and decisions."""
-    mask, lookups, decisions = Mask(config.hidden_fields), dict(config.lookups), dict(config.decisions)
+    mask = Mask(config.hidden_fields)
+    lookups = dict(config.lookups)
+    decisions = dict(config.decisions)
 
     def hide(row: Mapping[str, Any]) -> dict[str, Any]:
         return {column: HIDDEN if mask.hides(column) else cell for column, cell in row.items()}
@@ -168,8 +173,11 @@ def _hide_columns(config: Config) -> Config:
 
 class _ExcerptLoader:
     def __init__(self, job: Job, registry: Registry, keys: Iterable[str]) -> None:
-        self._job, self._registry, self._main = job, registry, Path(job.main_file)
-        needed, name = frozenset(keys), job.work.file
+        self._job = job
+        self._registry = registry
+        self._main = Path(job.main_file)
+        needed = frozenset(keys)
+        name = job.work.file
         on_disk = {file: keep_sections(text, needed) for file, text in job.texts.items()}
         above = keep_sections(job.texts[name], needed.difference(job.work.sections))
         self._lacks_values = False
@@ -240,7 +248,8 @@ class _ExcerptLoader:
         """TOML is read up to its first error, so each one takes a round."""
         head = split_sections("\n".join(self._lines))[0].text.split("\n")
         for at in (at for at, line in enumerate(head) if _STATEMENT.match(line) and not _HEADER.match(line)):
-            text, hint = "this line is in no section", "begin with [map.NAME]"
+            text = "this line is in no section"
+            hint = "begin with [map.NAME]"
             return [Problem("E115", text, hint, str(self._path), self._offset + at + 1)]
         problems: list[Problem] = []
         while len(problems) < MAX_SYNTAX_ERRORS and (problem := self._find_syntax_error()) is not None:

@@ -37,7 +37,9 @@ class RemedyFinder:
     """`text` is that of the editor, and `config` was loaded with it."""
 
     def __init__(self, text: str, config: Config, choices: Choices) -> None:
-        self._text, self._config, self._choices = text, config, choices
+        self._text = text
+        self._config = config
+        self._choices = choices
         self._entries = {f"map.{one.name}.{it.label}": (one, it) for one in config.maps.values() for it in one.entries}
 
     @cached_property
@@ -94,7 +96,8 @@ class RemedyFinder:
             keys = [(key, f"optional({key.text})") for key in value.by if key.text == error.text]
             yield from keys or [(value.items, f"default({items}, [])")]
         elif isinstance(value, Computed) and self._entries[field][1].role != "let":
-            text, part = value.text, _find_part(parse(value.text), error.offset)
+            text = value.text
+            part = _find_part(parse(value.text), error.offset)
             start, end = (0, len(text)) if part is None else (part.start, part.end)
             if not self._drops_others(text, error.place, part):
                 yield value, f"{text[:start]}optional({text[start:end]}){text[end:]}"

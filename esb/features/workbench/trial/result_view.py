@@ -31,7 +31,8 @@ class RowWriter:
 
     def list_rows(self, value: Any, wanted: Any = None, path: Keys = ()) -> Iterator[ResultRow]:
         """The row of a value, and those of the fields within it. A missing field has its place in `wanted`."""
-        depth, key = max(len(path) - 1, 0), path[-1] if path else ""
+        depth = max(len(path) - 1, 0)
+        key = path[-1] if path else ""
         if (difference := self._at.get(path)) is not None:
             yield from _list_different(difference, depth, key)
         elif (isinstance(value, (Mapping, list)) and value) or path in self._below:

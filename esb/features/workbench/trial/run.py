@@ -111,7 +111,8 @@ class Trial(Struct, eq=False):
         found: dict[str, Delivered] = {}
         for target, deliveries in sent.items():
             plan, first = deliveries[0]
-            body, config = plan.content(first), self.services.config
+            body = plan.content(first)
+            config = self.services.config
             format = find_result_format(config, self.services.codec, self.route, target, body, first.media)
             found[target] = Delivered(body, format, len(deliveries))
         return found
@@ -169,7 +170,8 @@ def _describe_trial(trial: Trial, loaded: LoadedWork, samples: Sequence[Sample],
         source = next((item for item in tried["inputs"] if choice.map in item["maps"]), tried["inputs"][0])
         tried["likely"] = rank_fields(source["root"], choice)
     if loaded.runs == "read":
-        tried["outputs"], tried["notes"] = [], []
+        tried["outputs"] = []
+        tried["notes"] = []
     elif loaded.runs == "steps":
         tried["notes"].append("Until the error is corrected, only the steps in the route's do are tried.")
     return tried
@@ -177,7 +179,9 @@ def _describe_trial(trial: Trial, loaded: LoadedWork, samples: Sequence[Sample],
 
 class _TrialView:
     def __init__(self, trial: Trial, loaded: LoadedWork, config: Config, sample: Sample) -> None:
-        self._trial, self._loaded, self._config = trial, loaded, config
+        self._trial = trial
+        self._loaded = loaded
+        self._config = config
         self._recorder = StepRecorder()
         self._result = trial.plan(sample, self._recorder)
         self._delivered = trial.list_delivered(self._result)
@@ -191,7 +195,8 @@ class _TrialView:
     def describe(self) -> Tried:
         outputs = [self._describe_output(target, item) for target, item in self._delivered.items()]
         named = (self._name_as_map(tree, to, self._delivered[to].format) for to, tree in self._wanted.items())
-        errors, wanted = self._trial.services.errors, next(named, None)
+        errors = self._trial.services.errors
+        wanted = next(named, None)
         choices = Choices(self._config, self._trial.route, self._trial.services.environment)
         self._faults += describe_field_errors(self._loaded, self._config, errors, wanted, self._place, choices)
         is_empty = not outputs and self._recorder.last is not None and self._recorder.last[1] == {}
@@ -221,7 +226,8 @@ class _TrialView:
 
     def _add_rejected(self) -> None:
         """A result that breaks its contract is shown too."""
-        route, codecs = self._config.routes[self._trial.route], self._trial.services.codec
+        route = self._config.routes[self._trial.route]
+        codecs = self._trial.services.codec
         first = self._first_target()
         for place, (map, message) in self._recorder.rejected.items():
             target = str(place[1]) if place[0] == "target" else first
@@ -246,13 +252,17 @@ class _TrialView:
                 self._faults.append(self._loaded.describe(Problem(error.code, text, severity="warning")))
 
     def _describe_output(self, target: str, item: Delivered) -> Output:
-        tree, wanted = read_document(item.body, item.format), self._wanted.get(target)
+        tree = read_document(item.body, item.format)
+        wanted = self._wanted.get(target)
         differences = None if target not in self._wanted else compare_trees(wanted, tree, item.format.name or "text")
         named, named_wanted = (self._name_as_map(one, target, item.format) for one in (tree, wanted))
         if not differences or named is tree:
-            tree, wanted = named, named_wanted
+            tree = named
+            wanted = named_wanted
         elif renamed := compare_trees(named_wanted, named, item.format.name):  # prefixes must not hide a difference
-            tree, wanted, differences = named, named_wanted, renamed
+            tree = named
+            wanted = named_wanted
+            differences = renamed
         output = _make_output(target, self._recorder.maps.get(target, ""), tree, wanted, differences)
         return {**output, "format": item.format.name, "count": item.count, "text": format_text(item.body, item.format)}
 
@@ -266,7 +276,8 @@ class _TrialView:
         """A body that reaches no target. Its values are not in the wanted format yet, so only missing fields show."""
         first = self._first_target()
         for target, given in self._given.items():
-            codecs, body = self._trial.services.codec, given.content
+            codecs = self._trial.services.codec
+            body = given.content
             format = find_result_format(self._config, codecs, self._trial.route, target or first, body)
             wanted = self._name_as_map(read_document(body, format), target or first, format)
             missing = [item for item in compare_trees(wanted, tree, format.name) if item.got is UNSET]
@@ -279,7 +290,8 @@ class _TrialView:
         for step, error in errors:
             same = (spec.place for spec in specs if spec.component.name == step.name and spec.effect == step.effect)
             fault = describe_error(self._loaded, self._config, error, next(same, self._place))
-            is_unmet, contract = step.effect.is_check and fault["code"] == Invalid.code, str(step.effect.contract)
+            is_unmet = step.effect.is_check and fault["code"] == Invalid.code
+            contract = str(step.effect.contract)
             if is_unmet and self._trial.services.contract(contract).checks_xml:
                 fault["xml_contract"] = contract
             yield fault

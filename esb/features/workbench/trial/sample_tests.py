@@ -38,7 +38,8 @@ _ENDING: Final = re.compile(r"\.(?!toml$|py)[a-z0-9]{1,8}")
 
 async def make_tests(job: Job, registry: Registry) -> dict[str, bytes]:
     """The files of a test for each sample. Raises BadRequest."""
-    loaded, folder = load_work(job, registry), Path(job.main_file).parent
+    loaded = load_work(job, registry)
+    folder = Path(job.main_file).parent
     if loaded.config is None or any(item["severity"] == "error" for item in loaded.faults):
         raise BadRequest("the text has errors; correct them first")
     files: dict[str, bytes] = {}
@@ -58,7 +59,8 @@ async def make_tests(job: Job, registry: Registry) -> dict[str, bytes]:
 
 async def _expect_refusal(trial: Trial, sample: Sample, registry: Registry) -> dict[str, Any] | None:
     """The `expect` of a sample that the route refuses."""
-    given, now = Given(sample.content, sample.headers, sample.name), trial.services.clock.now()
+    given = Given(sample.content, sample.headers, sample.name)
+    now = trial.services.clock.now()
     if find_refusal(trial.replanner, trial.route, given, now) is None and not trial.services.errors:
         return None
     trial.services.errors.clear()
@@ -80,7 +82,8 @@ def _read_expectation(
         raise BadRequest(f"{sample.name} has errors or reaches no target, so it cannot be a test")
     again = trial.list_delivered(trial.plan(sample, ago_s=_OTHER_TIME_S))
     trial.services.errors.clear()
-    given, files = find_wanted(sample, list(results)), {}
+    given = find_wanted(sample, list(results))
+    files = {}
     for target, result in results.items():
         if target not in given and (lacks_values or trial.services.secrets.known_values()):
             raise BadRequest(f"the result for {target} depends on a secret; add the wanted result first")

@@ -89,7 +89,8 @@ class TolerantMapping(ScopedMapping):
         except MessageError:
             if not self._trial.is_tolerant:
                 raise
-            walk, scope = FieldWalk(self._trial.errors.append), self._trial.scope(message)
+            walk = FieldWalk(self._trial.errors.append)
+            scope = self._trial.scope(message)
             count = len(self._trial.errors)
             if isinstance(self._compiled, MappedList):
                 tree = walk.apply(self._compiled.mapping, scope, (), ()).get(MappedList.KEY, [])
@@ -126,7 +127,8 @@ class FieldWalk:
     def _evaluate(self, field: Field, scope: Mapping[str, Any], items: tuple[Item, ...], path: Keys) -> Any:
         if field.inner is None or field.program is None:
             return field.evaluate(scope)
-        inner, made = field.inner(), []
+        inner = field.inner()
+        made = []
         for index, one in enumerate(field.each.scopes(scope)):
             name = next((name for name in reversed(one.item_names) if name and name != ONE_ITEM), field.path[-1])
             item = Item(index + 1, f"group of {name}" if field.by else name, one["item"])

@@ -66,11 +66,13 @@ def is_new(job: Job) -> bool:
 
 def write_starter(job: Job, registry: Registry, ending: str = "") -> str:
     """A route from a folder to a folder, with an empty map and the formats of the first sample."""
-    route, sections = job.work.route, _list_sections(job)
+    route = job.work.route
+    sections = _list_sections(job)
     read: dict[str, Any] = {"read": "json"}
     write: dict[str, Any] = {"write": "json"}
     for sample in job.work.samples[:1]:
-        codecs, source = open_codecs(registry, "UTC"), _to_sample(sample)
+        codecs = open_codecs(registry, "UTC")
+        source = _to_sample(sample)
         read = {"read": source.format}
         with suppress(UnusableSample):  # the trial shows the reason
             read = make_read_step(read_side([source], codecs, is_wanted=False))
@@ -80,7 +82,8 @@ def write_starter(job: Job, registry: Registry, ending: str = "") -> str:
                 side = read_side([wanted], codecs, is_wanted=True)
                 write = make_write_step(side, wanted, needs_columns=False, may_be_null=False)
     keys = {section.key for section in sections}
-    name, target = _free_name("map", route, keys), _free_name("target", f"{route[:40]}-out", keys)
+    name = _free_name("map", route, keys)
+    target = _free_name("target", f"{route[:40]}-out", keys)
     has_owner = any(section.kind == "defaults" and "owner" in section.text for section in sections)
     return _STARTER.format(
         route=route,
@@ -134,7 +137,8 @@ async def _suggest(job: Job, registry: Registry, schema: Schema | None) -> Sugge
     if not pairs and not schema:
         raise BadRequest("a suggestion needs a sample and its wanted result")
     text = write_starter(job, registry, schema.format if schema else "") if is_new(job) else job.work.text
-    route, sections = choose_route(job.work.route, text), split_sections(text)
+    route = choose_route(job.work.route, text)
+    sections = split_sections(text)
     steps = _read_steps(sections, route, [target for item in job.work.samples for target in item.wanted])
     names = [str(step["map"]) for step in steps if "map" in step]
     old = follow_names((item for item in sections if item.kind in ("map", "lookup")), names)
@@ -146,10 +150,8 @@ async def _suggest(job: Job, registry: Registry, schema: Schema | None) -> Sugge
     taken = {item.name for item in (*others, *remaining) if item.kind in ("map", "lookup")}
     taken |= {path.stem for path in Path(job.main_file).parent.glob(f"{LOOKUPS_FOLDER}/*")}
     source = Given([one for one, _ in pairs] or list(map(_to_sample, job.work.samples[:1])), find_shape(job, steps))
-    target, targets = (
-        Given([one for _, one in pairs], schema),
-        {item.name for item in sections if item.kind == "target"},
-    )
+    target = Given([one for _, one in pairs], schema)
+    targets = {item.name for item in sections if item.kind == "target"}
     if schema and len(targets) != 1:
         raise BadRequest("a schema needs a route with one target in this text; write accepts in the target yourself")
     suggestion = await asyncio.to_thread(
@@ -223,7 +225,8 @@ def _read_steps(sections: Sequence[Section], route: str, targets: Sequence[str])
 
 def _with_steps(text: str, route: str, old: Sequence[Mapping[str, Any]], suggestion: Suggestion) -> str:
     """Steps that do more than read, map and write are a person's work: they stay, and get a comment."""
-    positions, place = Positions(text), ("route", route, "do")
+    positions = Positions(text)
+    place = ("route", route, "do")
     if place not in positions:
         is_header = positions.has_header(place[:2])
         return f"{text.rstrip()}\ndo = {suggestion.steps_text}\n\n" if is_header else text

@@ -39,7 +39,8 @@ def describe_target(services: TrialServices, route: str, focus: Focus, results: 
             at = max((at for at, step in enumerate(way) if step.effect.map), default=len(way))
             checked = (str(step.effect.contract) for step in reversed(way[at:]) if step.effect.is_check)
             if contract := next((name for name in checked if services.contract(name).shape.fields()), ""):
-                name, write = str(way[at].effect.map), _find_write(way[at:])
+                name = str(way[at].effect.map)
+                write = _find_write(way[at:])
                 shape, result, has_rows = _unwrap(services.contract(contract).shape, write, results.get(name, {}))
                 format = str(write.main_value) if write else ""
                 walk = _Walk(find_prefixes(config, route, target) if format == "xml" else None, focus.opened)
@@ -88,15 +89,18 @@ class _Walk:
     """`prefixes` are those of XML by their namespaces; None for another format. `opened` paths need no prefixes."""
 
     def __init__(self, prefixes: Mapping[str, str] | None, opened: Collection[Keys]) -> None:
-        self._prefixes, self._is_xml = prefixes or {}, prefixes is not None
+        self._prefixes = prefixes or {}
+        self._is_xml = prefixes is not None
         self._opened = {tuple(map(local_name, path)) for path in opened}
 
     def describe(self, shape: Shape, parents: Sequence[Any], above: Keys) -> list[TargetField]:
         """One level in the order of the schema. A field that is alone at the top is always open."""
         in_choice = {name for choice in shape.choices() for branch in choice for name in branch}
-        fields, described = self._list_fields(shape, parents), list[TargetField]()
+        fields = self._list_fields(shape, parents)
+        described = list[TargetField]()
         for field in fields:
-            own, path = field.shape, (*above, self._key_of(field))
+            own = field.shape
+            path = (*above, self._key_of(field))
             items = _list_items(_list_values(parents, field.name, is_xml=self._is_xml))
             values = (text for item in items if not isinstance(text := element_text(item), (Mapping, list)))
             node: TargetField = {
@@ -123,7 +127,8 @@ class _Walk:
         """The required fields that a parent lacks. An absent group counts itself if it repeats or requires nothing.
         `absent` are the shapes of the absent groups above, which end a circle."""
         for field in self._list_fields(shape, parents):
-            own, path = field.shape, (*above, self._key_of(field))
+            own = field.shape
+            path = (*above, self._key_of(field))
             found = [_list_values([parent], field.name, is_xml=self._is_xml) for parent in parents]
             items = [item for values in found for item in _list_items(values) if item is not None]
             is_absent = bool(field.least) and not all(_list_items(one) if self._is_xml else one for one in found)

@@ -22,7 +22,8 @@ from esb.testing.config_tests.refused_variants import Given, find_refused_varian
 
 async def vary_samples(job: Job, registry: Registry) -> Varied:
     """Raises ConfigError for a route that cannot run."""
-    loaded, samples = load_work(job, registry), job.work.samples
+    loaded = load_work(job, registry)
+    samples = job.work.samples
     if loaded.config is None or any(item["severity"] == "error" for item in loaded.faults):
         return {"summary": "The text has errors; correct them first.", "variants": []}
     given = [Given(sample.content, sample.headers, sample.name) for sample in samples]
@@ -50,7 +51,9 @@ async def vary_samples(job: Job, registry: Registry) -> Varied:
 
 def _take_faults(loaded: LoadedWork, trial: Trial, error: MessageError, choices: Choices) -> list[Fault]:
     """All fields that have failed in the last plan, so that one click can mend them; else the error of the step."""
-    config, place, errors = trial.services.config, ("route", trial.route), trial.services.errors
+    config = trial.services.config
+    place = ("route", trial.route)
+    errors = trial.services.errors
     faults = list(describe_field_errors(loaded, config, errors, None, place, choices))
     errors.clear()
     return faults or [describe_error(loaded, config, error, place)]

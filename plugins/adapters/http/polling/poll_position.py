@@ -52,7 +52,8 @@ def _parse_value(name: str, text: str, known: dict[str, Any]) -> Any:
     """Returns a typed text as a value of the kind that the state has."""
     if name not in known:
         raise ValueError(f'the state has no "{name:.40}"; it has {", ".join(known) or "no values"}')
-    current, value = known[name], text
+    current = known[name]
+    value = text
     if isinstance(current, (int, float, Decimal)):
         with suppress(msgspec.DecodeError):
             value = _decode(text)

@@ -44,7 +44,8 @@ class PollRequests:
     fragment, which is never sent."""
 
     def __init__(self, options: HttpPoll, context: Context) -> None:
-        self._parameter, self._field = options.page or "", page_field(options)
+        self._parameter = options.page or ""
+        self._field = page_field(options)
         text = (options.body or "").strip()
         self._template = context.template(text)
         self._quote = _quoting_of(text)
@@ -67,7 +68,9 @@ class PollRequests:
 
     def body(self, url: str, scope: Mapping[str, Any]) -> bytes:
         """The body of the request for a page. Raises MessageError."""
-        json, field, value = self._codecs["json"], self._field, self._in_fragment(url)
+        json = self._codecs["json"]
+        field = self._field
+        value = self._in_fragment(url)
         filled = self._template.fill(scope, None if self._is_value else self._quote)
         body = json.encode(filled) if self._is_value else str(filled).encode()
         if field is None or value is None:

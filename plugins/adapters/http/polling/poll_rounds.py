@@ -47,7 +47,8 @@ class PollRounds:
         self._is_first_window = True
 
     async def run(self, accept: Accept) -> None:
-        checkpoint, reset = await self._context.checkpoint(), await self._context.checkpoint("reset")
+        checkpoint = await self._context.checkpoint()
+        reset = await self._context.checkpoint("reset")
         self._poller.progress = read_progress(self._options, checkpoint, reset)
         while True:
             pause = self._every
@@ -107,7 +108,8 @@ class PollRounds:
 
     async def _open_window(self, options: WindowOptions, now: float) -> None:
         """Saves a new window before its first request, so that it is the same after a failure or a crash."""
-        progress, zone = self._poller.progress, ZoneInfo(self._context.time_zone)
+        progress = self._poller.progress
+        zone = ZoneInfo(self._context.time_zone)
         saved = progress.window or first_window(progress.window_start or options.start, options, zone, now)
         if saved.end is not None:
             return

@@ -42,7 +42,8 @@ def state_after_empty_page(
 ) -> dict[str, Any]:
     """Returns the state with the values that a page without items gives, such as a change token. A counter stays: it
     would pass over the items that this page gets later."""
-    state, variables = dict(scope["state"]), _reliable_variables(scope, items, has_had_items=has_had_items)
+    state = dict(scope["state"])
+    variables = _reliable_variables(scope, items, has_had_items=has_had_items)
     for name, program in programs.items():
         if uses_item(program) or not any(map(program.reads, variables)):
             continue

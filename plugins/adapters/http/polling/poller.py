@@ -436,7 +436,8 @@ class HttpPoller:
 
     def _is_behind_last_page(self, status: int) -> bool:
         """The default of `end` does not apply to a page that the one before has announced. Format 1 warns."""
-        options, format = self._options, self._context.config_format
+        options = self._options
+        format = self._context.config_format
         if status not in self._end or not self._is_announced or options.end is not None or options.partial:
             return status in self._end
         if format.applies("further pages") or options.is_post or options.period:
@@ -454,7 +455,8 @@ class HttpPoller:
 
     async def _send_confirmed(self, method: str, url: str, headers: dict[str, str], body: bytes) -> Response:
         """Requests a page twice when nothing shows that it is whole: a cut does not hit the same byte again."""
-        seconds, limit = self._context.timeout, int(self._options.max_reply)
+        seconds = self._context.timeout
+        limit = int(self._options.max_reply)
         get = partial(self._client.send, method, url, headers, body, seconds=seconds, limit=limit)
         first = await get()
         if not first.is_unconfirmed or first.status != 200:
@@ -482,7 +484,8 @@ class HttpPoller:
         digests = digests_of(bodies)
         if self._numbers is None:
             try:
-                is_new, next_url = True, self._next_url((self._next and response.url) or url, scope)
+                is_new = True
+                next_url = self._next_url((self._next and response.url) or url, scope)
             except Rejected as problem:
                 return Page(items, bodies, digests, "", problem)
         else:
@@ -560,7 +563,8 @@ class HttpPoller:
 
     def _check_last_page(self, response: Response) -> None:
         """Raises Rejected when the last page that the options find has a further one. Format 1 warns."""
-        options, format = self._options, self._context.config_format
+        options = self._options
+        format = self._context.config_format
         is_paged = options.next is not None or options.page is not None
         state = " ".join(options.state.values())
         further = further_page(response.status, response.headers, response.body, is_paged=is_paged, state=state)

@@ -138,7 +138,8 @@ class Listener:
         """Answers open requests, closes all connections, and returns."""
         if self._socket_server is not None:
             self._socket_server.close()
-            self._socket_server, self.port = None, None
+            self._socket_server = None
+            self.port = None
         self._server.closing = True
         # Lets new connections reach the state in which they wait for a request; only then they are closed immediately.
         await asyncio.sleep(0)

@@ -94,7 +94,9 @@ def with_login(
 def with_terms(operation: Mapping[str, Any], accepted: AcceptedFormat, problem: Mapping[str, Any]) -> dict[str, Any]:
     """The operation with its limits and its versions. `problem` is the content of a refusal."""
     headers: dict[str, Any] = {}
-    responses, sentences, more = dict(operation["responses"]), [], {}
+    responses = dict(operation["responses"])
+    sentences = []
+    more = {}
     if accepted.limit_policies:
         policy = ", ".join(accepted.limit_policies)
         headers |= {"RateLimit-Policy": _header("For each limit: `q` messages in `w` seconds", const=policy)}

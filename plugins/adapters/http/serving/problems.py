@@ -103,11 +103,17 @@ def error_response(error: Exception, *, has_key: bool = False) -> web.Response:
         case BodyBroken():
             return error.refused.response()
         case Conflict():
-            status, title, code = 422 if has_key else 409, "this key was used before with another payload", error.code
+            status = 422 if has_key else 409
+            title = "this key was used before with another payload"
+            code = error.code
         case Invalid():
-            status, title, code = error.status, "the message is refused", error.code
+            status = error.status
+            title = "the message is refused"
+            code = error.code
         case MessageError():
-            status, title, code = 422, "the message is refused", error.code
+            status = 422
+            title = "the message is refused"
+            code = error.code
         case Busy():
             after = str(max(1, math.ceil(error.retry_after)))
             status, title = (

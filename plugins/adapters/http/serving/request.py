@@ -61,7 +61,8 @@ def _verify_standard(
 ) -> str:
     """Verifies `id.timestamp.body`, signed with a base64 secret. The header may have several signatures, each after
     `v1,`."""
-    message_id, timestamp = headers.get(f"{prefix}id", ""), headers.get(f"{prefix}timestamp", "")
+    message_id = headers.get(f"{prefix}id", "")
+    timestamp = headers.get(f"{prefix}timestamp", "")
     if not message_id:
         raise RequestRefused("A318", f"the header {prefix}id is missing")
     _check_timestamp(timestamp, now, tolerance)

@@ -407,7 +407,8 @@ def send_continue(request: web.BaseRequest, headers: Mapping[str, str], limit: i
 
 def _reply_as_json(answer: Answer) -> Any:
     """Returns the stored reply as a part of a JSON document."""
-    media, body = ContentType.parse(answer.media_type), answer.body
+    media = ContentType.parse(answer.media_type)
+    body = answer.body
     with suppress(EsbError, msgspec.DecodeError, UnicodeDecodeError):
         body = media.to_utf_8(body)
         if media.format == "json":

@@ -86,7 +86,9 @@ class ServerConnection(web.RequestHandler):
 
     def _finish_head(self) -> None:
         self._stop_timer()
-        self._in_head, self._head_bytes, self._head_tail = False, 0, b""
+        self._in_head = False
+        self._head_bytes = 0
+        self._head_tail = b""
 
     def _stop_timer(self) -> None:
         if self._timer is not None:

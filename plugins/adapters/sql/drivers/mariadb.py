@@ -231,7 +231,8 @@ class Mariadb:
     def follow_zone(self, now: Callable[[], float], zone: tzinfo | None = None) -> None:
         """Gives the session the offset of a zone, or else of the server, from now on. It is found anew in each minute
         that has a statement, because summer time changes it."""
-        self._now, self._followed = now, zone
+        self._now = now
+        self._followed = zone
 
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
         if dates := await self._returned_dates(sql):
@@ -252,7 +253,8 @@ class Mariadb:
         if "single" in map(_trait, fields):
             names = (self.dialect.name(field.name) + " + 0e0" * (_trait(field) == "single") for field in fields)
             query = f"SELECT {', '.join(names)} FROM (({query}\n) LIMIT {2**63}) AS found"
-        cursor, transport = self._connection.cursor(SSCursor), self._connection._transport
+        cursor = self._connection.cursor(SSCursor)
+        transport = self._connection._transport
         # A limit also hands the bytes to the driver in small pieces.
         with self.limit_bytes(2**63), self._errors():
             await cursor.execute(query)
@@ -389,7 +391,8 @@ class Mariadb:
     async def _renew_zone(self) -> None:
         if self._now is not None and (minute := self._now() // 60) != self._zone_minute:
             offset = datetime.fromtimestamp(minute * 60, self._followed).utcoffset()  # None without a zone
-            self._zone_minute, zone = minute, await self.server_zone() if offset is None else timezone(offset)
+            zone = await self.server_zone() if offset is None else timezone(offset)
+            self._zone_minute = minute
             if zone != self._zone:
                 with self._errors():
                     await self._connection.query(f"SET time_zone = '{str(zone).removeprefix('UTC') or '+00:00'}'")
@@ -506,7 +509,8 @@ def _with_date_texts(found: Rows, dates: Sequence[str]) -> Rows:
 
 def _error_of(error: Any) -> DeliveryError:
     """An error without an SQLSTATE comes from the driver."""
-    number, message = error.args[0], str(error.args[-1])
+    number = error.args[0]
+    message = str(error.args[-1])
     state = _STATES.get(number, error.sqlstate or "08000")
     has_foreign_letter = number in _MIXED_COLLATIONS and "COERCIBLE" in message
     is_refused_by_procedure = number == _SIGNAL and state.startswith(("42", "HY"))

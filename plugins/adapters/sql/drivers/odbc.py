@@ -260,7 +260,8 @@ class OdbcDriver:
         try:
             return pyodbc.connect(self._connection_string + login, autocommit=True, timeout=int(CONNECT_TIMEOUT_S))
         except pyodbc.Error as error:
-            state, message = error.args[0], error.args[-1]
+            state = error.args[0]
+            message = error.args[-1]
             if _REFUSED_BY_POSTGRESQL in message and login != login_of(self._password, is_psqlodbc=True):
                 return self._log_in(is_psqlodbc=True)
             if state.startswith("28") or _REFUSED_LOGIN.search(message):
@@ -316,7 +317,8 @@ class OdbcDriver:
         return sqlite.sqlite_values(values) if self.product == SQLITE else list(map(_whole, values))
 
     def error_of(self, error: Exception) -> DeliveryError:
-        state, message = str(error.args[0]), str(error.args[-1])
+        state = str(error.args[0])
+        message = str(error.args[-1])
         if self.product == SQLITE and (code := _SQLITE_CODE.search(message)):  # its state is HY000 for every error
             return sqlite.sqlite_error(int(code[1]), message)
         return error_of(state_of(self.product, state, message), message)

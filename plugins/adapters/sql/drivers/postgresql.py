@@ -164,7 +164,8 @@ class Postgresql:
         return self._copied is not None
 
     async def copy(self, table: str, columns: Sequence[str], rows: Sequence[Values]) -> None:
-        *_, schema, name = None, *table.split(".")
+        *qualifiers, name = table.split(".")
+        schema = qualifiers[-1] if qualifiers else None
         lines = map("\t".join, zip(*map(_copied_texts, zip(*rows, strict=True)), strict=True))
         data = memoryview(("\n".join(lines) + "\n").encode())  # the driver takes bytes for the name of a file
         try:
@@ -229,7 +230,8 @@ class Postgresql:
     async def gets_notifications(self, other: Postgresql) -> bool:
         """Whether a notification of another connection arrives. It does not when a pooler takes the session away after
         each transaction."""
-        channel, arrived = f"esb_{uuid4().hex}", asyncio.Event()
+        channel = f"esb_{uuid4().hex}"
+        arrived = asyncio.Event()
 
         def on_notification(*_: object) -> None:
             arrived.set()
@@ -346,7 +348,8 @@ def _numbered(sql: str, casts: Sequence[str]) -> str:
 
 
 def _error_of(error: Any) -> DeliveryError:
-    state, message = error.sqlstate or "XX", error.message or str(error)
+    state = error.sqlstate or "XX"
+    message = error.message or str(error)
     is_raised = error.server_source_function == "exec_stmt_raise" and state.startswith(("0A", "42", "XX"))
     breaks_row_policy = error.server_source_function == "ExecWithCheckOptions"
     if is_raised or breaks_row_policy or (error.server_source_filename in _READERS_OF_VALUES and not error.position):

@@ -122,7 +122,8 @@ def _with_parts(row: _Row, parts: Sequence[Described]) -> Described:
 
 
 def _simple(row: _Row) -> Column:
-    column, modifier = SIMPLE_TYPES.get(row.type, Column("")), _MODIFIER.search(row.declared)
+    column = SIMPLE_TYPES.get(row.type, Column(""))
+    modifier = _MODIFIER.search(row.declared)
     if row.type == "money":
         return replace(column, members=[row.money])
     if row.declared != row.type and (row.type == "interval" or row.type not in SIMPLE_TYPES):
@@ -134,5 +135,6 @@ def _simple(row: _Row) -> Column:
 
 def _check(type_: str, declared: str) -> str:
     """Lets the server compare each value with and without the modifier, whose meaning only its type knows."""
-    plain, modified = f"value::{type_}::text", f"value::{type_}::{declared}::text"
+    plain = f"value::{type_}::text"
+    modified = f"value::{type_}::{declared}::text"
     return f"SELECT 1 FROM unnest({PARAMETER}::text[]) AS value WHERE {plain} <> {modified} LIMIT 1"

@@ -86,7 +86,8 @@ class SqliteDriver:
     def verify(self, connection: Any) -> None:
         """SQLite goes on with a file that has lost its name. It also keeps its cache when a file with the same number
         of commits is copied over its own."""
-        seen, now = self._seen, self._stat()
+        seen = self._seen
+        now = self._stat()
         if seen is None or now is None:
             raise ConnectionLost(f"the file {self._file} was replaced or removed")
         if now.st_ctime_ns != seen.st_ctime_ns and not connection.in_transaction:

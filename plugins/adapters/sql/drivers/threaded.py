@@ -89,7 +89,8 @@ class ThreadedDatabase:
                 pass  # a procedure reports its changes before its rows
             if cursor.description is None:
                 raise NoResult
-            names, traits = [column[0] for column in cursor.description], _traits(cursor.description)
+            names = [column[0] for column in cursor.description]
+            traits = _traits(cursor.description)
             limit = self._max_bytes
             rows = cursor.fetchmany(count) if limit is None else islice(_within(limit, names, cursor), count)
             found = Rows(names, list(map(tuple, rows)), traits)
@@ -126,7 +127,8 @@ class ThreadedDatabase:
     async def execute_many(self, sql: str, rows: Sequence[Values]) -> None:
         def run(cursor: Any) -> None:
             columns = map(self._driver.bind, zip(*rows, strict=True))
-            statement, bound = sql.replace(PARAMETER, "?"), list(zip(*columns, strict=True))
+            statement = sql.replace(PARAMETER, "?")
+            bound = list(zip(*columns, strict=True))
             if not hasattr(cursor, "nextset"):
                 cursor.executemany(statement, bound)
                 return

@@ -76,7 +76,8 @@ class Export:
         context = self._context
         while True:
             try:
-                timer, submit = self._timer, cast(Accept, partial(self._submit, accept))
+                timer = self._timer
+                submit = cast(Accept, partial(self._submit, accept))
                 reset = await context.checkpoint("reset")
                 asked_at = msgspec.json.decode(reset, type=Reset).at / 1000 if reset else 0.0
                 # Without an instant of an earlier run, a crash in the first run would lose that run.
@@ -110,7 +111,9 @@ class Export:
         self._delay_s = 1.0
 
     async def _pieces(self) -> AsyncGenerator[bytes]:
-        query, count, size = without_end(str(self._options.query)), 0, 0
+        query = without_end(str(self._options.query))
+        count = 0
+        size = 0
         async with (
             self.connections.fresh() as database,
             aclosing(database.pages(query, self._options.page)) as pages,

@@ -90,7 +90,8 @@ def judge(before: Ends, now: Ends, *, is_lower: bool, is_filtered: bool) -> Verd
         if is_lower or is_new_file or len(changed) >= (MANY_CHANGES if now.storage else 2):
             return "doubtful"
         return "updated"
-    highest, last_rows = next(iter(now.rows)), list(before.rows)[:END_ROWS]
+    highest = next(iter(now.rows))
+    last_rows = list(before.rows)[:END_ROWS]
     has_gap = len(before.rows) == 2 * END_ROWS and not before.was_empty
     is_far_lower = has_gap and highest not in common and common.isdisjoint(last_rows)
     return "doubtful" if is_lower and not is_filtered and (highest in changed or is_far_lower) else "same"
@@ -101,7 +102,8 @@ async def _read_ends(pages: Pages, table: str | None) -> Ends | None:
     if not last or last[0].place[0] is None:
         return None
     rows = [*last, *((await pages.read(None, END_ROWS)).rows if len(last) == END_ROWS else [])]
-    storage, removals = "", ""
+    storage = ""
+    removals = ""
     if table is not None and (query := pages.database.dialect.storage):
         storage, removals = (await in_time(pages.database.fetch(query, [pages.origin], 1))).values[0]
     return Ends(
@@ -184,7 +186,8 @@ class GrowingColumn:
         self._position = replace(self._position, ledger=ledger)
 
     async def _check_ends(self, pages: Pages) -> None:
-        position, is_filtered = self._position, self._known.is_filtered
+        position = self._position
+        is_filtered = self._known.is_filtered
         now = self._context.clock.now()
         verdict, ends = await check_ends(pages, self._options.table, position.ends, now, is_filtered=is_filtered)
         if verdict == "updated" and not self._has_logged_update:
@@ -205,7 +208,8 @@ class GrowingColumn:
                 await self._take(pages, page, accept)
 
     async def _take(self, pages: Pages, page: Page, accept: Accept) -> None:
-        rows, now = page.rows, self._context.clock.now()
+        rows = page.rows
+        now = self._context.clock.now()
         horizon = now + self._options.overlap
         present = next((row for row in reversed(rows) if not is_in_the_future(row.place[0], horizon)), None)
         if present is not rows[-1]:
@@ -225,13 +229,15 @@ class GrowingColumn:
     async def _hand_over(self, pages: Pages, new: Sequence[NewRow], accept: Accept, position: Position | None) -> None:
         """Stores rows, with the position unless they are below the floor. A row that is new for certain gets a second
         id if the store has its first. Raises the first refusal."""
-        prefix, follows_changes = self._position.id_prefix, self._known.follows_changes
+        prefix = self._position.id_prefix
+        follows_changes = self._known.follows_changes
         while new:
             ids = [f"{prefix} {(row.content if follows_changes else row.place).hex()}" for row in new]
             messages = pages.messages([row.row for row in new], ids, self._context.time_zone)
             if position is not None:
                 messages[-1] = replace(messages[-1], checkpoint=msgspec.json.encode(self._with_versions(position)))
-            again, refusals = [], []
+            again = []
+            refusals = []
             for row, result in zip(new, await accept.many(messages), strict=True):
                 if isinstance(result, Exception):
                     refusals.append(result)

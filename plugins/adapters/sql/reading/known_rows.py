@@ -88,10 +88,12 @@ class KnownRows:
         for place in self._above.keys() - self._met:
             self._below[place] = self._above.pop(place)
         if len(self._below) > MAX_KNOWN_ROWS:
-            self._below, self._has_all_below = {}, False
+            self._below = {}
+            self._has_all_below = False
         self._has_all_below &= self._has_all_above and self._had_all_above
         self._had_all_above, self._has_all_above = self._has_all_above, True
-        self._is_restart, self._saved_versions = False, {}
+        self._is_restart = False
+        self._saved_versions = {}
         if self.versions:
             present = set(map(short, self._above))
             self.versions = {place: content for place, content in self.versions.items() if place in present}
@@ -109,7 +111,8 @@ class KnownRows:
         present = {place: self._below.pop(place, _UNKNOWN) for place in places}
         gone = self._gone | self._below
         self._gone = dict(islice(gone.items(), max(len(gone) - MAX_GONE_ROWS, 0), None))
-        self._below, self._has_all_below = present, True
+        self._below = present
+        self._has_all_below = True
 
     def _has_returned(self, place: bytes, content: bytes, is_below: bool) -> bool:
         """Whether a row that was absent is new for certain. A row may leave a filter and enter it again: that is a

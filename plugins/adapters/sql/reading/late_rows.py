@@ -52,7 +52,8 @@ class Pace:
         try:
             yield
         except QueryTimeout:
-            self._ended, self._pause = clock.now(), TIMEOUT_PAUSE_S
+            self._ended = clock.now()
+            self._pause = TIMEOUT_PAUSE_S
             self._context.logger("sql").warning(
                 "the check for %s takes too long, and is put off: give the columns of growing and key an index",
                 self._subject,
@@ -68,7 +69,8 @@ class LateRows:
     def __init__(self, context: Context, known: KnownRows) -> None:
         self._context = context
         self._known = known
-        self._watching, self._counting = Pace(context, "late rows"), Pace(context, "older rows", 100)
+        self._watching = Pace(context, "late rows")
+        self._counting = Pace(context, "older rows", 100)
         self._is_restart = self._can_count = True
 
     async def check(self, keys: Pages, pages: Pages, ledger: Ledger, edge: Edge | None, take: Take) -> Ledger:

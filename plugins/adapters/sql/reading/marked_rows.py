@@ -65,7 +65,9 @@ class MarkedRows:
         if self._is_round_used:
             following = self._next_round()
             await self._context.save_checkpoint(msgspec.json.encode(Progress(following)))
-            self._round, self._is_round_used, self._last = following, False, None
+            self._round = following
+            self._is_round_used = False
+            self._last = None
         return self._problem
 
     def _next_round(self) -> int:
@@ -114,7 +116,8 @@ class MarkedRows:
             sql = change + where([database.dialect.equal(pages.order), *pages.conditions])
             await in_time(database.execute_many(sql, [row.compared for row in rows]))
         # The first remaining row shows a failed mark, unless another transaction has just committed it into the page.
-        places, left = [row.place for row in rows], await pages.read(after, 1)
+        places = [row.place for row in rows]
+        left = await pages.read(after, 1)
         if left.rows and left.rows[0].place not in places and left.rows[0].place != page.following:
             left = await pages.read(after, len(rows))
         if not {row.place for row in left.rows}.isdisjoint(places):

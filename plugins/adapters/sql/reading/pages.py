@@ -110,7 +110,8 @@ class Pages:
     ) -> Page:
         """The rows that follow a row, or begin at `lower`. Raises Unavailable when two rows have the same key: one of
         them could be left out."""
-        ending, locking = self._dialect.names(self.order) + self._limit(count + 1), self._dialect.lock if lock else ""
+        ending = self._dialect.names(self.order) + self._limit(count + 1)
+        locking = self._dialect.lock if lock else ""
         last = None
         if locking and not self._dialect.limits:  # without an end it would lock all rows that wait
             last = next(reversed(await self._fetch(ending, count + 1, after, lower, upper)), None)
@@ -139,7 +140,8 @@ class Pages:
     def messages(self, rows: Sequence[Row], claims: Iterable[str], bus_zone: str) -> list[Incoming]:
         """The messages for rows of one page. With `payload` the other columns are in `source.row`. A row may
         change before it is read again."""
-        table, payload = self._options.table or "", self._options.payload
+        table = self._options.table or ""
+        payload = self._options.payload
         shown = zones_of(self._options, bus_zone).read([row.values for row in rows])
         if payload is not None:
             return [_payload_message(*three, table, payload) for three in zip(rows, shown, claims, strict=True)]

@@ -7,7 +7,13 @@ from typing import Final, NamedTuple
 
 from esb import EncodeError
 
-STX, ETX, EOT, ENQ, ACK, NAK, ETB = b"\x02", b"\x03", b"\x04", b"\x05", b"\x06", b"\x15", b"\x17"
+STX = b"\x02"
+ETX = b"\x03"
+EOT = b"\x04"
+ENQ = b"\x05"
+ACK = b"\x06"
+NAK = b"\x15"
+ETB = b"\x17"
 MAX_FRAME_BYTES: Final = 64_000 + 7
 """The limit of the standard since 2002. Some analysers do not count the 7 bytes around the text."""
 _BLANKS: Final = b" \t\r\n\0"
@@ -85,13 +91,15 @@ class Scanner:
             return self.next()
         if found is None and len(self._bytes) > MAX_FRAME_BYTES:
             del self._bytes[1:-2]
-            self._searched, self._is_too_long = 0, True
+            self._searched = 0
+            self._is_too_long = True
         return None
 
     def _take_frame(self, end: int) -> Frame:
         is_too_long = self._is_too_long or end + 4 > MAX_FRAME_BYTES
         raw = self._remove(end + 2)
-        counted, number = raw[1:end], raw[1:2]
+        counted = raw[1:end]
+        number = raw[1:2]
         if is_too_long:
             return Frame(fault="a frame has more than 64,000 bytes")
         if raw[end:].upper() != _checksum(counted):
@@ -103,5 +111,6 @@ class Scanner:
     def _remove(self, count: int) -> bytes:
         found = bytes(self._bytes[:count])
         del self._bytes[:count]
-        self._searched, self._is_too_long = 0, False
+        self._searched = 0
+        self._is_too_long = False
         return found

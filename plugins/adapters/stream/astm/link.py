@@ -145,7 +145,8 @@ class Link:
 
     async def _receive_frames(self) -> Token | None:
         """Receives one session. Returns the token that has ended it."""
-        last, fault = Frame(fault="none"), ""
+        last = Frame(fault="none")
+        fault = ""
         refused: set[bytes] = set()
         while (token := await self._next(self._patience)) not in (None, EOT, ENQ):
             if isinstance(token, Frame):
@@ -159,7 +160,8 @@ class Link:
                     self._reception.end("a frame could not be stored in time")
                     return None
                 if reply == ACK:
-                    last, refused = token, set()
+                    last = token
+                    refused = set()
                 fault = fault or ("" if reply == ACK else "a frame was refused")
                 await self.connection.send_raw(reply)
         if token is None:
@@ -229,7 +231,8 @@ class Link:
         raise FrameRefused(f"{self.connection.peer} refused {name} {MAX_ATTEMPTS} times")
 
     def _finish(self, error: DeliveryError | None) -> None:
-        done, self._is_transferring = self._outbox.popleft().done, False
+        done = self._outbox.popleft().done
+        self._is_transferring = False
         if not done.done():
             done.set_result(None) if error is None else done.set_exception(error)
 

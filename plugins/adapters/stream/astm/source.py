@@ -37,8 +37,11 @@ from esb import (
 
 PAGE_BYTES: Final = 8192
 RETRY_DELAY_S: Final = 1.0
-_USED, _FREE = b"+", b"-"
-"""The first byte of a page. An empty checkpoint would count as none."""
+
+# The first byte of a page. An empty checkpoint would count as none.
+_USED = b"+"
+_FREE = b"-"
+
 
 _HEADER: Final = re.compile(rb"\n?[Hh][^\w\s]")
 _TERMINATOR: Final = re.compile(rb"\n?[Ll][^\w ]")
@@ -169,7 +172,9 @@ class Assembler:
 
     def feed(self, text: bytes, *, is_last: bool) -> list[Transfer]:
         """Adds the text of a frame. Returns the messages that it ends."""
-        pending, searched, ended = self.pending, len(self.pending), []
+        pending = self.pending
+        searched = len(self.pending)
+        ended = []
         pending += text if pending else text.lstrip(b"\r\n")
         self._is_at_end = is_last
         if is_last and has_records(pending) and not pending.endswith((b"\r", b"\r\n")):
@@ -282,7 +287,8 @@ class _Reception:
         self._work: asyncio.Task[bool] | None = None
         self._is_too_large = False
         reply = self._context.reply or "202 after stored"
-        self._relays, self._waits = reply.startswith("from:"), " after delivered" in reply
+        self._relays = reply.startswith("from:")
+        self._waits = " after delivered" in reply
 
     async def begin(self) -> bool:
         return await self._is_done(BEGIN_S)
