@@ -56,8 +56,9 @@ def backup(place: Path, keep: int | None, file: Path | None, as_json: bool) -> N
         print_line(f"! deleted {early} to leave room for the bus; another disk could keep more", err=True)
     print_response(response, as_json, lambda result: print_line(f"{result['backup']}: {result['bytes']} bytes"))
     try:
-        for deleted in () if keep is None else delete_oldest(place, keep):
-            print_line(f"deleted {deleted}", err=True)
+        if keep is not None:
+            for deleted in delete_oldest(place, keep):
+                print_line(f"deleted {deleted}", err=True)
     except OSError as error:
         raise CommandError(f"the backup is complete, but an old one cannot be deleted: {error}", 3) from error
     print_next(response)

@@ -58,8 +58,10 @@ def request_address(config: BusConfig, address: Address, method: str, path: str,
     filled_path, fields = _fill_path(path, request)
     headers = {ACTOR_HEADER: quote(os.fsencode(current_user()))}
     body = None
-    if address == admin_addresses(config)[-1] and (login := _read_login(config)):
-        headers["Authorization"] = login
+    if address == admin_addresses(config)[-1]:
+        login = _read_login(config)
+        if login:
+            headers["Authorization"] = login
     if method == "POST":
         headers["Content-Type"] = "application/json"
         body = json.dumps(fields).encode()
@@ -84,7 +86,9 @@ def _read_login(config: BusConfig) -> str | None:
     """The header `Authorization`. Raises SecretMissing."""
     name = config.bus.admin_key
     key = os.environ.get("ESB_USER_KEY") or None
-    if key is None and (user := os.environ.get("ESB_USER")) and (password := os.environ.get("ESB_PASSWORD")):
+    user = os.environ.get("ESB_USER")
+    password = os.environ.get("ESB_PASSWORD")
+    if key is None and user and password:
         return f"Basic {b64encode(os.fsencode(f'{user}:{password}')).decode()}"
     key = Secrets(config.secrets, config.folder).read(name) if key is None and name is not None else key
     return None if key is None else f"Bearer {key}"

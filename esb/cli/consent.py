@@ -77,7 +77,8 @@ def consent(auth: str, redirect: str, no_browser: bool, ca: str | None, file: Pa
 
 def _check_redirect(redirect: str) -> None:
     with suppress(ValueError):
-        if (parts := urlsplit(redirect)).scheme and parts.port != 0:
+        parts = urlsplit(redirect)
+        if parts.scheme and parts.port != 0:
             return
     raise CommandError(f"--redirect is not an address such as {DEFAULT_REDIRECT}", 2)
 

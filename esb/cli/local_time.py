@@ -48,7 +48,10 @@ def read_typed_time(text: str, config: BusConfig) -> str:
     except BadRequest as error:
         raise click.UsageError(str(error)) from None
     context = click.get_current_context(silent=True)
-    if context is not None and text not in (reported := context.meta.setdefault("esb.typed", set())):
+    if context is None:
+        return moment.isoformat()
+    reported = context.meta.setdefault("esb.typed", set())
+    if text not in reported:
         reported.add(text)
         with suppress(OverflowError):
             shown = moment.astimezone(zone)

@@ -43,8 +43,9 @@ def read_names(file: Path | BusConfig | None, ids: Iterable[str], *, always: boo
     its result already."""
     known: dict[str, str] = {}
     with suppress(CommandError):
-        for batch in batch_ids(ids) if always or is_interactive() else ():
-            known |= cast("MessageNames", call_api(file, "GET", "/names", {"ids": batch}))["names"]
+        if always or is_interactive():
+            for batch in batch_ids(ids):
+                known |= cast("MessageNames", call_api(file, "GET", "/names", {"ids": batch}))["names"]
     return Names(known)
 
 

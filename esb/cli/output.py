@@ -96,7 +96,8 @@ def print_table(rows: Sequence[Sequence[object]], headers: list[str], *, with_he
     widths = [max(len(line[at]) for line in [headers, *cells]) for at in range(len(headers))]
     width = os.get_terminal_size(1).columns if os.isatty(1) else 0
     fitting = _count_fitting(widths, width)
-    for line in [headers, *cells] if with_headers else cells:
+    lines = [headers, *cells] if with_headers else cells
+    for line in lines:
         print_line(
             "  ".join(cell.ljust(width) for cell, width in zip(line[:fitting], widths[:fitting], strict=True)).rstrip()
         )

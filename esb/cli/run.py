@@ -215,14 +215,19 @@ def _restore_files(file: Path | None) -> bool:
 def _select_config(file: Path | None, use_last_good: bool) -> tuple[Config, Registry, str]:
     """The configuration on disk, or the last good one: after a rollback, or when the one on disk is invalid and
     `--last-good` is set. The third value says why the one on disk is not used."""
-    if file is not None and (reason := rejection_reason(file)) and (last_good := load_last_good(file)) is not None:
-        return _fall_back(last_good, reason)
+    if file is not None:
+        reason = rejection_reason(file)
+        last_good = load_last_good(file) if reason else None
+        if last_good is not None:
+            return _fall_back(last_good, reason)
     try:
         config, registry = load_config(file)
         if use_last_good or config.bus.start == "last-good":
             _check_opens(config, registry)
-        if file is not None and (last_good := _load_last_signed(file, config)) is not None:
-            return _fall_back(last_good, UNSIGNED_REASON)
+        if file is not None:
+            last_good = _load_last_signed(file, config)
+            if last_good is not None:
+                return _fall_back(last_good, UNSIGNED_REASON)
         return _select_by_rules(config, registry)
     except CommandError as error:
         last_good = _load_wanted_last_good(file, use_last_good)

@@ -106,7 +106,9 @@ def _is_reachable(address: str) -> bool:
 
 def _open_ports(config: Config) -> Iterator[_OpenPort]:
     for route in config.routes.values():
-        for source in route.sources if route.off is None else ():
+        if route.off is not None:
+            continue
+        for source in route.sources:
             declare = source.component.exclusive_names
             names = () if declare is None else declare(source.options)
             port = next((name.removeprefix(PORT_PREFIX) for name in names if name.startswith(PORT_PREFIX)), "")

@@ -48,7 +48,8 @@ def packing_headers(delivery: Delivery, body: bytes, context: Context) -> dict[s
     if ENCODING_HEADER not in delivery.headers:
         return {}
     coding = delivery.headers[ENCODING_HEADER]
-    if (beginning := _PACKED_BEGINNINGS.get(coding.lower())) is None or not body.startswith(beginning):
+    beginning = _PACKED_BEGINNINGS.get(coding.lower())
+    if beginning is None or not body.startswith(beginning):
         return {}
     context.config_format.note("relayed_packing", context.name)
     return {ENCODING_HEADER: coding} if context.config_format.applies("relayed_packing") else {}

@@ -73,7 +73,10 @@ class ReplyingAccept:
         outcomes = list(await self._accept.many(messages))
         failure: Closing | None = None
         for place, (message, outcome) in enumerate(zip(messages, outcomes, strict=True)):
-            if not message.about["reply_to"] or (reply := _reply_for(message, outcome)) is None:
+            if not message.about["reply_to"]:
+                continue
+            reply = _reply_for(message, outcome)
+            if reply is None:
                 continue
             try:
                 if failure is None:

@@ -60,8 +60,9 @@ class FileReader:
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         name = delivery.values.get("name")
-        for part in () if name is None else name.split("/"):
-            check_name(part)
+        if name is not None:
+            for part in name.split("/"):
+                check_name(part)
         wanted = name or " ".join(file_names.as_patterns(self._options.newest))
         delivery.exchange.request(f"{self._options.folder}/{wanted}")
         try:

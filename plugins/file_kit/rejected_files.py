@@ -71,7 +71,8 @@ def _added_names(names: Sequence[str]) -> list[str]:
     """Returns `line` and `reason`, with a number if the file has such a column itself."""
     taken = {name.strip(' "').lower() for name in names}
     endings = (f"_{number}" if number > 1 else "" for number in count(1))
-    return next(pair for end in endings if taken.isdisjoint(pair := [f"line{end}", f"reason{end}"]))
+    pairs = ([f"line{end}", f"reason{end}"] for end in endings)
+    return next(pair for pair in pairs if taken.isdisjoint(pair))
 
 
 def _detect_encoding(raws: Sequence[bytes]) -> str:
@@ -164,7 +165,8 @@ def rejected_files(name: str, rejected: Sequence[tuple[int | None, bytes, str]],
         return {fit_name(name, ".bad.reason.txt"): f"{reason}\n".encode()}
     if format == "jsonl" or is_json_lines(name) or _is_made_by_step(line, raw):
         return _in_own_format(name, rejected, "json")
-    if (workbook := _WORKBOOK_NAME.fullmatch(name)) or format == "xlsx":
+    workbook = _WORKBOOK_NAME.fullmatch(name)
+    if workbook or format == "xlsx":
         with suppress(ImportError, MessageError):  # another codec has made the rows
             from esb_plugins.formats.xlsx import row_parts
 

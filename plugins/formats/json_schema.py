@@ -93,7 +93,10 @@ class JsonSchemaCodec:
         number, validator = self._framing.read_head(body)
         tree = self._json.decode(body[self._framing.HEAD_BYTES :]).tree
         for name, one in ((f"its schema {number}", validator), ("the schema of the step", self._validator)):
-            if one is not None and (fault := _first_fault(one, tree)) is not None:
+            if one is None:
+                continue
+            fault = _first_fault(one, tree)
+            if fault is not None:
                 raise DecodeError(f"the record does not fit {name}: {fault[0]}", code="M923", place=fault[1])
         return Decoded(tree, about={"schema_id": number}, plain=True)
 

@@ -70,7 +70,8 @@ class CopiedNumbers:
         for name, value in row.items():
             text = value if type(value) is str else element_text(value)
             is_copy = isinstance(text, str) and not isinstance(text, (DeclaredText, ComposedText))
-            if is_copy and name not in self._texts and (number := self._number(text, name, source)) is not None:
+            number = self._number(text, name, source) if is_copy and name not in self._texts else None
+            if number is not None:
                 changes[name] = number
                 if _was_text(text, source):
                     meaning = "a value that its sender calls a string is written as a number, such as 1.10"

@@ -51,13 +51,15 @@ def read_by_schema(value: Any, schema: Any, place: str) -> Any:
         return None
     if not isinstance(schema, dict):
         raise MessageError("the schema of the record does not describe this value", code="M581", place=place)
-    if isinstance(name := schema.get("name"), str) and name in CONNECT_TYPES:
+    name = schema.get("name")
+    if isinstance(name, str) and name in CONNECT_TYPES:
         parameters = schema.get("parameters")
         return read_value(name, value, parameters if isinstance(parameters, dict) else {}, place)
-    if isinstance(value, dict) and isinstance(listed := schema.get("fields"), list):
-        fields = {str(field.get("field")): field for field in listed if isinstance(field, dict)}
-        return {key: read_by_schema(item, fields.get(key), f"{place}.{key}") for key, item in value.items()}
     if isinstance(value, dict):
+        listed = schema.get("fields")
+        if isinstance(listed, list):
+            fields = {str(field.get("field")): field for field in listed if isinstance(field, dict)}
+            return {key: read_by_schema(item, fields.get(key), f"{place}.{key}") for key, item in value.items()}
         return {key: read_by_schema(item, schema.get("values"), f"{place}.{key}") for key, item in value.items()}
     if isinstance(value, list) and schema.get("type") == "map":  # keys that are no texts come in pairs
         return [_read_pair(pair, schema, f"{place}[{at}]") for at, pair in enumerate(value)]
@@ -167,7 +169,8 @@ class Debezium:
                 raise _no_row("the table was truncated; truncate = true passes such an event on")
             return {}, change
         side = _ROW_OF_OPERATION.get(operation)
-        if side is None or not isinstance(row := event.get(side), dict):
+        row = None if side is None else event.get(side)
+        if not isinstance(row, dict):
             raise _no_row(f'the event with op "{operation:.20}" has no row')
         unavailable = [column for column, value in row.items() if value in self._placeholders]
         if unavailable and operation in ("c", "r"):

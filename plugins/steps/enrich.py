@@ -175,7 +175,8 @@ def _check(options: EnrichOptions) -> None:
     if options.items is not None and options.arrays is not None:
         raise OptionError("arrays", "arrays is not for pages", "end the path in items with [*]")
     for name, text in (("items", options.items), ("next", options.next), ("cursor", options.cursor)):
-        if (found := _MESSAGE_VARIABLE.search(text or "")) and not re.search(rf"\( ?{found[1]} ?,", text or ""):
+        found = _MESSAGE_VARIABLE.search(text or "")
+        if found and not re.search(rf"\( ?{found[1]} ?,", text or ""):
             hint = "here body, header, status and Link are those of the page"
             raise OptionError(name, f"{name} reads a page, and cannot use {found[1]}", hint)
 

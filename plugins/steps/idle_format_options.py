@@ -13,7 +13,8 @@ from esb import OptionError
 
 def idle_option_warnings(format: str, given: Mapping[str, Any], *, is_read: bool) -> Iterator[OptionError]:
     """`given` are the keys of the step as they are written."""
-    for name, reason in _idle_in_read(format, given) if is_read else _idle_in_write(format, given):
+    idle_options = _idle_in_read(format, given) if is_read else _idle_in_write(format, given)
+    for name, reason in idle_options:
         if name in given:
             yield OptionError(name, f"it has no effect {reason}", "change that, or leave it out", code="W309")
 

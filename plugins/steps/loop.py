@@ -151,7 +151,10 @@ def _check(options: LoopOptions) -> None:
         raise OptionError(
             "into", "a loop with a target needs into, and a loop with steps cannot have it", hint, code="E662"
         )
-    if options.into is None and (key := options.promise if options.key is None else "with"):
+    if options.into is not None:
+        return
+    key = options.promise if options.key is None else "with"
+    if key:
         raise OptionError(key, "a loop with steps sends no request", f"leave {key} out", code="E662")
 
 

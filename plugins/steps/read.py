@@ -192,8 +192,10 @@ def _open(options: ReadOptions, context: Context) -> AbstractAsyncContextManager
     if (with_columns := CodecMembers.of(codec).with_columns) is not None:
         codec = with_columns(context.named_columns)
     types = _tree_types(options, codec, context)
-    if types is not None and (with_texts := CodecMembers.of(codec).with_texts) is not None:
-        codec = with_texts(types.is_text_at)
+    if types is not None:
+        with_texts = CodecMembers.of(codec).with_texts
+        if with_texts is not None:
+            codec = with_texts(types.is_text_at)
     return nullcontext(Read(options.format, codec, has_encoding="encoding" in options.codec_options, types=types))
 
 

@@ -91,7 +91,8 @@ class Saga:
             request = replace(self._request(call, message, answers), name=call.called)
             return request.with_content(self._contents[call.called], self._json)
         for call in (self._calls[place] for place in self._undo_order(failed, answers)):
-            if (undo := call.undo_request) is not None and Question.undoing(call.called) not in answers:
+            undo = call.undo_request
+            if undo is not None and Question.undoing(call.called) not in answers:
                 request = replace(self._request(undo, message, answers), undoes=call.called)
                 return request.with_content(self._undo_contents[call.called], self._json)
         return None

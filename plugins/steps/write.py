@@ -200,7 +200,10 @@ class Write:
 
 def _note_absent_list(arrays: Arrays | None, tree: Any) -> None:
     """XML has no empty list, so only the user knows whether the receiver needs one."""
-    if arrays and (path := arrays.absent_in(tree)):
+    if not arrays:
+        return
+    path = arrays.absent_in(tree)
+    if path:
         remedy = (
             f"end {path} in arrays with [*] for an empty list or object, or write omit_empty = true to leave it out"
         )

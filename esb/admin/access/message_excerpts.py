@@ -26,7 +26,9 @@ def list_example_ids(response: Any, fields: Collection[str]) -> Iterator[str]:
     if isinstance(response, list):
         for item in response:
             yield from list_example_ids(item, fields)
-    for name, item in response.items() if isinstance(response, Mapping) else ():
+    if not isinstance(response, Mapping):
+        return
+    for name, item in response.items():
         if name in fields and isinstance(item, list):
             yield from (example["id"] for example in item)
         else:

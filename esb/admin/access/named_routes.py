@@ -100,7 +100,8 @@ async def has_other_backlog(limit: Limit, target: str) -> bool:
 
 
 async def of_own_backlog(limit: Limit, request: Fields) -> Collection[str]:
-    routes = _check_own_target(limit, name := request["target"])
+    name = request["target"]
+    routes = _check_own_target(limit, name)
     if await has_other_backlog(limit, name):
         raise limit.refuse(
             f"every route whose deliveries wait for the target {limit.names.shown('target', name)!r:.60}"

@@ -30,7 +30,10 @@ class TableRights(Struct, frozen=True):
 async def require_tables(control: ControlBus, caller: OnBehalf, routes: Collection[str]) -> None:
     """Raises Forbidden when one of the routes uses a table that the caller may not read."""
     rights = control.find_part(TableRights)
-    if rights is not None and (closed := await rights.list_closed(control, caller, routes)):
+    if rights is None:
+        return
+    closed = await rights.list_closed(control, caller, routes)
+    if closed:
         raise Forbidden(f"the result would show rows of {closed[0]}; this needs an editor or an approver of that table")
 
 

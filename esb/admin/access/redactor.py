@@ -187,12 +187,15 @@ class Redactor:
         """A redactor that also hides the values of a target's `{CEL}` parts that may be hidden ones, also within a
         word such as a file name."""
         redactor = copy(self)
-        redactor._placeholders = {
-            text: alias
-            for expression, value in values.items()
-            if value and not self.unmasked and (alias := self._redact_placeholder(expression, value)) != value
-            for text in spellings_of(value)
-        }
+        redactor._placeholders = {}
+        if self.unmasked:
+            return redactor
+        for expression, value in values.items():
+            if not value:
+                continue
+            alias = self._redact_placeholder(expression, value)
+            if alias != value:
+                redactor._placeholders.update(dict.fromkeys(spellings_of(value), alias))
         return redactor
 
     def _redact_placeholder(self, expression: str, value: str) -> str:
@@ -208,8 +211,10 @@ class Redactor:
     def redact_note(self, text: str) -> str:
         """Redacts a target's response to a message. The response to a batch may have hidden values of the other
         messages."""
-        if self._config.field_classes and not self.unmasked and (batch := BATCH_NOTE.match(text)):
-            return batch[0]
+        if self._config.field_classes and not self.unmasked:
+            batch = BATCH_NOTE.match(text)
+            if batch:
+                return batch[0]
         if not self.knows_hidden_values and text and not (len(text) == 3 and text.isdigit()):
             return WITHHELD
         return self._hide_placeholders(self._mask.body(text))
@@ -310,7 +315,10 @@ class Redactor:
     def redact_received(self, message: Received) -> str | None:
         """The masked text of a whole body. None when it is deleted or no text, or may have hidden values that cannot be
         found. Blocks."""
-        if message.body is None or is_packed(message.body) or is_binary(text := searchable_text(message.body)):
+        if message.body is None or is_packed(message.body):
+            return None
+        text = searchable_text(message.body)
+        if is_binary(text):
             return None
         if self.unmasked:
             return text

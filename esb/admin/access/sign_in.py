@@ -77,10 +77,13 @@ class SignIn:
             return await handler(request)
         token = session_token(request)
         key = request.headers.get("Authorization")
-        if (principal := self._find_in_session(token)) is not None:
+        principal = self._find_in_session(token)
+        needs_login = principal is None and key is not None
+        login = await self._check_header(request) if needs_login else None
+        if principal is not None:
             request[FIND_PRINCIPAL] = lambda: self._find_in_session(token)
             await _refuse_forgery(request, principal)
-        elif key is not None and (login := await self._check_header(request)):
+        elif login:
             request[FIND_PRINCIPAL] = lambda: self._find_principal(login)
         elif request.path == "/logout":
             return _redirect("/login")
@@ -143,7 +146,8 @@ class SignIn:
         )
 
     async def _visit_provider(self, request: web.Request) -> web.Response:
-        page = asked if _PAGE_ADDRESS.fullmatch(asked := request.query.get("next", "")) else "/"
+        asked = request.query.get("next", "")
+        page = asked if _PAGE_ADDRESS.fullmatch(asked) else "/"
         try:
             if "state" not in request.query:
                 return await self._openid.begin(request, request.query["with"], page)

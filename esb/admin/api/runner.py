@@ -16,7 +16,8 @@ _log = logging.getLogger("esb.admin.server")
 
 def _without_request(record: logging.LogRecord) -> bool:
     """The error for an unreadable request quotes its header, which may be a token."""
-    if record.exc_info and isinstance(error := record.exc_info[1], HttpProcessingError):
+    error = record.exc_info[1] if record.exc_info else None
+    if isinstance(error, HttpProcessingError):
         record.msg = "a request was not readable: %s"
         record.args = (type(error).__name__,)
         record.exc_info = None

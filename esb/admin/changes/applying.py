@@ -205,7 +205,8 @@ async def apply(
         await check_approved(bus, requested_plan(bus.config, config, moved), act)
         if probe:
             await probe_new_targets(bus, config, registry)
-        if (lookups := bus.parts.find(LookupProbe)) and _reads_ahead(bus, config, dry=dry):
+        lookups = bus.parts.find(LookupProbe)
+        if lookups and _reads_ahead(bus, config, dry=dry):
             await apply_config(bus, config, registry, plan, act, dry=True)  # a refused change calls no database
             await asyncio.to_thread(lookups.read_ahead, config)
             config, registry = await load_planned(bus, name, moved)
@@ -250,7 +251,9 @@ def _hold_back(bus: Bus, files_hash: str, reason: str) -> None:
     config = bus.config
     data = bus.config.data_folder.absolute()
     bus.parts[ChangeState].files_notice = FilesNotice(files_hash, reason)
-    for folder in {data, bus_data_folder(data)} if hash_files(config.file) == files_hash else ():
+    if hash_files(config.file) != files_hash:
+        return
+    for folder in {data, bus_data_folder(data)}:
         reject_files(replace(config, bus=replace(config.bus, data=str(folder))), reason)
 
 

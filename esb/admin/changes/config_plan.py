@@ -257,7 +257,9 @@ def _count_replayed_events(folders: Sequence[Path], config: Config) -> list[NewS
     """New subscriptions that begin with earlier events, with the number of events that each gets as soon as the
     configuration runs."""
     sums = dict.fromkeys(subscription_specs(config), 0)
-    for folder in folders if sums else ():
+    if not sums:
+        return []
+    for folder in folders:
         with open_reader(folder) as reader:
             for item in sums:
                 sums[item] += reader.query(topic_events.count_available, item)
@@ -269,7 +271,9 @@ def _count_unread_events(folders: Sequence[Path], before: Config, after: Config)
     names = [{str(source.name) for _, source in local_subscriptions(config)} for config in (before, after)]
     removed = names[0] - names[1]
     counts = Counter[str]()
-    for folder in folders if removed else ():
+    if not removed:
+        return counts
+    for folder in folders:
         subscriptions = query_store(folder, topic_events.read_subscriptions)
         counts.update({item.name: item.lag for item in subscriptions if item.name in removed})
     return +counts

@@ -35,12 +35,16 @@ def refuse_other_addresses(config: Config, registry: Registry) -> None:
     for store in find_stores(config.data_folder).values():
         with suppress(StoreError), open_reader(store) as reader, TemporaryDirectory(prefix="esb-start-") as folder:
             history = reader.query(read_history, 1)
-            if history and (definition := reader.query(engine_queries.definition, history[0].plan.after)):
+            if not history:
+                continue
+            definition = reader.query(engine_queries.definition, history[0].plan.after)
+            if definition:
                 moved = _list_moved_targets(config, registry, definition, Path(folder))
                 last = current_environment(Path(folder))
-                if last != config.environment and (
-                    waiting := ", ".join(_describe_waiting(reader, moved, config.names))
-                ):
+                if last == config.environment:
+                    continue
+                waiting = ", ".join(_describe_waiting(reader, moved, config.names))
+                if waiting:
                     message = (
                         f"not started: {store} last ran with {describe_environment(last)}, and with "
                         f"{describe_environment(config.environment)} these may go to other addresses: {waiting}"

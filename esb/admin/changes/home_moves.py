@@ -24,7 +24,10 @@ _MEMORY = {
 def describe_home_moves(before: Config, after: Config) -> list[str]:
     """One line for each home that is left. Raises ConfigError if the change joins routes with different homes, and no
     `node` chooses."""
-    if not after.bus.homes or not (groups := find_remembering(after)):
+    if not after.bus.homes:
+        return []
+    groups = find_remembering(after)
+    if not groups:
         return []
     claims = _read_saved_claims(after)
     lines = []

@@ -30,7 +30,9 @@ def _describe_targets(impact: ImpactJson) -> Iterator[str]:
     targets = sorted(impact.get("targets", ()), key=lambda item: item["name"])
     groups = impact["groups"]
     numbers = {item[name] for item in targets for name in ("changed", "added", "removed")} - {0}
-    for item in () if numbers <= {group["count"] for group in groups} else targets:
+    if numbers <= {group["count"] for group in groups}:
+        return
+    for item in targets:
         counts = {"with different content": item["changed"], "more": item["added"], "fewer": item["removed"]}
         parts = [f"{counted(count, 'delivery', 'deliveries')} {words}" for words, count in counts.items() if count]
         yield f"target {item['name']} would get {' and '.join(parts)}"
@@ -52,8 +54,10 @@ def describe_impact(impact: ImpactJson) -> Iterator[str]:
         yield f"{count_tested(failed, impact)} would fail"
     else:
         yield f"{count_tested(changed, impact)} would change" + f", and {failed} of them would fail" * bool(failed)
-    yield from (sums := list(_describe_targets(impact)))
-    if not sums and (parts := impact.get("parts", 0)) > 1:
+    sums = list(_describe_targets(impact))
+    yield from sums
+    parts = impact.get("parts", 0)
+    if not sums and parts > 1:
         yield f"{parts} rows of split messages would change"
     for count, why in (
         (impact.get("bare", 0), "not tested: the body is deleted"),

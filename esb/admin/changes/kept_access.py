@@ -263,7 +263,8 @@ class _AccessMerge:
 
     def _keep_people(self, section: Values, present: Values, place: Place) -> None:
         """A table that comes back has only the people who still exist. With its last approver it loses its editors."""
-        listed = {key: names for key in _PEOPLE_KEYS if isinstance(names := (present or section).get(key), list)}
+        source = present or section
+        listed = {key: source[key] for key in _PEOPLE_KEYS if isinstance(source.get(key), list)}
         known = {key: [name for name in names if is_person(str(name), self.values)] for key, names in listed.items()}
         if listed.get("approvers") and not known["approvers"]:
             known = {}

@@ -48,7 +48,10 @@ def describe_lost_protection(before: tuple[Config, Registry], after: tuple[Confi
     lost: dict[tuple[str, str], dict[str, None]] = {}
     for name, route in after[0].routes.items():
         earlier = routes.get(name) or by_sources.get(_sources_of(route))
-        if earlier is not None and any((ways := old.read(earlier)).values()):
+        if earlier is None:
+            continue
+        ways = old.read(earlier)
+        if any(ways.values()):
             for recipient, what in (*_find_lost(ways, new.read(route)), *_find_bypassed(ways, before[0], after[0])):
                 lost.setdefault((name, what), {})[recipient] = None
     return [
@@ -143,7 +146,8 @@ class _WayReader:
         texts += [self._files[name].decode(errors="replace") for name in texts if name in self._files]
         texts += [Expression(item.text) for item in map_expressions(maps, self._config.maps)]
         for text in (text for text in texts if any(name in text for name in self._functions)):
-            for start in [0] if isinstance(text, Expression) else [brace.end() for brace in re.finditer("{+", text)]:
+            starts = [0] if isinstance(text, Expression) else [brace.end() for brace in re.finditer("{+", text)]
+            for start in starts:
                 with suppress(ExpressionProblems):
                     yield from self._calls_of(parse_placeholder(text, start)[0] if start else parse(text))
 

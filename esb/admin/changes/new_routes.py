@@ -178,7 +178,10 @@ def _own_ports(config: Config) -> set[str]:
 def _check_ports(before: Config, after: Config, source: SourceSpec) -> Iterator[str]:
     for address in _list_ports(after, source):
         host, _, port = address.rpartition(":")
-        if port.isdecimal() and port not in _own_ports(before) and (error := try_bind(host.strip("[]"), int(port))):
+        if not port.isdecimal() or port in _own_ports(before):
+            continue
+        error = try_bind(host.strip("[]"), int(port))
+        if error:
             cause = "another program has taken that port" if error.errno == EADDRINUSE else error.strerror
             yield f"will be down: it cannot listen on {address}: {cause}"
 

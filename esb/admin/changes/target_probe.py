@@ -95,9 +95,11 @@ async def probe_connection(
         part, (works, text) = max(zip(chosen, answers, strict=True), key=lambda item: bool(item[1][0]))
         return works, f"{text} (tested with {bus.config.names.shown_part(part)})"
     lookup = next((part for part in parts if part.startswith("lookup.")), None)
-    if lookup and (probe := bus.parts.find(LookupProbe)):
-        works, text = await _attempt(partial(asyncio.to_thread, probe.connect, lookup.removeprefix("lookup.")))
-        return works, f"{'connected' if works else text} (tested with {lookup})"
+    if lookup:
+        probe = bus.parts.find(LookupProbe)
+        if probe:
+            works, text = await _attempt(partial(asyncio.to_thread, probe.connect, lookup.removeprefix("lookup.")))
+            return works, f"{'connected' if works else text} (tested with {lookup})"
     paused = {source.name for source in bus.inbound.sources if source.pause_reason is not None}
     for part in parts:
         if part in healths and healths[part].state != "up" and part not in paused:

@@ -197,7 +197,8 @@ async def _compare(
     trials = {item.id: item for item in tried}
     outputs = {item.id: item.outputs for item in tried if item.is_sent}
     conflicts = await control.query(outdated_deliveries.find_conflicts, NewerValues(bus.config), outputs)
-    is_restored = (pause := _find_pause(bus, target)) is not None and pause.by == RESTORE_ACTOR
+    pause = _find_pause(bus, target)
+    is_restored = pause is not None and pause.by == RESTORE_ACTOR
     findings: Findings = {}
     for item in batch:
         trial = trials.get(item.id)
@@ -264,7 +265,8 @@ def _reported(bus: Bus, item: Candidate, result: Finding, routes: Routes) -> Ite
 async def _update(control: ControlBus, target: str, batch: Sequence[Candidate], action: OperatorAction) -> Findings:
     """Updates one batch in one commit."""
     bus = control.require_bus()
-    skips = (spec := bus.config.targets.get(target)) is not None and spec.when_stuck == "skip"
+    spec = bus.config.targets.get(target)
+    skips = spec is not None and spec.when_stuck == "skip"
     findings, trials = await _compare(control, target, batch)
     wanted = {item.id: finding.name for item, finding in findings.items() if finding.name in (*_REPLACING, *PARKED)}
     if not wanted:

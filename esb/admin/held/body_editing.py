@@ -67,7 +67,8 @@ def decode_body(body: bytes, media: str = "", named: str = "") -> EditableText:
 def _decode(body: bytes, media: str, named: str = "") -> EditableText:
     mark = next((mark for mark in _MARKS if body.startswith(mark)), b"")
     content = body[len(mark) :]
-    for encoding in [_MARKS[mark]] if mark else _likely_encodings(content, media, named):
+    encodings = [_MARKS[mark]] if mark else _likely_encodings(content, media, named)
+    for encoding in encodings:
         with suppress(UnicodeError, LookupError):
             text = content.decode(encoding)
             if text.encode(encoding) == content and not _NOT_TEXT.search(text):

@@ -155,7 +155,10 @@ class DeadLetterDetails(Struct, frozen=True):
     async def read_answer(self, name: str, redactor: Redactor) -> str:
         """The beginning of the target's last response to a delivery, on one line; "" when there was none."""
         record = await self.access.query(dead_letter_queries.read_details, name)
-        if record is None or not record.attempts or not (answer := record.attempts[-1].params.get("evidence")):
+        if record is None or not record.attempts:
+            return ""
+        answer = record.attempts[-1].params.get("evidence")
+        if not answer:
             return ""
         redactor = await self._with_bodies(record, redactor)  # a response may quote hidden values
         text = " ".join(redactor.redact_answer(to_text(answer)).split())
@@ -184,7 +187,10 @@ class DeadLetterDetails(Struct, frozen=True):
     async def read_current(self, name: str) -> tuple[bytes, str, str] | None:
         """The body that a release sends, with its media type and its named encoding; None when there is none."""
         record = await self.access.query(dead_letter_queries.read_details, name)
-        if record is None or (body := await self._read_body(record.edited or record.sent)) is None:
+        if record is None:
+            return None
+        body = await self._read_body(record.edited or record.sent)
+        if body is None:
             return None
         return body, _sent_media(record), self.named_encoding(record.letter.route, record.letter.target)
 

@@ -136,7 +136,10 @@ class OlderFiles:
                 older: dict(filter(again.isdisjoint, places.items())) for older, places in self._overwritten.items()
             }
             self._overwritten = {older: places for older, places in left.items() if places}
-        if newer and (own := dict(islice(self._read_places(db, [file]), MAX_WRITES))):
+        if not newer:
+            return
+        own = dict(islice(self._read_places(db, [file]), MAX_WRITES))
+        if own:
             keys = {key for _, key in islice(_list_delivered(db, [file]), MAX_WRITES)}
             if common := {place: own[place] for place, _ in self._read_places(db, newer, keys) if place in own}:
                 self._overwritten[file] = common
@@ -235,7 +238,8 @@ def _read_files(
     """The files in the order of their arrival. Returned rows are left out: their time is that of their correction."""
     for found in map(_CELLS.read, reversed(db.execute(_FILES, (after, last, route, most)).fetchall())):
         source = unpack_values(found.source)
-        if isinstance(mtime := source.get("mtime"), datetime) and ORIGINALS_KEY not in unpack_values(found.trace):
+        mtime = source.get("mtime")
+        if isinstance(mtime, datetime) and ORIGINALS_KEY not in unpack_values(found.trace):
             yield _File(
                 found.id, found.uid, source["name"], min(mtime.timestamp(), found.accepted_at), found.accepted_at
             )

@@ -50,11 +50,8 @@ def read_outdated(
 ) -> list[Outdated]:
     """The outdated ones among `items`. The keys of a message are known only from its entry in `trials`."""
     rows = [item.row for item in items if not item.is_message]
-    plans = {
-        row: (trial.id, _list_planned(trial))
-        for trial in trials
-        if not trial.target and (row := find_row(db, trial.id))
-    }
+    of_messages = ((find_row(db, trial.id), trial) for trial in trials if not trial.target)
+    plans = {row: (trial.id, _list_planned(trial)) for row, trial in of_messages if row}
     unfinished = {trial.id for trial in trials if trial.has_more}
     replanned = {
         row: _list_planned(trial)[0]

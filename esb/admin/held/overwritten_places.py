@@ -71,7 +71,8 @@ class OverwrittenPlaces:
 
     def _only_delivers(self, spec: RouteSpec) -> bool:
         """Whether the deliveries to its targets are the only effect of a route."""
-        if (planner := self._planners.get(spec.name)) is None or planner.route.taps:
+        planner = self._planners.get(spec.name)
+        if planner is None or planner.route.taps:
             return False
         writes = any(to.may_change for step in planner.route.steps for to in step.request_targets.values())
         return not writes and not any(to.topic or to.response for to in spec.recipients)

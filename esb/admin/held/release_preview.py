@@ -233,7 +233,8 @@ class _Walk(Struct, frozen=True):
             if turn.labels[name] == READ_LABEL:
                 self.preview["sends"].append(f"{target} again, which only reads")
                 others = (step[name] for step in stored.message.answers.values() if name in step)
-                if (last := stored.message.recorded.get(about) or next(others, None)) is not None and last.done:
+                last = stored.message.recorded.get(about) or next(others, None)
+                if last is not None and last.done:
                     reads[name] = replace(last, about=about)
             elif new is not None and call is not None and call.row in stored.called:
                 called = stored.called[call.row]

@@ -86,7 +86,10 @@ def read_csv_form(config: Config, route: str) -> CsvForm | None:
     """How a route reads CSV. None for another format, and for a file with an escape character."""
     steps = config.routes[route].do if route in config.routes else ()
     read = next((step for step in steps if step.effect.has_codec and step.effect.body == "read"), None)
-    if read is None or "delimited" not in read.codec_traits or (options := read.options.codec_options).get("escape"):
+    if read is None or "delimited" not in read.codec_traits:
+        return None
+    options = read.options.codec_options
+    if options.get("escape"):
         return None
     return {
         "delimiter": options.get("delimiter") or ("" if options.get("header", True) else ","),
@@ -157,7 +160,9 @@ def _quote(value: str, form: CsvForm) -> str:
 def _find_column(error: Mapping[str, Any], columns: Sequence[str], values: Sequence[str]) -> int | None:
     """The column that is the place of an error, or else the only one with the value that the error quotes."""
     place = re.fullmatch(r'(?:body|rows)[.\[]"?(.*?)(?:"\]?)?', str(error.get("place", "")))
-    if place is not None and place[1] in (names := spell_columns(columns, [place[1]])):
-        return names.index(place[1])
+    if place is not None:
+        names = spell_columns(columns, [place[1]])
+        if place[1] in names:
+            return names.index(place[1])
     quoted = [at for at, value in enumerate(values) if f'"{value}"' in error["message"]]
     return quoted[0] if len(quoted) == 1 else None

@@ -263,8 +263,10 @@ class Backlog:
         """The wait reason of a message whose deliveries are not all planned yet; None for any other message."""
         if not row.stage:
             return None
-        if row.stage.startswith(TURN_PREFIX) and (found := await self._query(waiting_queries.holder_of_turn, row.row)):
-            return explain_turn(row.accepted_at, *found).to_json()
+        if row.stage.startswith(TURN_PREFIX):
+            found = await self._query(waiting_queries.holder_of_turn, row.row)
+            if found:
+                return explain_turn(row.accepted_at, *found).to_json()
         halt = Halt("stopped", "") if self._bus is None else self._broker_halt()
         waits: WaitReason = explain_unplanned(
             row.stage, row.accepted_at, self._config.stopped_routes.get(row.route, ""), halt

@@ -280,7 +280,10 @@ async def _collect_bodies(
             page["unsearched"] += item.excerpt is None
             if item.excerpt and len(hits) == limit:
                 return {**page, "before": hits[-1]["position"]}
-            if item.excerpt and (hit := await _describe(control, search, item.row, texts[item.row.row], redactor)):
+            if not item.excerpt:
+                continue
+            hit = await _describe(control, search, item.row, texts[item.row.row], redactor)
+            if hit:
                 match: Excerpt = {"in": "body", "text": item.excerpt}
                 hits.append({**hit, "match": match, "targets": batch.targets.get(item.row.row, {})})
         if len(scanned) == len(batch.rows) < _BODIES_OF_BATCH:

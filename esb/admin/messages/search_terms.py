@@ -49,7 +49,8 @@ def _list_readings(query: str) -> list[tuple[str, str]]:
     for text in (query, query.partition(", ")[0]):
         for name, *rest in (text.split("=", 1), text.split(":", 1), text.split("#", 1), text.split(None, 1) or [""]):
             readings += [(fold_text(name.strip()), value.strip()) for value in rest if name and value.strip()]
-    readings += [(name, bare) for name, value in readings if value[:1] == "#" and (bare := value[1:].strip())]
+    without_sign = [(name, value[1:].strip()) for name, value in readings if value[:1] == "#"]
+    readings += [(name, value) for name, value in without_sign if value]
     return list(dict.fromkeys(readings))
 
 
@@ -112,7 +113,10 @@ async def find_key_starts(control: ControlBus, query: str, redactor: Redactor) -
     }
     starts: list[KeyStart] = []
     for wanted, text in _list_readings(query):
-        if len(text) >= MIN_START_CHARS and (names := tuple(name for name in shown if wanted in ("", fold_text(name)))):
+        if len(text) < MIN_START_CHARS:
+            continue
+        names = tuple(name for name in shown if wanted in ("", fold_text(name)))
+        if names:
             starts += [KeyStart(names, start) for start in await control.query(message_keys.find_spellings, text)]
     return tuple(starts[:MAX_SPELLINGS])
 

@@ -142,11 +142,13 @@ async def _disk_config_problems(control: ControlBus) -> list[ProblemJson]:
     problems: list[ProblemJson] = [
         {"component": name, "state": "degraded", "reason": text} for name, text in reasons.items() if text
     ]
-    if control.bus is not None and not reason and (files := await describe_unapplied(control.bus)):
-        title = "A change on disk waits"
-        problems.append(
-            {"component": "table", "state": "degraded", "title": title, "reason": files, "command": "esb plan"}
-        )
+    if control.bus is not None and not reason:
+        files = await describe_unapplied(control.bus)
+        if files:
+            title = "A change on disk waits"
+            problems.append(
+                {"component": "table", "state": "degraded", "title": title, "reason": files, "command": "esb plan"}
+            )
     return problems
 
 

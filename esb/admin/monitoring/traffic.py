@@ -142,7 +142,11 @@ def _no_figures() -> Figures:
 
 def _list_rates(figures: Figures, joined: Figures) -> list[NamedRates]:
     named = [cast(NamedRates, {"name": name, **item}) for name, item in figures.items()]
-    return [{**item, "joined": more} if any((more := joined[item["name"]]).values()) else item for item in named]
+    for rates in named:
+        more = joined[rates["name"]]
+        if any(more.values()):
+            rates["joined"] = more
+    return named
 
 
 def _add_rates(meter: TrafficMeter | None, config: Config, routes: Figures, targets: Figures, links: Figures) -> None:
@@ -157,7 +161,9 @@ def _add_rates(meter: TrafficMeter | None, config: Config, routes: Figures, targ
             targets[target]["last_minute"] += count
             links[f"{route} {target}"]["last_minute"] += count
     for (event, route, target), count in meter.recent().items():
-        for figures in (routes[route], targets[target], links[f"{route} {target}"]) if target else ():
+        if not target:
+            continue
+        for figures in (routes[route], targets[target], links[f"{route} {target}"]):
             figures["attempts"] += count
             figures["failures"] += count if event == "failed" else 0
 

@@ -117,7 +117,10 @@ class TrafficMeter:
                 series[name] = series.get(name, 0) + count
         self._minutes = {at: counts for at, counts in self._minutes.items() if at >= next_minute - RECENT_MINUTES}
         for series in self._series.values():
-            while series and int(oldest := next(iter(series))) < first:
+            while series:
+                oldest = next(iter(series))
+                if int(oldest) >= first:
+                    break
                 del series[oldest]
 
 

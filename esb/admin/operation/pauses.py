@@ -58,7 +58,8 @@ async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
     bus = control.require_bus()
     scope, name = _parse_scope(control, request)
     shown = f"{scope} {show_scoped(control.names, name, scope)}"
-    if scope in ("target", "route") and (off := _find_spec(control, scope, name).off):
+    off = _find_spec(control, scope, name).off if scope in ("target", "route") else None
+    if off:
         raise BadRequest(f"{shown} is off in the configuration ({off}): remove off, then esb plan")
     pause = bus.outbound.lanes[name].flow.pause if scope == "target" and name in bus.outbound.lanes else None
     if pause is not None and pause.by == BY_OPENING_HOURS:

@@ -103,9 +103,10 @@ async def reset_source(control: ControlBus, request: ResetSourceRequest) -> Sour
         source_positions.save_reset(transaction, f"route.{name}", reset)
 
     await control.access.commit(save)
-    for state in () if control.bus is None else control.bus.inbound.sources:
-        if state.name == f"route.{name}":
-            state.changed.set()
+    if control.bus is not None:
+        for state in control.bus.inbound.sources:
+            if state.name == f"route.{name}":
+                state.changed.set()
     return {"reset": name, "position": position, "next": "esb sources"}
 
 

@@ -76,8 +76,10 @@ class _Step:
             if gap.first <= progress.link.number < gap.last:
                 self._pass_gap(gap)
         limit = STEP_RECORDS
-        while (records := self._read_after(progress.row, limit)) is None and limit > 1:
+        records = self._read_after(progress.row, limit)
+        while records is None and limit > 1:
             limit //= 2
+            records = self._read_after(progress.row, limit)
         if records is None:
             self._pass_gaps()
             raise _Broken(progress.link.number + 1, "changed", f"record {progress.link.number + 1} was changed")
@@ -100,7 +102,8 @@ class _Step:
             return None
 
     def _pass_gaps(self) -> None:
-        while (gap := self._gap_at.get((link := self._progress.link).number + 1)) is not None:
+        while (gap := self._gap_at.get(self._progress.link.number + 1)) is not None:
+            link = self._progress.link
             if gap.before != link.hash:
                 raise _Broken(link.number, "changed", f"record {link.number} was changed")
             self._pass_gap(gap)

@@ -111,7 +111,8 @@ def _list_fates(
         fate = _OF_DELIVERY.get(member.delivery_state, _Fate.UNKNOWN)
         if member.round and fate is _Fate.GIVEN_UP:  # an earlier round has delivered it
             fate = _Fate.SKIPPED
-        if (group := member.gathered_into) and group not in groups:
+        group = member.gathered_into
+        if group and group not in groups:
             groups[group] = max((it for _, it in _list_fates(db, _OF_GROUP, group, whole, groups)), default=fate)
         rows = DeliveryRows.of(read_params(member.params).values)
         if rows is not None and rows.layout is not None and rows.whole == whole:

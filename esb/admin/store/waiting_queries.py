@@ -96,7 +96,10 @@ def holder_of_turn(db: sqlite3.Connection, message: int) -> tuple[str, MessageRo
     """The id of the message that this one waits for, and the message that is not finished: the same, or one that was
     made of it."""
     line = db.execute("SELECT line, key FROM turn WHERE message = ?", (message,)).fetchone()
-    if line is None or (first := turns.read_first(db, line)) is None:
+    if line is None:
+        return None
+    first = turns.read_first(db, line)
+    if first is None:
         return None
     row = first.row
     busy = turns.find_busy(db, row, blocks=first.mode == "block") or row

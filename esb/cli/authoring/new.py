@@ -41,8 +41,10 @@ class NewCommand(click.Command):
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
     ) -> click.Context:
         is_template = any(word.partition("=")[0] in ("--target", "--name", "--with") for word in args)
-        if args and not is_template and (verb := self.verbs.get(args[0])):
-            return verb.make_context(f"{info_name} {args[0]}", args[1:], parent, **extra)
+        if args and not is_template:
+            verb = self.verbs.get(args[0])
+            if verb:
+                return verb.make_context(f"{info_name} {args[0]}", args[1:], parent, **extra)
         return super().make_context(info_name, args, parent, **extra)
 
 

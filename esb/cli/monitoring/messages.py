@@ -220,7 +220,8 @@ def format_wait(waits: WaitJson) -> str:
 
 def print_cases(cases: Sequence[DecidedCase]) -> None:
     """Prints every evaluated case with its result and the reason; of many cases the first ones and the last."""
-    for case in cases if len(cases) <= MAX_CASES else cases[: MAX_CASES - 1]:
+    first_cases = cases if len(cases) <= MAX_CASES else cases[: MAX_CASES - 1]
+    for case in first_cases:
         _print_case(case)
     if len(cases) > MAX_CASES:
         print_line(f"  ... {len(cases) - MAX_CASES} more")

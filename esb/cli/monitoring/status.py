@@ -253,7 +253,9 @@ def _print_lags(response: BusStatus) -> None:
         if item["lag"]:
             oldest = f", the oldest from {item['oldest']}" if item["oldest"] else ""
             print_line(f"{item['name']} has {counted(item['lag'], 'unread event')}{oldest}")
-    for source in response.get("lags", ()) if response["running"] else ():
+    if not response["running"]:
+        return
+    for source in response.get("lags", ()):
         print_line(f"lag of {source['name']}: {describe_lag(source)}")
 
 

@@ -130,8 +130,9 @@ def list_command(kind: str) -> click.Command:
             print_line(f"{len(found)} of {total}: --limit {total} lists all", err=True)
         elif len(groups) > limit:
             print_line(f"{limit} of {len(groups)} groups: --limit {len(groups)} lists all", err=True)
-        for warning in () if as_json else [item["warning"] for item in found if "warning" in item][:MAX_NAMED]:
-            print_line(f"! {warning}")
+        if not as_json:
+            warnings = [item["warning"] for item in found if "warning" in item]
+            print_lines(warnings[:MAX_NAMED], prefix="! ")
         _print_contacts([*groups[:limit], *found], err=True)
         ids = [item["id"] for item in found]
         print_next({"next": next_list_command({"ids": ids} if single else request, ids)})
@@ -224,9 +225,9 @@ def waive_command(kind: str) -> click.Command:
             as_json,
             lambda result: print_line(f"{result['waived']} waived, {result['left']} did not break {rule}"),
         )
-        for item in () if as_json else response.get("held_again", [])[:MAX_NAMED]:
-            print_line(f"! {item['id']} is held again: {item['reason']}")
         if not as_json:
+            for item in response.get("held_again", [])[:MAX_NAMED]:
+                print_line(f"! {item['id']} is held again: {item['reason']}")
             print_lines(summarize_dropped(response.get("dropped", ())), prefix="! ")
             print_lines(response.get("warnings", ()), prefix="! ")
         # A message that breaks a further rule waits for the next waiver, which a script may give.

@@ -80,7 +80,8 @@ def read_dead_letters(
     is a reason, shows hidden values."""
     request = {"kind": kind, "body": "1" if whole else None, "unmask": unmask, **selection_fields(**which)}
     ids = request.pop("ids")
-    for some_ids in batched(ids, _IDS_PER_REQUEST) if ids else [None]:
+    batches = batched(ids, _IDS_PER_REQUEST) if ids else [None]
+    for some_ids in batches:
         after: str | None = None
         while True:
             page = {

@@ -53,7 +53,9 @@ async def send_notification(item: Notification, channel: Channel, secrets: Secre
         proxy = None if channel.proxy is None else resolve(channel.proxy)
         check_url_egress(url, proxy)
         bodies: list[Any] = [item] if channel.slack is None else [slack_body(item)]
-        for body in bodies if channel.pagerduty is None else pagerduty_bodies(item, resolve(channel.pagerduty)):
+        if channel.pagerduty is not None:
+            bodies = pagerduty_bodies(item, resolve(channel.pagerduty))
+        for body in bodies:
             async with asyncio.timeout(channel.timeout):
                 await _post(url, body, headers, proxy, tls)
     except (EsbError, OSError, ValueError, aiohttp.ClientError) as error:

@@ -399,7 +399,9 @@ def _check_review(spec: AlertSpec, route: RouteStatus) -> Iterator[Result]:
 
 
 def _check_drafts(spec: AlertSpec, status: BusStatus) -> Iterator[Result]:
-    for item in status.get("drafts", ()) if spec.drafts or spec.problems else ():
+    if not (spec.drafts or spec.problems):
+        return
+    for item in status.get("drafts", ()):
         if any(map(spec.covers_route, item["routes"] or [""])):
             subject = f"draft.{item['name']}"
             routes = item["routes"]
@@ -433,7 +435,9 @@ def _check_disk(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
 
 def _check_problems(spec: AlertSpec, seen: Observation) -> Iterator[Symptom]:
     """All problems for `problems`, and the sources that are down for `down`."""
-    for item in _list_problems(seen) if spec.problems or spec.down else ():
+    if not (spec.problems or spec.down):
+        return
+    for item in _list_problems(seen):
         if spec.problems:
             yield item
         elif item.subject.startswith("source."):

@@ -145,6 +145,8 @@ def _certificate_files(config: Config) -> Iterator[tuple[str, bool]]:
     ]
     settings += [(item.option("tls"), config.folder_of(item)) for item in components]
     for tls, folder in settings:
-        for key in ("cert", "ca", "client_ca") if isinstance(tls, (Tls, TlsOptions)) else ():
+        if not isinstance(tls, (Tls, TlsOptions)):
+            continue
+        for key in ("cert", "ca", "client_ca"):
             if name := getattr(tls, key, None):
                 yield os.path.relpath(folder / name, config.folder), key == "cert"

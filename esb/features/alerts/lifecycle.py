@@ -50,7 +50,10 @@ def update_incidents(
             incident = _with_findings(incident, current, config, now) if current else _resolve(incident, now)
         updated.append(_without_hopeless_notices(incident, config, now))
     for subject, found in of_subject.items():
-        if subject not in open_subjects and (current := _current_findings((), found, (), config, now)):
+        if subject in open_subjects:
+            continue
+        current = _current_findings((), found, (), config, now)
+        if current:
             name = hashlib.sha256(f"{config.bus.name} {subject} {now}".encode()).hexdigest()[:12]
             opened = AlertIncident(id=name, opened=min(item.since for item in current), revised=0.0, worst=current[0])
             updated.append(_with_findings(opened, current, config, now))

@@ -208,7 +208,9 @@ class AlertWatcher:
             if (notices := [notice for notice in item.unsent if notice.channel == channel])
         }
         for name in sorted(queues, key=lambda name: (queues[name][0].attempts, queues[name][0].at)):
-            for notice in queues[name] if queues[name][0].due <= self._bus.clock.now() else ():
+            if queues[name][0].due > self._bus.clock.now():
+                continue
+            for notice in queues[name]:
                 error = ""
                 try:
                     await self._send(self._incidents[name], notice, config)

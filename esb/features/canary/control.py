@@ -254,7 +254,8 @@ class CanaryTrials(Trials):
         return () if self._slot.trial is None else (self._slot.trial.config.hash,)
 
     async def on_signed(self, plan: Plan) -> None:
-        if (trial := self._slot.trial) is not None and trial.requested_plan == plan:
+        trial = self._slot.trial
+        if trial is not None and trial.requested_plan == plan:
             trial.is_signed = await is_signed(self._bus, plan, self._bus.config.bus.approve)
 
     async def on_rolled_back(self, config: Config, plan: Plan, act: OperatorAction) -> None:
@@ -283,7 +284,10 @@ def change_steps(bus: Bus, change: Change) -> ChangeSteps:
 async def stay_undone(bus: Bus, config: Config) -> None:
     """Changed rows give the candidate of an undone trial another hash. This keeps a start from trying it again."""
     trial = bus.parts[CanarySlot].trial
-    if trial is None or trial.state != "undone" or (act := await _undone(bus, trial.config.hash)) is None:
+    if trial is None or trial.state != "undone":
+        return
+    act = await _undone(bus, trial.config.hash)
+    if act is None:
         return
     with suppress(ConfigError):  # a start cannot try it either
         tried = await load_candidate(bus, config, trial.spec, bus.registry, "")

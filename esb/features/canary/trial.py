@@ -234,7 +234,9 @@ class CanaryTrial:
         after = max(self.row, self._last_successor)
         rows = await self._store.query(read_successors, routes, after, MAX_QUEUED) if routes else []
         self._last_successor = max([after, *rows])
-        for row in await self._store.read(messages_with_answers, rows, self._store.bodies.file) if rows else ():
+        if not rows:
+            return
+        for row in await self._store.read(messages_with_answers, rows, self._store.bodies.file):
             if row.made == "route" and is_successor(row) and row.size <= MAX_BODY_BYTES and not row.answers:
                 self._enqueue(row, row.config_hash)
 
@@ -276,7 +278,10 @@ class CanaryTrial:
         await self._check_limits()
 
     async def _check_limits(self) -> None:
-        if self.state == "tried" and (why := exceeded_limit(self._limits, self.evidence.total)):
+        if self.state != "tried":
+            return
+        why = exceeded_limit(self._limits, self.evidence.total)
+        if why:
             log.error("the trial of configuration %s was ended: %s; esb canary status", self.config.hash[:12], why)
             await self.undo(OperatorAction(what="canary undo", actor="bus", why=why))
 

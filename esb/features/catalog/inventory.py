@@ -247,7 +247,9 @@ def _list_days(
         if source.sunset is not None:
             yield str(source.sunset), f"last day of {source.main_value}"
     for contract in contracts:
-        for version in contract.versions if isinstance(contract, VersionedContract) else ():
+        if not isinstance(contract, VersionedContract):
+            continue
+        for version in contract.versions:
             if version.sunset is not None:
                 yield str(version.sunset), f"last day of {version.contract.name}"
     for waiver in config.waivers:

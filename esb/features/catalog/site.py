@@ -111,7 +111,9 @@ def list_fields(schema: Any, schemas: Mapping[str, Any]) -> list[Field]:
 
 def _fields_below(shape: Shape, path: str, above: frozenset[object]) -> Iterator[Field]:
     """A type within itself is listed once."""
-    for name, field in shape.fields().items() if shape.fields not in above else ():
+    if shape.fields in above:
+        return
+    for name, field in shape.fields().items():
         inner = field.shape
         place = f"{path}{'[]' * shape.is_list}.{name}".removeprefix(".")
         limits = {**({"enum": list(inner.codes)} if inner.codes else {}), **inner.limits}

@@ -49,7 +49,8 @@ def dead_node_problems(bus: Bus) -> list[ProblemJson]:
 
 async def list_homes(bus: Bus | None, *, only_down: bool = False) -> list[HomeJson]:
     """Each group of routes with its home, and the messages in its inbox."""
-    if bus is None or (node := find_node(bus)) is None:
+    node = find_node(bus)
+    if bus is None or node is None:
         return []
     from esb.features.cluster.inbox.inboxes import Inboxes
 

@@ -100,11 +100,10 @@ class NodeOwner:
         while True:
             await self._broker.wait_until_ready()
             try:
-                if (
-                    await self._known_owner() == self._store.node
-                    and (owner := await self._find_owner()) != self._store.node
-                ):
-                    await self._pass_on(owner)
+                if await self._known_owner() == self._store.node:
+                    owner = await self._find_owner()
+                    if owner != self._store.node:
+                        await self._pass_on(owner)
             except EsbError as error:
                 log.info("the owner of the counters cannot be confirmed now: %s", describe(error))
             raise_if_cancelled()

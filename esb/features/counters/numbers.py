@@ -102,7 +102,10 @@ def find_given(transaction: Transaction, tickets: Sequence[bytes], names: Sequen
     """The numbers that one of these tickets has got from the same counters."""
     for ticket in tickets:
         found = select_value(transaction.db, "SELECT numbers FROM counted WHERE ticket = ?", (ticket,))
-        if found is not None and (given := _decode(found))[0] == list(names):
+        if found is None:
+            continue
+        given = _decode(found)
+        if given[0] == list(names):
             return given[1]
     return None
 

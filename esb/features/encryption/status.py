@@ -28,8 +28,10 @@ async def encryption_problems(control: ControlBus) -> list[ProblemJson]:
     problems: list[ProblemJson] = [
         {"component": "encryption", "state": "degraded", "reason": reason} for reason in reasons if reason
     ]
-    if running is not None and (reason := _describe_temporary_files(control.config)):
-        problems.append({"component": "encryption.temporary", "state": "degraded", "reason": reason})
+    if running is not None:
+        reason = _describe_temporary_files(control.config)
+        if reason:
+            problems.append({"component": "encryption.temporary", "state": "degraded", "reason": reason})
     return problems
 
 

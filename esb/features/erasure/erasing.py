@@ -156,7 +156,8 @@ class SavedKeys(TypedDict):
 
 async def save_keys(control: ControlBus, request: KeysRequest) -> SavedKeys:
     """Computes and stores the keys of the messages that are older than a key."""
-    await check_key(control, name := request["name"])
+    name = request["name"]
+    await check_key(control, name)
     late = await compute_late_keys(control, name, save=True)
     await control.record_action(parse_action(request, "compute keys"), f"key {name}")
     return {"saved": dict(+late.saved), "not_seen": await list_unseen(control, name, late)}

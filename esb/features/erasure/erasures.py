@@ -68,14 +68,22 @@ class HoldComparison:
         """Compares again when the holds or the members have changed. Raises EsbError while a node lacks a hold."""
         members = set(self._membership.other_ids)
         now = self._store.clock.now()
-        if not members or not (names := set(await self._store.read(read_held_routes))):
+        if not members:
+            return
+        names = set(await self._store.read(read_held_routes))
+        if not names:
             return
         if (names, members) != self._compared or now >= self._due:
             replies = (await self._membership.request("GET", "/subject/holds", b"{}")).replies
-            self._problem = "; ".join(
-                f"node {node} lacks the legal hold {', '.join(sorted(lacking))}"
+            lacking = {
+                node: names - _read_names(body)
                 for node, (status, body) in sorted(replies.items())
-                if status in (200, 404) and (lacking := names - _read_names(body))
+                if status in (200, 404)
+            }
+            self._problem = "; ".join(
+                f"node {node} lacks the legal hold {', '.join(sorted(holds))}"
+                for node, holds in lacking.items()
+                if holds
             )
             self._compared = names, members
             self._due = now + (PROBLEM_INTERVAL_S if self._problem else COMPARE_INTERVAL_S)

@@ -116,7 +116,8 @@ def _compute_all(
 
 
 def _compute(planner: Planner, json: Codec, row: OpenMessage) -> BusinessKeys:
-    if rows := divide_part(row, data := read_body(row)):
+    data = read_body(row)
+    if rows := divide_part(row, data):
         return join_keys([_compute(planner, json, one) for one in rows])
     message, _ = message_at_start(planner, row, data, json)
     if row.made == "part":

@@ -115,8 +115,10 @@ class FinalSearch:
                 while await asyncio.to_thread(next, self._steps, True) is None:
                     if control.bus is not None and loop.time() > until:
                         return
-                if control.config.bus.broker != "embedded" and (queued := await control.query(_count_queued)):
-                    self._search.places["broker", ""] = Finds(count=queued)
+                if control.config.bus.broker != "embedded":
+                    queued = await control.query(_count_queued)
+                    if queued:
+                        self._search.places["broker", ""] = Finds(count=queued)
             except (EsbError, sqlite3.Error, OSError, ValueError, msgspec.DecodeError) as error:
                 self._search.places["search", ""] = Finds(examples=[str(error)], count=1)
             self.is_done = True

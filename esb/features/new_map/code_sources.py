@@ -30,11 +30,8 @@ def find_code_sources(wanted: Wanted, scope: Scope) -> list[CodeSource]:
         return []
     template = "decimal({})" if wanted.needs_number else "bool({})" if isinstance(wanted.distinct[0], bool) else "{}"
     is_optional = len(wanted.filled) < len(wanted.values)
-    found = (
-        CodeSource(column.expression, rows, template, is_optional)
-        for column in columns
-        if not column.doubt and (rows := _find_rows(column, wanted))
-    )
+    candidates = ((column, _find_rows(column, wanted)) for column in columns if not column.doubt)
+    found = (CodeSource(column.expression, rows, template, is_optional) for column, rows in candidates if rows)
     return list(islice(found, _MAX_SOURCES))
 
 

@@ -107,8 +107,9 @@ def new_map(name: str, sources: Sequence[str], results: Sequence[str], file: Pat
         "lookups": to_builtins(suggestion.lookups),
     }
     print_response(response, as_json, lambda _: _print_summary(config.file, name, suggestion, marks))
-    for reason in tables.unread if marks else ():
-        print_line(printable(reason), err=True)
+    if marks:
+        for reason in tables.unread:
+            print_line(printable(reason), err=True)
     if target.samples and any(mark.kind == "GAP" for mark in marks):
         print_line("the test expects the whole wanted sample, so it fails until the gaps are closed", err=True)
     first = "settle the marks in the file (esb check lists them), then " if marks else ""
@@ -142,7 +143,8 @@ def _read_given(names: Sequence[str], project: Path, planned: Mapping[str, bytes
     schema = None
     for name in names:
         file, _, part = (name, "", "") if Path(name).exists() else name.partition("#")
-        with (path := Path(file)).open("rb") as stream:
+        path = Path(file)
+        with path.open("rb") as stream:
             content = stream.read(MAX_SAMPLE_BYTES + 1)
         sample = Sample(content, detect_format(path.name, content), click.format_filename(path.name))
         if not find_schema_kind(content):
@@ -166,7 +168,8 @@ def _schemas_near(main: Path) -> Iterator[str]:
 
 
 def _read_if_present(name: str) -> bytes | None:
-    return path.read_bytes() if (path := Path(name)).is_file() else None
+    path = Path(name)
+    return path.read_bytes() if path.is_file() else None
 
 
 def _write_files(config: Config, registry: Registry, files: Mapping[Path, bytes], inbox: Path) -> None:

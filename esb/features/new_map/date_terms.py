@@ -69,10 +69,12 @@ def _formats_of(text: str) -> tuple[Format, ...]:
         language = next((name for name in spoken if _reads(start, (day, name))), "")
         if language and not rest:
             found.append((day, language))
-        elif language and (between := re.fullmatch(r"([ T,]{0,2})\d\d?(:?)\d\d.*", rest)):
-            offsets = _OFFSETS if re.search(r"[-+ZCT]", rest[2:]) else [""]
-            times = [time for time in _TIMES if (":" in time) == bool(between[2])]
-            found += [(day + between[1] + time + offset, language) for time, offset in product(times, offsets)]
+        elif language:
+            between = re.fullmatch(r"([ T,]{0,2})\d\d?(:?)\d\d.*", rest)
+            if between:
+                offsets = _OFFSETS if re.search(r"[-+ZCT]", rest[2:]) else [""]
+                times = [time for time in _TIMES if (":" in time) == bool(between[2])]
+                found += [(day + between[1] + time + offset, language) for time, offset in product(times, offsets)]
     return tuple(form for form in found if _reads(text, form))
 
 
@@ -128,8 +130,10 @@ class DateTerms:
     def list_terms(self, wanted: Wanted) -> Iterator[Term]:
         """The readings that give the wanted values in some format."""
         formats = _find_wanted_formats(wanted) if self.readings else []
-        digits = {int(run) for run in re.findall(r"(?=(\d\d?))", text_of(wanted.distinct[0]))} if formats else set()
-        for reading in self.readings if formats else ():
+        if not formats:
+            return
+        digits = {int(run) for run in re.findall(r"(?=(\d\d?))", text_of(wanted.distinct[0]))}
+        for reading in self.readings:
             day = reading.result(wanted.probes[0])
             if type(day) is date and formats[0][0] in _DAYS and day.day not in digits:
                 continue
@@ -138,10 +142,13 @@ class DateTerms:
                 yield found
 
     def _write_all(self, reading: Term, formats: Sequence[Format], wanted: Wanted) -> Iterator[Term]:
-        moment = next((found for case in wanted.probes if isinstance(found := reading.result(case), date)), None)
+        results = (reading.result(case) for case in wanted.probes)
+        moment = next((result for result in results if isinstance(result, date)), None)
         has_time = isinstance(moment, datetime)
         first = text_of(_first(reading, wanted))
-        for form in formats if moment else ():
+        if not moment:
+            return
+        for form in formats:
             is_cut = len(first) > 8 and _COMPACT.fullmatch(first) is not None
             if not has_time and (form[0] in _TIMES or (is_cut and parse_format(form[0]).has_time)):
                 continue

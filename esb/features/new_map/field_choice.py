@@ -92,8 +92,9 @@ class FieldChooser:
         if shape.numbers:
             for column in dict.fromkeys([*related, *(term.sources[0] for term in self._operands), *self._totals]):
                 yield from numbers.list_conversions(column, wanted, shape, self.scope)
-        for column in self.scope.columns if texts.find_truths(wanted.distinct) else ():
-            yield from texts.list_truths(column, wanted, self.scope)
+        if texts.find_truths(wanted.distinct):
+            for column in self.scope.columns:
+                yield from texts.list_truths(column, wanted, self.scope)
 
     def _list_further(self, wanted: Wanted, shape: numbers.NumberShape, related: Sequence[Column]) -> Iterator[Term]:
         yield from numbers.list_calculations(wanted, shape, self.scope, self._operands)
@@ -108,7 +109,9 @@ class FieldChooser:
         """The simple terms that give one of the values, if a field with such a value is missing for another one."""
         related = [one for one in self._find_related(wanted, wanted.probes) if not one.doubt]
         is_sparse = any(not has_value(column.values[case]) for column in related for case in wanted.probes)
-        for case in wanted.probes if is_sparse and wanted.probes[1:] else ():
+        if not is_sparse or not wanted.probes[1:]:
+            return
+        for case in wanted.probes:
             rest = Wanted(wanted.path, [*[ABSENT] * case, *wanted.values[case:]], wanted.side)
             for term in self._list_simple(rest, numbers.NumberShape(rest), related):
                 is_plain = not (term.any_doubt or term.takes_blanks or term.sources[0].is_derived)
@@ -123,21 +126,26 @@ class FieldChooser:
             return describe_rival(rival.expression)
         if best.any_doubt:
             return best.any_doubt
-        for column in () if best.is_copy else best.sources:
-            if twin := self._find_twin(column, best, wanted):
-                return f"{twin.text} has the same value as {column.text}"
+        if not best.is_copy:
+            for column in best.sources:
+                if twin := self._find_twin(column, best, wanted):
+                    return f"{twin.text} has the same value as {column.text}"
         if _rests_on_one_value(best, wanted):
             return ONE_VALUE
         needs = best.needs - (0 if not _resembles(best, wanted) else 3 if best.needs <= 3 else 2)
         if wanted.evidence < needs:
             return f"{show(wanted.distinct[0])} can be equal by chance"
-        if self.scope.source.format == "hl7" and (first := next(filter(_is_first_repetition, best.sources), None)):
-            return f"{first.text} can repeat, and only its first repetition is read"
+        if self.scope.source.format == "hl7":
+            first = next(filter(_is_first_repetition, best.sources), None)
+            if first:
+                return f"{first.text} can repeat, and only its first repetition is read"
         return self._neutral_operand(best, wanted)
 
     def _find_twin(self, column: Column, best: Term, wanted: Wanted) -> Column | None:
         """Another column that could replace one operand."""
-        for other in self.scope.columns if not column.is_derived else ():
+        if column.is_derived:
+            return None
+        for other in self.scope.columns:
             is_equal = other not in best.sources and all(
                 other.values[case] == column.values[case] for case in chain(wanted.probes, self.scope.probes)
             )
@@ -243,7 +251,10 @@ def _fit_all(terms: Iterable[Term], wanted: Wanted) -> list[Term]:
     """The terms that fit. Of those with the same sources the first one counts."""
     found: dict[tuple[Column, ...], Term] = {}
     for term in terms:
-        if term.sources not in found and (fitted := fit(term, wanted)) is not None:
+        if term.sources in found:
+            continue
+        fitted = fit(term, wanted)
+        if fitted is not None:
             found[term.sources] = fitted
     return list(found.values())
 

@@ -76,8 +76,9 @@ class ItemFields:
         for code in flags or (codes if is_named or is_repeated else ()):
             yield self._test(copy, "{} == {}", partial(_is_in, [code]), cost, literal(code))
             yield self._test(copy, "{} != {}", partial(_is_not_in, [code]), cost + 0.1, literal(code))
-        for pair in combinations(codes, 2) if is_named and len(codes) > 3 else ():
-            yield self._test(copy, "{} in [{}]", partial(_is_in, pair), cost + 0.5, ", ".join(map(literal, pair)))
+        if is_named and len(codes) > 3:
+            for pair in combinations(codes, 2):
+                yield self._test(copy, "{} in [{}]", partial(_is_in, pair), cost + 0.5, ", ".join(map(literal, pair)))
 
     def _test(self, term: Term, template: str, holds: Callable[[Any], bool], cost: float, *values: str) -> Condition:
         return Condition(compose(template, self._in_loop(term), *values), lambda at: holds(term.result(at)), cost)

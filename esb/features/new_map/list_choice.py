@@ -100,7 +100,9 @@ class ListChooser:
     def _list_splits(self) -> Iterator[Arrangement]:
         """The parts of a text between its separators. An empty text has no part."""
         longest = self._counts.index(max(self._counts))
-        for column in () if self._is_one else self._scope.columns:
+        if self._is_one:
+            return
+        for column in self._scope.columns:
             text = column.values[longest]
             runs = re.findall(r"[\W_]+", text) if isinstance(text, str) and column.cost < 0.5 else []
             for sign in dict.fromkeys(one for run in runs for one in (run, *run)):

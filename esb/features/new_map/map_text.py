@@ -240,8 +240,10 @@ class _FieldWriter:
         result = with_variables(result, depth, item, index)
         if has_index:
             return compose("{}.transformList({}, {}, {})", node.items, index, item, result)
-        if result == (item,) and len(node.items) == 1 and isinstance(ref := node.items[0], Ref):
-            return (ref if ref.steps[-1:] == ("[*]",) else ref.with_steps("[*]"),)
+        if result == (item,) and len(node.items) == 1:
+            ref = node.items[0]
+            if isinstance(ref, Ref):
+                return (ref if ref.steps[-1:] == ("[*]",) else ref.with_steps("[*]"),)
         return node.items if result == (item,) else compose("{}.map({}, {})", node.items, item, result)
 
 

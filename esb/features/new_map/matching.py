@@ -128,8 +128,10 @@ class _Matcher:
             return Gap("the list is empty in the samples")
         if each := self._match_each(chooser, path, nodes, ListChooser(chooser.scope, path, lists).choose()):
             return each
-        if max(map(len, lists)) == 1 and (wrapped := self._match_only_item(chooser, path, lists)):
-            return replace(wrapped, is_optional=any(node is ABSENT for node in nodes))
+        if max(map(len, lists)) == 1:
+            wrapped = self._match_only_item(chooser, path, lists)
+            if wrapped:
+                return replace(wrapped, is_optional=any(node is ABSENT for node in nodes))
         gap = Gap("no list of the source gives its items")
         keys = [] if path else keys_of([item for items in lists for item in items])
         return Each(("[]",), (), Fields(dict.fromkeys(keys, gap)), "") if keys else gap  # a document needs a map

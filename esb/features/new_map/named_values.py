@@ -36,7 +36,10 @@ class Names:
         starts = (path[0][: dot.start()] for path in paths if path for dot in re.finditer(r"\.", path[0]))
         shared = {start: start.rpartition(".")[2] for start, count in Counter(starts).items() if count > 2}
         for start, last in shared.items():
-            if [*shared.values()].count(last) == 1 and len(text := self._shorten(start)) > _LONG_PATH_CHARS:
+            if [*shared.values()].count(last) != 1:
+                continue
+            text = self._shorten(start)
+            if len(text) > _LONG_PATH_CHARS:
                 self.values[text] = self.add(last if len(last) <= 24 else re.sub(r".*(?=[A-Z][a-z])", "", last))
 
     def _shorten(self, path: str) -> str:

@@ -180,7 +180,9 @@ def list_calculations(wanted: Wanted, shape: NumberShape, scope: Scope, operands
         return
     is_shown = len(wanted.distinct) > 1 or wanted.name.has("amount", "price", "quantity", "weight")
     for sign, pairs, cost in (("*", combinations, 1), ("+", combinations, 1.25), ("-", permutations, 1.5)):
-        for terms in pairs(operands, 2) if is_shown or sign == "*" else ():
+        if not (is_shown or sign == "*"):
+            continue
+        for terms in pairs(operands, 2):
             is_priced = all(any(term.sources[0].name.has(word) for term in terms) for word in ("quantity", "price"))
             term = combine(f"{{}} {sign} {{}}", _OPERATORS[sign], *terms, cost=cost)
             if is_priced and sign == "*" and wanted.name.has("amount"):
@@ -254,9 +256,10 @@ def _list_totals_of(found: SourceList, scope: Scope, level: int) -> Iterator[Col
             expression = compose("{}.map(x, {}).sum()", listed, with_variables(term.expression, depth, "x"))
         name = Name(term.sources[-1].keys, scope.source.format, ("total",))
         yield total(expression, partial(_results_of, term, found, scope), name, len(term.sources) - 1)
-    for inner in reader.lists if level < 2 else ():
-        if not inner.is_single and inner.cost < 0.2:
-            yield from _list_totals_of(flatten(found, inner, scope.source), scope, level + 1)
+    if level < 2:
+        for inner in reader.lists:
+            if not inner.is_single and inner.cost < 0.2:
+                yield from _list_totals_of(flatten(found, inner, scope.source), scope, level + 1)
 
 
 def _multiply(one: Term, other: Term) -> Term:

@@ -28,11 +28,12 @@ _IDENTIFIER: Final = re.compile(r"(?=.*\d).{1,64}")
 def find_route_keys(source: Side) -> dict[str, str]:
     """The `keys` of a route for such documents: the identifier at their top, or none. Rows have no common one."""
     columns = [] if source.has_rows else Scope.of_body(source, frozenset()).columns
-    found = [
-        (_rank(column, source), at, name)
+    named = (
+        (at, _name_key(column, source))
         for at, column in enumerate(columns)
-        if _is_single_number(column, len(source.trees)) and (name := _name_key(column, source))
-    ]
+        if _is_single_number(column, len(source.trees))
+    )
+    found = [(_rank(columns[at], source), at, name) for at, name in named if name]
     if not found:
         return {}
     _, at, name = min(found)

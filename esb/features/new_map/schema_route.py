@@ -77,7 +77,8 @@ def suggest_route(
     present = {path[:length] for path in paths for length in range(len(path) + 1)}
     header, _, rest = found.maps.partition("\n")
     gaps = _GapWriter(name, target.schema, taken, present).write_fields(target.schema.shape)
-    return replace(found, maps=(maps := "\n".join([header, *gaps, rest])), marks=read_marks(maps))
+    maps = "\n".join([header, *gaps, rest])
+    return replace(found, maps=maps, marks=read_marks(maps))
 
 
 def _find_namespaces(schema: Schema) -> dict[str, str]:
@@ -172,7 +173,8 @@ class _GapWriter:
     def _write_value(self, shape: Shape, path: Keys, keys: Keys, is_list: bool) -> str:
         """The only code of a field is its rule."""
         self._field_count += 1
-        if len(shape.codes) == 1 and isinstance(code := shape.codes[0], str) and not is_list and not self._present:
+        code = shape.codes[0] if len(shape.codes) == 1 else None
+        if isinstance(code, str) and not is_list and not self._present:
             return f"{format_keys(keys)} = {{ text = {format_value(code)} }}"
         kind = f"one of {list_some(shape.codes, _SHOWN_NAMES)}" if shape.codes else shape.type
         kind = kind or (f"with fields such as {', '.join(list(shape.fields())[:2])}" if shape.fields() else "")

@@ -127,7 +127,10 @@ def gather_files(
                 wanted = urljoin(_id_of(found[name]), reference)
                 paths = list(islice((path for path in others() if _id_of(read(path) or b"") == wanted), 1))
             for path in paths:
-                if path not in found and (other := read(path)) is not None:
+                if path in found:
+                    continue
+                other = read(path)
+                if other is not None:
                     found[path] = other
                     waiting.append(path)
     top = posixpath.commonpath(list(map(posixpath.dirname, found)))
@@ -161,12 +164,14 @@ def _make_schema(found: Mapping[str, bytes], name: str, part: str, folder: Path,
         options |= {"encoding": "utf-8-sig"} if content.startswith(BOM_UTF8) and not is_input else {}
     elif kind == "WSDL":
         main = path.removesuffix(".wsdl") + ".wsdl"
-        write_files(folder, files := {f"{name}/{main if one == path else one}": data for one, data in found.items()})
+        files = {f"{name}/{main if one == path else one}": data for one, data in found.items()}
+        write_files(folder, files)
         root = _choose(title, "operation", part, _list_requests(folder, f"{name}/{main}"))
         contract = f"{name}/{main}#{root}"
     elif kind == "OpenAPI document":
         main = f"{name}.openapi.{'yaml' if parse_json(content) is None else 'json'}"
-        write_files(folder, files := {main if one == path else one: data for one, data in found.items()})
+        files = {main if one == path else one: data for one, data in found.items()}
+        write_files(folder, files)
         contract = f"{main}#{_choose_body(title, part, openapi.read_document(folder / main))}"
     else:
         files = _add_pointer(found, name, None if kind == "XML Schema" else _choose_definition(title, part, content))
@@ -227,7 +232,8 @@ def _list_requests(folder: Path, main: str) -> dict[str, str]:
     if requests and all(request.parts is not None for request in requests.values()):
         raise ValueError("its requests are no elements of a schema, as in the style rpc; give a sample of the request")
     tags = {name: request.tag for name, request in requests.items() if request.parts is None}
-    return {name: tag if names.count(local := tag.rpartition("}")[2]) > 1 else local for name, tag in tags.items()}
+    local_names = {tag: tag.rpartition("}")[2] for tag in tags.values()}
+    return {name: tag if names.count(local_names[tag]) > 1 else local_names[tag] for name, tag in tags.items()}
 
 
 def _choose_body(file: str, wish: str, tree: Any) -> str:

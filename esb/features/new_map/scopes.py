@@ -266,7 +266,9 @@ class Reader:
         doubt = "" if is_clear else f"the samples do not show that {field} selects the item"
         grouped = [group_by(items, lambda item: text_of(single_of(item, path, self._source))) for items in lists]
         values = Counter(value for groups in grouped for value in groups if value.strip())
-        for value in values if len(values) <= _MAX_QUALIFIER_VALUES else ():
+        if len(values) > _MAX_QUALIFIER_VALUES:
+            return
+        for value in values:
             cost = place.cost + (0.3 if is_clear else 1.8)
             here = replace(place, ref=place.ref.with_steps(_selector(field, value)), cost=cost, doubt=doubt)
             matches = [groups.get(value, []) for groups in grouped]
@@ -285,7 +287,10 @@ class Reader:
         for key in filter(_SELECTOR_FIELD.fullmatch, keys_of(nodes[:_PROBED_ITEMS])):
             if words_of(key) == {"qualifier"} and not is_line_name(place.keys[-1]):
                 values = {text_of(single_of(node, (key,), self._source)) for node in nodes if node is not ABSENT}
-                if len(values) == 1 and (value := values.pop()):
+                if len(values) != 1:
+                    continue
+                value = values.pop()
+                if value:
                     own = replace(place, ref=place.ref.with_steps(field_step(key, "xml")), keys=(*place.keys, key))
                     self.read_item(own, [child_of(node, key, self._source) for node in nodes])
                     return replace(place, ref=place.ref.with_steps(_selector(key, value)), cost=place.cost + 0.1)
@@ -374,7 +379,8 @@ class Scope(Struct, frozen=True, eq=False, dict=True):
 
     def probe(self, column: Column) -> list[Any]:
         """The values of a column in those cases, if it has one there."""
-        return [value for case in self.probes if has_value(value := column.values[case])]
+        values = [column.values[case] for case in self.probes]
+        return [value for value in values if has_value(value)]
 
 
 def _inherit(values: Sequence[Any] | Computed, parents: Sequence[int]) -> Computed:

@@ -59,7 +59,10 @@ def _list_fitting(wanted: Wanted, scope: Scope, tables: Sequence[CodeTable]) -> 
         if all(value in table.file.texts[table.value] for value in values):
             for column in scope.columns:
                 is_key = not column.is_derived and has_value(column.values[case])
-                if is_key and (term := fit(_make_term(column, table, wanted), wanted)):
+                if not is_key:
+                    continue
+                term = fit(_make_term(column, table, wanted), wanted)
+                if term:
                     yield term, table
 
 
@@ -82,7 +85,8 @@ def _cost(term: Term, table: CodeTable, wanted: Wanted) -> float:
 
 def _describe_chance(term: Term, table: CodeTable, wanted: Wanted) -> str:
     """Why the rows that the samples use do not prove the lookup; "" if they do."""
-    keys = [key for case in wanted.probes if has_value(key := term.sources[0].values[case])]
+    values = [term.sources[0].values[case] for case in wanted.probes]
+    keys = [value for value in values if has_value(value)]
     is_proven = len(keys) > 1 and weigh_evidence([*keys, *wanted.distinct]) >= _ROWS_EVIDENCE
     row = f"{table.file.name} has {show(table.find(keys[0]))} for {show(keys[0])}"
     return "" if is_proven else f"{row}, but that can be chance"

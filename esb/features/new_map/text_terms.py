@@ -36,8 +36,9 @@ def list_copies(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
     yield copy if is_text or not wanted.needs_text else copy.as_type("string({})", text_of, cost=0.05)
     if not all(isinstance(value, str) for value in wanted.distinct):
         return
-    for name, change in _CASES.items() if is_text else ():
-        yield copy.then_text(f"{name}({{}})", change, cost=0.5)
+    if is_text:
+        for name, change in _CASES.items():
+            yield copy.then_text(f"{name}({{}})", change, cost=0.5)
     yield copy.then_text("trim({})", str.strip)
     yield from _list_paddings(copy, wanted.distinct)
 
@@ -85,7 +86,9 @@ def list_truths(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
 def find_truths(values: Iterable[Any]) -> tuple[str, str] | None:
     """The words for true and false, in the capitals of the texts."""
     texts = set(map(text_of, values))
-    for pair in _TRUTHS if any(texts) else ():
+    if not any(texts):
+        return None
+    for pair in _TRUTHS:
         for change in (str.lower, str.upper, str.title):
             if texts <= {change(word) for word in pair}:
                 return change(pair[0]), change(pair[1])
@@ -144,7 +147,10 @@ def list_joined_lists(scope: Scope, wanted: Wanted) -> Iterator[Term]:
             continue
         for column in Reader(scope.source).read_item(Place(Ref("item"), found.keys), items[:2]).columns:
             first, second = (re.escape(text_of(column.values[at])) for at in (0, 1))
-            if first and second and column.cost < 0.2 and (start := re.match(rf"{first}([\W_]+?){second}", text)):
+            if not first or not second or column.cost >= 0.2:
+                continue
+            start = re.match(rf"{first}([\W_]+?){second}", text)
+            if start:
                 yield replace(Term.of(_join_items(found, column, start[1], scope)), keeps_values=False)
 
 
@@ -174,7 +180,11 @@ def list_joins(columns: Sequence[Column], wanted: Wanted) -> Iterator[Term]:
     unproven = [text for text in constants if len(wanted.distinct) == 1 or re.search(r"\d{4}", text)]
     term = replace(_concatenate(pieces, fields, wanted), keeps_values=len(fields) > 1, cost=0.9 + bool(constants) / 2)
     yield term.doubted(f"{show(unproven[0])} is taken for a constant" if unproven else "")
-    if len(signs := set(pieces[1::2])) == 1 and fields == tuple(pieces[::2]) and isinstance(sign := signs.pop(), str):
+    signs = set(pieces[1::2])
+    if len(signs) != 1 or fields != tuple(pieces[::2]):
+        return
+    sign = signs.pop()
+    if isinstance(sign, str):
         listed = join(", ", [compose("optional({})", column.expression) for column in fields])
         yield Term(
             expression=compose("[{}].join({})", listed, literal(sign)),
@@ -193,7 +203,10 @@ def _find_pieces(columns: Sequence[Column], wanted: Wanted) -> list[Column | str
         own = {text_of(column.values[case]): wanted.values[case] for case in wanted.probes}
         if has_value(column.values[case]) and len("".join(own)) > 1 and all(part in own[part] for part in own):
             for at, piece in enumerate(pieces):
-                if isinstance(piece, str) and (found := _find_word(text_of(column.values[case]), piece)):
+                if not isinstance(piece, str):
+                    continue
+                found = _find_word(text_of(column.values[case]), piece)
+                if found:
                     pieces[at : at + 1] = filter(None, (piece[: found.start()], column, piece[found.end() :]))
                     break
     return pieces

@@ -128,8 +128,10 @@ def mark_order(samples: Sequence[Sample], results: Sequence[bytes], side: Side, 
     format = DocumentFormat(
         side.format, make_codec(side.format, side.options).decode, side.options.get("encoding", "utf-8")
     )
+    if side.format not in ("xml", "csv"):
+        return ""
     marks = {}
-    for sample, result in zip(samples, results, strict=True) if side.format in ("xml", "csv") else ():
+    for sample, result in zip(samples, results, strict=True):
         with suppress(MessageError):  # the test of the pair reports it
             for item in compare_documents(sample.content, result, format):
                 if item.comes_late is not None:

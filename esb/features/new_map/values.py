@@ -72,7 +72,8 @@ def find_decimal_mark(values: Iterable[Any]) -> Mark:
 def leaves_of(tree: Any, most_items: int = 20) -> Iterator[Any]:
     """The single values of a tree, from the first items of each list."""
     if isinstance(tree, (dict, list)):
-        for child in tree.values() if isinstance(tree, dict) else tree[:most_items]:
+        children = tree.values() if isinstance(tree, dict) else tree[:most_items]
+        for child in children:
             yield from leaves_of(child, most_items)
     elif has_value(tree):
         yield tree

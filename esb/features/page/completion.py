@@ -51,7 +51,8 @@ def link_error_codes(html: str) -> str:
 async def show_complete(view: View, visit: Visit) -> web.Response:
     """The response of a view, completed if it is a page."""
     response = await view(visit)
-    if response.content_type == "text/html" and (html := response.text):
+    html = response.text if response.content_type == "text/html" else None
+    if html:
         counts, of_features = await asyncio.gather(_read_counts(visit), _read_counts_of_features(visit))
         html = _fill_counts(html, counts | of_features)
         response.text = await _name_messages(visit, link_error_codes(html))

@@ -117,7 +117,10 @@ async def _read_typed_text(visit: Visit, text: str) -> str:
 
 def _find_row(letter: HeldDetails | None, text: str) -> BadRow | None:
     is_short = len(text) <= 2 * MAX_EDITED_BYTES  # a browser adds to the line ends
-    return find_bad_row(text, form, letter["reason"]) if letter and (form := letter.get("csv")) and is_short else None
+    if not letter or not is_short:
+        return None
+    form = letter.get("csv")
+    return find_bad_row(text, form, letter["reason"]) if form else None
 
 
 def _open_errors(letter: HeldDetails) -> Sequence[Mapping[str, object]]:

@@ -71,7 +71,10 @@ async def with_advice(visit: Visit, offer: Offer) -> Offer:
         return offer
     if offer.hold and offer.advised in ("correct", "try-again"):
         for part in list_parts():
-            if part.held_correction and (correction := await part.held_correction(visit, offer.example)):
+            if not part.held_correction:
+                continue
+            correction = await part.held_correction(visit, offer.example)
+            if correction:
                 return replace(offer, correction=correction, advised="correct")
     if offer.is_reconfigured and offer.advised != "try-again" and "try-again" in offer.actions:
         for part in list_parts():

@@ -95,7 +95,10 @@ class LivePages:
 
     async def _outlast(self, current: Round) -> bool:
         """Waits for the end of a round; False when the server closes."""
-        while not self._closing.is_set() and (left := current.ends - asyncio.get_running_loop().time()) > 0:
+        while not self._closing.is_set():
+            left = current.ends - asyncio.get_running_loop().time()
+            if left <= 0:
+                break
             await wait_for_event(self._closing, left)
         return not self._closing.is_set()
 

@@ -60,8 +60,10 @@ async def show_search(visit: Visit) -> web.Response:
             raise
         problem = {"notice": Notice("failing", str(error))}
         status = error.status
-    if result is not None and not before and (uid := single_hit(result)) is not None:
-        return visit.redirect(url("/ui/messages", uid))
+    if result is not None and not before:
+        uid = single_hit(result)
+        if uid is not None:
+            return visit.redirect(url("/ui/messages", uid))
     known = await visit.get(BusStatus, "/status")
     return visit.render(
         "search.html",
@@ -170,8 +172,10 @@ async def _explain(
         return None, "The output of the steps needs the right to see payloads.", False
     if message.get("body") is None:
         return None, "The body is deleted, so the steps cannot run again.", False
-    if not visit.request.query.get("steps") and (reason := _why_only_on_request(message)):
-        return None, reason, True
+    if not visit.request.query.get("steps"):
+        reason = _why_only_on_request(message)
+        if reason:
+            return None, reason, True
     try:
         return await visit.get(MessageExplanation, "/explain/{id}", id=message["id"], steps="1", **unmask), "", False
     except Refused as error:

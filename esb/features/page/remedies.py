@@ -152,5 +152,7 @@ def _of_code(component: str, code: str, reason: str) -> Iterator[Remedy]:
     kind, _, name = component.partition(".")
     if code == _LOST_SHARE and kind in ("route", "target"):
         yield _decide(f"{kind}-folder", route_of(component) or name)
-    elif code in _DOUBTED_POSITIONS and (key := _POSITION_KEY.search(reason)):
-        yield _decide("source", name, key[1])
+    elif code in _DOUBTED_POSITIONS:
+        key = _POSITION_KEY.search(reason)
+        if key:
+            yield _decide("source", name, key[1])

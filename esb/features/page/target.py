@@ -58,8 +58,11 @@ def estimate_end(target: TargetStatus) -> tuple[str, str]:
     """Estimates when the backlog will be empty, and names the basis of the estimate."""
     if target.get("in_turn"):
         return "Unknown", "messages wait for their turn"
-    if not target["waiting"] or not (pace := target.get("pace")):
-        return ("Unknown", "its rate is not measured") if target["waiting"] else ("Now", "nothing waits")
+    if not target["waiting"]:
+        return "Now", "nothing waits"
+    pace = target.get("pace")
+    if not pace:
+        return "Unknown", "its rate is not measured"
     end = forecast_end(target["waiting"], pace)
     if end.seconds is None:
         return "Unknown", end.basis

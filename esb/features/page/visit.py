@@ -99,8 +99,9 @@ class Visit:
     def refusal(self, method: str, path: str) -> str:
         """The reason why this person may not call an endpoint; "" when it is allowed."""
         try:
-            for route in self.routes if method == "POST" else ():
-                require_access(self.principal, find_endpoint(method, path), route)
+            if method == "POST":
+                for route in self.routes:
+                    require_access(self.principal, find_endpoint(method, path), route)
             authorize(self.principal, find_endpoint(method, path), {})
         except EsbError as error:
             return str(error)[:1].upper() + str(error)[1:]

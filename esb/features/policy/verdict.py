@@ -120,7 +120,10 @@ def list_worsened(config: Config, before: Config) -> list[Problem]:
     found = []
     for item in list_checked(config):
         for rule in policy.rules:
-            if rule.spec.subject == item.subject and item.at in earlier and (problem := _check_rule(rule, item)):
+            if rule.spec.subject != item.subject or item.at not in earlier:
+                continue
+            problem = _check_rule(rule, item)
+            if problem:
                 old = earlier[item.at]
                 is_unknown = problem.code == _NOT_EVALUATED and item.scope != old.scope
                 if is_unknown or not _find_causes(rule, item, config) <= _find_causes(rule, old, before):
@@ -158,12 +161,14 @@ def _find_causes(rule: Rule, item: Checked, config: Config) -> set[tuple[str, ..
 
 def _find_breaches(config: Config, policy: Policy) -> dict[tuple[str, str], Problem]:
     """Each breach by its rule and its place."""
-    return {
-        (rule.name, item.at): config.locate(item.place, problem)
-        for item in list_checked(config)
-        for rule in policy.rules
-        if rule.spec.subject == item.subject and (problem := _check_rule(rule, item))
-    }
+    breaches: dict[tuple[str, str], Problem] = {}
+    for item in list_checked(config):
+        for rule in policy.rules:
+            if rule.spec.subject != item.subject:
+                continue
+            if problem := _check_rule(rule, item):
+                breaches[rule.name, item.at] = config.locate(item.place, problem)
+    return breaches
 
 
 def _check_rule(rule: Rule, item: Checked) -> Problem | None:

@@ -86,7 +86,8 @@ class DriftDetector:
         last_row = await self._store.query(step_requests.last_message_row)
         newest = await self._store.query(read_newest, MAX_MESSAGES, self._checked_row)
         rows = _choose_rows(newest, known)
-        with_parts = {row for row, route, _ in newest if (planner := self._planner(route)) and planner.route.streaming}
+        planners = ((row, self._planner(route)) for row, route, _ in newest)
+        with_parts = {row for row, planner in planners if planner and planner.route.streaming}
         changed = {}
         size = 0
         self._parts_of_check = 0

@@ -192,7 +192,10 @@ class Baseline(Struct, omit_defaults=True):
                     known and bool(field.types), f"{place} is {kind}, was {' or '.join(sorted(field.types))}", now
                 )
                 field.types.add(kind)
-            if field.values is None or type(value) in (dict, list) or (text := str(value)) in seen:
+            if field.values is None or type(value) in (dict, list):
+                continue
+            text = str(value)
+            if text in seen:
                 continue
             seen.add(text)
             mark = _hash(text, key)

@@ -32,7 +32,10 @@ class UsedFields:
         return _is_named(keys, self._expressions) or self._is_used_by_route(self._route, keys, ())
 
     def _is_used_by_route(self, name: str, keys: Sequence[str], visited: tuple[str, ...]) -> bool:
-        if name in visited or (planner := self._planner(name)) is None:
+        if name in visited:
+            return True
+        planner = self._planner(name)
+        if planner is None:
             return True
         return any(self._is_used_on_way(steps, to, keys, (*visited, name)) for steps, to in _list_ways(planner.route))
 
@@ -62,7 +65,8 @@ def _list_ways(route: CompiledRoute) -> Iterator[tuple[Sequence[CompiledStep], C
         yield route.steps, None
     for steps, items in [((), route.always), *((case.steps, case.to) for case in route.cases)]:
         for item in items:
-            for to in item.allowed.values() if isinstance(item, CompiledChoice) else [item]:
+            recipients = item.allowed.values() if isinstance(item, CompiledChoice) else [item]
+            for to in recipients:
                 yield (*route.steps, *steps, *to.steps, *(to.target.steps if to.target else ())), to
 
 

@@ -210,7 +210,9 @@ def _check_outcome(response: ReplayJson) -> None:
 def _check_halts(file: Path | None, selection: set[str]) -> None:
     """Ends with 1 before anything is sent when a target is halted, because its deliveries would never have an
     outcome."""
-    for row in cast("BusStatus", call_api(file, "GET", "/status", local=False))["targets"] if selection else ():
+    if not selection:
+        return
+    for row in cast("BusStatus", call_api(file, "GET", "/status", local=False))["targets"]:
         if row["name"] in selection and row["halt"] is not None:
             text = f"{row['name']} accepts nothing now, {printable(row['halt']['why'])}: nothing was sent"
             raise CommandError(f"{text}\n{format_next(_resume_command(row))}", 1)

@@ -66,7 +66,8 @@ def _choose(config: BusConfig, name: str, route: str | None, target: str | None)
         lines = "".join(f"\n  {item}  {about}" for item, about in found.items())
         raise CommandError(f"nothing was sent: name one of these IDs, or add --target{lines}", 2)
     chosen = name if name in found else next(iter(found))
-    if (count := rows.get(chosen[:36])) and name != chosen[:36]:
+    count = rows.get(chosen[:36])
+    if count and name != chosen[:36]:
         hint = f"to send them all: esb messages replay {chosen}"
         raise CommandError(f"nothing was sent: it was found in a part of {count} rows; {hint}", 2)
     return chosen

@@ -62,9 +62,12 @@ def targets_of(table: Table, before: bytes = b"") -> list[str]:
     """The targets whose deliveries may depend on the table, or on its earlier content. Blocks."""
     config = table.config
     names = targets_behind(config, dependent_routes(table))
-    if before and table.kind == "routing" and (at := (file := table.read(before)).column_index("to")) is not None:
-        written = {name for record in file.rows for name in NAME_SEPARATOR.split(record.cells[at])}
-        names |= {config.names.stored("target", name) for name in written}
+    if before and table.kind == "routing":
+        file = table.read(before)
+        at = file.column_index("to")
+        if at is not None:
+            written = {name for record in file.rows for name in NAME_SEPARATOR.split(record.cells[at])}
+            names |= {config.names.stored("target", name) for name in written}
     return sorted(names & config.targets.keys())
 
 
@@ -222,7 +225,8 @@ async def replay_affected(control: ControlBus, request: ChangeAction) -> Finishe
     altered, reasons = await _without_resent(control, await _find_altered(control, table, request["change"]))
     notes.update(reasons)
     for kind, letter in altered:
-        if table.kind != "routing" and (halt := halt_json(letter.target, halts.get(letter.target))):
+        halt = halt_json(letter.target, halts.get(letter.target)) if table.kind != "routing" else None
+        if halt:
             target = control.names.shown("target", letter.target)
             notes.add(f"nothing is replayed to {target} until it works again: {halt['why']}")
         else:

@@ -89,7 +89,9 @@ def _find_errors(table: Table, rows: Sequence[Row]) -> Iterator[CellProblem]:
 
 
 def _check_letters(row: Mapping[str, str], encoding: str) -> Iterator[Fault]:
-    for column, text in () if encoding.startswith("utf") else row.items():
+    if encoding.startswith("utf"):
+        return
+    for column, text in row.items():
         try:
             text.encode(encoding)
         except UnicodeEncodeError as error:
@@ -125,8 +127,10 @@ class _RowCheck:
         key = tuple([row[name] for name in self._key])
         # A lookup finds each spelling in its own row, but the first case takes them all.
         same = self._table.key_by_value(list(row.values())) if self._use.kind == "routing" else key
-        if self._is_unique and (first := self._seen.setdefault(same, number)) != number:
-            yield self._key[0], f'"{", ".join(key):.60}" is already in row {first}; keep one of the two rows'
+        if self._is_unique:
+            first = self._seen.setdefault(same, number)
+            if first != number:
+                yield self._key[0], f'"{", ".join(key):.60}" is already in row {first}; keep one of the two rows'
 
     def _check_values(self, row: Mapping[str, str]) -> Iterator[Fault]:
         delimiter = self._table.file.delimiter
@@ -155,7 +159,8 @@ class _RowCheck:
                 yield "to", f'this table may not choose "{name:.60}"; {describe_allowed(allowed)}'
             elif name not in self._recipients and not name.startswith(TOPIC_PREFIX):
                 yield "to", f'there is no target "{name:.60}"; {suggest_word(name[:60], self._recipients)}'
-        if (name := row.get("map", "")) and name not in maps:
+        name = row.get("map", "")
+        if name and name not in maps:
             yield "map", f'there is no map "{name:.60}"; {suggest_word(name[:60], maps) if maps else "leave it empty"}'
         if names and row.get("drop"):
             yield "drop", "a row either has a target or drops the message; empty one of the two cells"
@@ -171,7 +176,9 @@ class _RowCheck:
 def _check_days(days: str, remark: str) -> Iterator[Fault]:
     if not (days or remark.startswith("#")) or not _is_line(days) or split_closed_days(days)[1]:
         yield "days", f'"{days:.60}" is not a date; write {_ABOUT["holidays"]["days"]}'
-    elif not _is_line(line := f"{days} {remark}") or split_closed_days(line)[0] != days:
+        return
+    line = f"{days} {remark}"
+    if not _is_line(line) or split_closed_days(line)[0] != days:
         yield "remark", "a remark is one line without dates"
 
 

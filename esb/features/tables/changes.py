@@ -142,7 +142,8 @@ async def apply_change(bus: Bus, change: TableChange, contents: bytes) -> None:
 
 def _prune_snapshots(newest: Path, *, is_used: bool) -> None:
     older = sorted(set(newest.parent.glob("*-edited")) - {newest}, key=lambda path: path.stat().st_mtime)
-    for folder in older[:-MAX_SNAPSHOTS] if is_used else [newest]:
+    obsolete = older[:-MAX_SNAPSHOTS] if is_used else [newest]
+    for folder in obsolete:
         shutil.rmtree(folder, ignore_errors=True)
 
 

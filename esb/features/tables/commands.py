@@ -144,12 +144,10 @@ def _read_unexported(file: Path | None, config: Config) -> dict[str, StoredTable
     try:
         items = [item for item in cast("TableList", _call(file, "GET", "/tables"))["tables"] if item["in_store"]]
     except CommandError as error:
-        if (
-            error.exit_code == 3
-            and not rejection_reason(config.file)
-            and (found := read_all_stored(config.data_folder))
-        ):
-            return found
+        if error.exit_code == 3 and not rejection_reason(config.file):
+            found = read_all_stored(config.data_folder)
+            if found:
+                return found
         raise
 
     def fetch(name: str) -> bytes:

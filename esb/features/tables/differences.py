@@ -22,7 +22,10 @@ def align_rows(table: TableFile, old: Sequence[Row], new: Sequence[Cells], first
             if id not in taken:
                 free[identity(cells)].append(id)
         for at, cells in enumerate(new):
-            if at not in ids and (same := free.get(identity(cells))):
+            if at in ids:
+                continue
+            same = free.get(identity(cells))
+            if same:
                 ids[at] = same.popleft()
     unused = count(first_id)
     return [(ids.get(at) or next(unused), cells) for at, cells in enumerate(new)]

@@ -109,7 +109,8 @@ async def open_draft(
 
 async def read_rows(control: ControlBus, table: Table, draft: Draft) -> DraftRows:
     """The rows of a draft in the table's present columns. Raises TableConflict."""
-    if (known := _LAST_READ.get(table)) is not None and known[:2] == (draft.id, draft.revision):
+    known = _LAST_READ.get(table)
+    if known is not None and known[:2] == (draft.id, draft.revision):
         return known[2]
     found = await control.query(queries.read_draft, "table", draft.id)
     if found is None or found[0].revision != draft.revision:

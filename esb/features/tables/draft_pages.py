@@ -62,8 +62,10 @@ async def show_grid(visit: Visit) -> web.Response:
     table = found["table"]
     if not table["may_edit"]:
         return visit.redirect(table_url(visit))
-    if found["draft"] is None and (own := find_own_draft(visit, table)):
-        return visit.redirect(str(visit.request.rel_url.update_query(draft=own["id"])))
+    if found["draft"] is None:
+        own = find_own_draft(visit, table)
+        if own:
+            return visit.redirect(str(visit.request.rel_url.update_query(draft=own["id"])))
     return visit.render("tables/grid.html", found=found, table=table, draft=found["draft"], paging=paging)
 
 

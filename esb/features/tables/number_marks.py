@@ -38,10 +38,14 @@ def with_marks_of_table(table: Table, upload: CsvFile, rows: list[Cells]) -> lis
         return rows
     if upload.delimiter == table.file.delimiter and _repeats_unclear(table, rows, numbers):
         mark = ""  # one slip of the hand must not change the value of the cells that came with the download
-    for at in conditions if mark else (*numbers, *conditions):
+    unconverted_columns = conditions if mark else (*numbers, *conditions)
+    for at in unconverted_columns:
         known = {cells[at] for _, cells in table.rows}
         for number, cells in enumerate(rows, 1):
-            if cells[at] not in known and (found := UNCLEAR_NUMBER.search(cells[at])):
+            if cells[at] in known:
+                continue
+            found = UNCLEAR_NUMBER.search(cells[at])
+            if found:
                 place = f"row {number}, {table.columns[at]}"
                 advice = f"write it without a mark for thousands, and a fraction as 1{own}25 or 1{own}2500"
                 message = (

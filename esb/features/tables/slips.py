@@ -59,8 +59,13 @@ def _unclear_numbers(table: Table, base: Sequence[Row], changes: Sequence[RowCha
         usual = {found[-4] for _, cells in base for found in UNCLEAR_NUMBER.findall(cells[at])}
         for item in changes:
             is_new = item["kind"] == "added" or name in item["before"]
-            for found in UNCLEAR_NUMBER.findall(item["cells"][at]) if is_new else ():
-                if found[-4] not in usual and (value := _number(table, found)) is not None:
+            if not is_new:
+                continue
+            for found in UNCLEAR_NUMBER.findall(item["cells"][at]):
+                if found[-4] in usual:
+                    continue
+                value = _number(table, found)
+                if value is not None:
                     whole = found[:-4] + found[-3:]
                     meaning = f"{whole}, not as a fraction" if value == int(whole) else f"a fraction, not as {whole}"
                     yield _at(table, item, name, f"{found} is read as {meaning}")
@@ -83,7 +88,10 @@ def _totals(table: Table, content: DraftRows, changes: Sequence[RowChange]) -> I
 def _has_sum(table: Table, rows: Sequence[Row]) -> bool:
     """Whether a cell of the last row, other than its key, is the sum of its column."""
     for at, cell in enumerate(rows[-1][1]):
-        if at not in table.key and (last := _number(table, cell)):
+        if at in table.key:
+            continue
+        last = _number(table, cell)
+        if last:
             above = [value for _, cells in rows[:-1] if (value := _number(table, cells[at]))]
             if len(above) >= MIN_SUMMED_ROWS and sum(above) == last:
                 return True
@@ -99,13 +107,16 @@ def find_taken_back(table: Table, changes: Sequence[RowChange], past: Sequence[T
         who = ", ".join(applied.authors) or "an admin"
         reason = f": {applied.reason}" if applied.reason else ""
         text = f"takes back the change of {who} at {format_time(applied.at)}{reason}"
-        for row in rows if columns == table.columns else ():
+        if columns != table.columns:
+            continue
+        for row in rows:
             if (item := by_key.get((row["key"], opposite.get(row["kind"], "")))) is None:
                 continue
             cells = dict(zip(columns, item["cells"], strict=True))
             reversed_cells = [
                 name for name, was in row["before"].items() if name in item["before"] and cells[name] == was
             ]
-            for name in reversed_cells if item["kind"] == "changed" else [""]:
+            marked_columns = reversed_cells if item["kind"] == "changed" else [""]
+            for name in marked_columns:
                 subject = f'removing "{item["key"]:.60}"' if item["kind"] == "removed" else "this"
                 yield _at(table, item, name, f"{subject} {text}")

@@ -172,7 +172,9 @@ def _select_rows(content: DraftRows, searched: Table | DraftRows, request: RowsR
 
 
 async def _add_uses(control: ControlBus, table: Table, rows: Sequence[RowJson]) -> None:
-    for use in table.uses if table.kind != "holidays" else ():
+    if table.kind == "holidays":
+        return
+    for use in table.uses:
         keys = [table.use_key(use, row["id"], row["cells"]) for row in rows]
         section = table.config.names.stored_part(f"{use.place[0]}.{use.place[1]}")
         request: UseRequest = {"table": section, "keys": keys}

@@ -101,7 +101,7 @@ class Tracer:
 
 
 def _extract(headers: Mapping[str, str]) -> Context:
-    carrier = {name: text for name in TRACE_HEADERS if 0 < len(text := headers.get(name, "")) <= MAX_CONTEXT_CHARS}
+    carrier = {name: headers[name] for name in TRACE_HEADERS if 0 < len(headers.get(name, "")) <= MAX_CONTEXT_CHARS}
     return _PROPAGATOR.extract(carrier, Context())
 
 

@@ -144,7 +144,8 @@ class Desk:
         tables = {}
         for name in filter(_is_table_name, sorted(names)):
             with suppress(OSError, UnicodeError):
-                if (path := self._file.parent / LOOKUPS_FOLDER / name).stat().st_size <= most_bytes:
+                path = self._file.parent / LOOKUPS_FOLDER / name
+                if path.stat().st_size <= most_bytes:
                     tables[name] = path.read_bytes().decode("utf-8-sig")
         return tables
 
@@ -249,7 +250,8 @@ def _name_tests(text: str, route: str, files: Iterable[str]) -> str:
 def _merge(request: SaveRequest, text: str) -> tuple[str, str]:
     """The name of the route, and the whole text. Raises ConfigError when the excerpt is not TOML, and BadRequest when
     it has a section that the file has outside of it, which the next save would replace."""
-    syntax.parse(excerpt := request["text"], "the text")
+    excerpt = request["text"]
+    syntax.parse(excerpt, "the text")
     outside = {item.key for item in split_sections(text) if item.key}.difference(request["sections"])
     for key in (item.key for item in split_sections(excerpt) if item.key in outside):
         header = f"[[{key}]]" if f"[[{key}]]" in text else f"[{key}]"

@@ -40,7 +40,8 @@ _UNREACHABLE_KINDS: Final = ("auth", "secrets")
 def _hide(bus: Bus, name: str, text: str) -> FileText:
     hidden = find_hidden(bus, name, text)
     mask = mask_of(bus)
-    pairs = zip(split_sections(text), split_sections(shown := hidden.hide()), strict=True)
+    shown = hidden.hide()
+    pairs = zip(split_sections(text), split_sections(shown), strict=True)
     tried = "".join((one if one.kind in _UNREACHABLE_KINDS else other).text for one, other in pairs)
     stand_ins = [
         make_stand_in(name, mark, item, mask_value(item.role[1], str(item.value), mask))

@@ -128,7 +128,8 @@ def merge_excerpt(text: str, keys: Collection[str], excerpt: str) -> str:
     blank = "\r\n\r\n" if "\r\n" in excerpt else "\n\n"
     old = _group(text)
     new = _group(excerpt)
-    if (head := new.pop("")) and new:
+    head = new.pop("")
+    if head and new:
         first = next(iter(new))
         new[first] = f"{head}{blank}{new[first]}"
     added: dict[str, list[str]] = {}

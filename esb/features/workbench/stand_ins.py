@@ -71,9 +71,16 @@ def select_real(
         return {(item.code, item.place) for item in problems if item.severity == "error"}
 
     allowed = [item for item in stand_ins if item.real and f'"{item.mark}"' in texts[item.file]]
-    if not allowed or not (masked := find_errors(())) or (errors := find_errors(allowed)) >= masked:
+    if not allowed:
+        return []
+    masked = find_errors(())
+    if not masked:
+        return []
+    errors = find_errors(allowed)
+    if errors >= masked:
         return []
     for item in list(allowed):
-        if find_errors(others := [other for other in allowed if other != item]) <= errors:
+        others = [other for other in allowed if other != item]
+        if find_errors(others) <= errors:
             allowed = others
     return allowed

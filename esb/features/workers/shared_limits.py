@@ -139,7 +139,10 @@ class SharedSlots:
             self._locks.release(self._first_waiting + self._worker)
         elif not has_surplus:  # otherwise the other workers try first
             self._locks.acquire(self._first_waiting + self._worker)
-            while self._waiters and (slot := self._lock_free(self._max_count)) is not None:
+            while self._waiters:
+                slot = self._lock_free(self._max_count)
+                if slot is None:
+                    break
                 if not self._pass_to_waiter(slot):
                     self._idle.append(slot)
         if self._held or self._waiters:

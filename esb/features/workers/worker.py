@@ -252,7 +252,9 @@ def share_refusals(bus: Bus) -> None:
     async def read_all(source: str, returned: RefusedRows | None) -> RefusedRows | None:
         found = await read(source, returned)
         request = RefusalRequest(source, returned)
-        for number in () if source in group.shared_sources else group.find_all_others():
+        if source in group.shared_sources:
+            return found
+        for number in group.find_all_others():
             with suppress(Busy, StoreError):
                 found = await group.request(number, request, RefusedRows | None) or found  # type: ignore[arg-type]
         return found

@@ -142,8 +142,9 @@ class SourceShare(Share):
         return number == self._workers.number or self._is_away(number)
 
     def new_work_id(self) -> str:
-        while not self.owns(source_id := uuid4().hex):
-            pass
+        source_id = uuid4().hex
+        while not self.owns(source_id):
+            source_id = uuid4().hex
         return source_id
 
     def owns(self, work_id: str, /) -> bool:

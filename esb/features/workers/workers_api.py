@@ -172,7 +172,8 @@ class WorkersClient:
             responses = await self._request_all(endpoint, {**fields, **more})
             sockets = group_pairs(zip((item.status for item in responses), self.sockets.values(), strict=True))
             # A worker that has died in the change restarts with the configuration of the others.
-            if (is_made := sockets.keys() - {0} == {200} and not more.get("dry")) and self.data_folder is not None:
+            is_made = sockets.keys() - {0} == {200} and not more.get("dry")
+            if is_made and self.data_folder is not None:
                 await asyncio.to_thread(copy_worker_snapshot, self.data_folder, sockets[200][0].parent)
             refused = [item if item.status else _timed_out(item, is_made) for item in responses if item.status != 200]
             return merge_responses(endpoint, refused or responses)

@@ -47,7 +47,10 @@ def check_options(options: EventBridgeOptions) -> None:
     check_access(options)
     place_of("events", options)
     for option, text in (("source", options.source), ("detail_type", options.detail_type)):
-        if "{" not in text and (fault := _fault(option, text)):
+        if "{" in text:
+            continue
+        fault = _fault(option, text)
+        if fault:
             raise OptionError(option, fault, "EventBridge would take no such event")
 
 

@@ -146,7 +146,8 @@ class MemoryQueue:
         self._visible_at: dict[int, float] = {}
 
     async def send(self, message: bytes) -> Verdict:
-        self._bodies.append(self._wrap(place := len(self._bodies), message.decode()))
+        place = len(self._bodies)
+        self._bodies.append(self._wrap(place, message.decode()))
         self._visible_at[place] = 0
         self._deleted.append(asyncio.Event())
         await self._deleted[place].wait()

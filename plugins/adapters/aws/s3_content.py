@@ -70,10 +70,13 @@ class DescribingAccept(Struct, frozen=True):
 
     async def _prepared(self, message: Incoming, spools: ExitStack) -> Incoming:
         """Raises OSError when the disk fails."""
-        if (response := self.session.read.get(path := message.about.get("path", ""))) is None:
+        path = message.about.get("path", "")
+        response = self.session.read.get(path)
+        if response is None:
             return message
         message = described(message, path, response)
-        if not (coding := message.about["content_encoding"]) or "member" in message.about or message.problem:
+        coding = message.about["content_encoding"]
+        if not coding or "member" in message.about or message.problem:
             return message
         if coding not in Decompressor.CODINGS or not self._unpacks(path):
             note = f"Content-Encoding {one_line(coding)}: the body is taken as it is stored"

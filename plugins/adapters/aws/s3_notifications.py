@@ -140,7 +140,8 @@ class NotifiedSource:
                 await self._session.check_bucket()
                 async with self._connect() as leases:
                     while leases.lost is None:
-                        self._report(lack := await leases.lack_of_room())
+                        lack = await leases.lack_of_room()
+                        self._report(lack)
                         await self._disposal.recheck_bad(self._session)
                         if not lack:
                             await self._read_next(leases, accept)
@@ -256,8 +257,10 @@ class NotifiedSource:
             return False
         if entry.size > options.max_size:
             raise Refused(f"it has {entry.size} bytes, and max_size is {options.max_size}")
-        if options.moves and 0 <= (age_s := self._context.clock.now() - entry.mtime) < options.settled:
-            await self._context.clock.sleep(options.settled - age_s)
+        if options.moves:
+            age_s = self._context.clock.now() - entry.mtime
+            if 0 <= age_s < options.settled:
+                await self._context.clock.sleep(options.settled - age_s)
         with ExitStack() as spools:
             download = Download(RemoteFile.of(dirname(path), entry), spools, self._context, options)
             fetched = await download.fetch(session, self._root, None)

@@ -33,7 +33,8 @@ class BucketOptions(AwsOptions, frozen=True, kw_only=True):
 
 def folder_of(options: BucketOptions) -> str:
     """The path `/BUCKET/PREFIX`. Raises OptionError."""
-    if (found := _URL.fullmatch(fixed_folder(options.url))) is None or not options.url.isprintable():
+    found = _URL.fullmatch(fixed_folder(options.url))
+    if found is None or not options.url.isprintable():
         hint = 'write "s3://BUCKET/FOLDER", and the address of the server in endpoint'
         raise OptionError("url", "this is not the URL of a folder in a bucket", hint)
     if re.search(r"[*?{]|/\.\.?(/|$)", found[2]):

@@ -148,7 +148,8 @@ def _entry(name: str, size: int, response: Response) -> Entry:
 def _entries(page: Response, prefix: str) -> Iterator[Entry]:
     """The key that is the prefix itself only stands for the folder."""
     for item in page.get("Contents", ()):
-        if (name := item.get("Key", "").removeprefix(prefix)) and "/" not in name:
+        name = item.get("Key", "").removeprefix(prefix)
+        if name and "/" not in name:
             yield _entry(name, item.get("Size", 0), item)
         elif name.endswith("/") and name.count("/") == 1:
             continue

@@ -60,7 +60,8 @@ class Leases:
         """Waits a moment if the route has no room. Returns why nothing may be received, or an empty text."""
         if self._lack_of_room():
             await self._clock.sleep(RETRY_DELAY_S)
-        return (lack := self._lack_of_room()) and f"the source takes no messages until there is room: {lack}"
+        lack = self._lack_of_room()
+        return lack and f"the source takes no messages until there is room: {lack}"
 
     def returns_of(self, message: SqsMessage) -> int:
         """A queue that allows only one receive gives up a message at its first return, so each counts as returned."""

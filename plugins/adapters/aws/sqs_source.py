@@ -55,7 +55,8 @@ class SqsSession(BrokerSession[SqsMessage]):
         self._wait = ""
 
     async def fetch(self, limit: int, /) -> Sequence[SqsMessage]:
-        self.report_wait(lack := await self._leases.lack_of_room())
+        lack = await self._leases.lack_of_room()
+        self.report_wait(lack)
         return () if lack else await self._leases.receive(limit)
 
     def take_unfetched(self) -> Sequence[SqsMessage]:

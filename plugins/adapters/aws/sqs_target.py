@@ -201,7 +201,8 @@ def _valid_id(option: str, value: str) -> str:
 
 @asynccontextmanager
 async def open_target(options: SqsTargetOptions, context: Context) -> AsyncIterator[EntryTarget]:
-    _check_attribute_name("id_header", id_attribute := context.id_header or ID_ATTRIBUTE)
+    id_attribute = context.id_header or ID_ATTRIBUTE
+    _check_attribute_name("id_header", id_attribute)
     async with open_queue(options.queue, options, context) as queue:
         passing = HeaderFilter(options.pass_headers, context.logger("sqs"), refusal=refusal)
         yield EntryTarget(SendBatches(queue, options, id_attribute, passing))

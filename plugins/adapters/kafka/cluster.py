@@ -187,7 +187,8 @@ class Cluster:
                     return consumer.committed(wanted, timeout=self._timeout_s / 3)
                 except KafkaException as error:
                     event = consumer.poll(COORDINATOR_PAUSE_S)  # a missing right is only reported here
-                    if event is not None and (cause := event.error()) is not None and cause.code() in _FORBIDDEN:
+                    cause = event.error() if event is not None else None
+                    if cause is not None and cause.code() in _FORBIDDEN:
                         raise KafkaException(cause) from error
                     if error.args[0].code() in _FORBIDDEN or time.monotonic() > deadline:
                         raise
@@ -298,7 +299,8 @@ def _settings(options: Connection, context: Context) -> dict[str, Any]:
         settings["sasl.password"] = context.secret(options.password)
     elif has_login:
         settings["sasl.mechanism"] = "OAUTHBEARER"
-    if isinstance(tls := options.tls, Tls):
+    tls = options.tls
+    if isinstance(tls, Tls):
         files = {"ca": tls.ca, "certificate": tls.cert, "key": tls.key}
         for name in filter(None, files.values()):
             if not (context.folder / name).is_file():

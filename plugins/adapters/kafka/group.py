@@ -53,7 +53,8 @@ async def save_beginnings(context: Context, facts: Facts, starts: Mapping[int, S
     marks: dict[int, Mark] = {number: start.mark for number, start in starts.items()}
     # Another worker may have saved its partitions since the facts were read.
     memory = read_checkpoint(await context.checkpoint(), Memory).of(facts.memory.group, facts.topic, facts.positions)
-    known = memory.current_notices(now := context.clock.now())
+    now = context.clock.now()
+    known = memory.current_notices(now)
     notices = [text for text in dict.fromkeys(start.notice for start in starts.values()) if text and text not in known]
     for notice in notices:
         context.logger("kafka").error("%s", notice)

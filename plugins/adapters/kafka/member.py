@@ -160,7 +160,10 @@ class Member(BrokerSession[Message]):
         return self._failure if isinstance(self._failure, DeliveryError) else None
 
     def _end(self, task: asyncio.Task[None]) -> None:
-        if task.cancelled() or (error := task.exception()) is None or self._failure is not None:
+        if task.cancelled():
+            return
+        error = task.exception()
+        if error is None or self._failure is not None:
             return
         if isinstance(error, KafkaException):
             error = self._cluster.error_of(error.args[0], f'group "{self._options.group}"')

@@ -84,7 +84,8 @@ def to_incoming(record: Message, topic: str, partition: str, id_prefix: str) -> 
     try:
         pairs: Any = _read_headers(record)
     except (UnicodeDecodeError, SystemError):
-        record.set_headers(pairs := _UNREADABLE)  # the library keeps a broken list, whose next use ends the process
+        pairs = _UNREADABLE
+        record.set_headers(pairs)  # the library keeps a broken list, whose next use ends the process
     problem = Problem("M910", "the name of a header is not UTF-8") if pairs is _UNREADABLE else None
     headers = message_headers(pairs) if pairs else {}
     media_type = headers.get("content-type", "")

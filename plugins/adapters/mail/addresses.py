@@ -64,6 +64,7 @@ def _with_ascii_domain(mailbox: str) -> str:
     local, _, domain = mailbox.rpartition("@")
     if not domain.isascii() and len(mailbox) <= MAX_ADDRESS_CHARS:
         with suppress(UnicodeError):
-            if (encoded := domain.encode("idna")).decode("idna") == domain.lower():
+            encoded = domain.encode("idna")
+            if encoded.decode("idna") == domain.lower():
                 return f"{local}@{encoded.decode()}"
     return mailbox

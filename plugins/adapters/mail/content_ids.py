@@ -24,7 +24,12 @@ def shown_names(text: str) -> list[str]:
 
 def with_content_ids(text: str, names: Collection[str]) -> str:
     """The HTML with the Content-ID in place of each of these names."""
-    return _ADDRESS.sub(lambda found: f"cid:{content_id(name)}" if (name := _name(found)) in names else found[0], text)
+
+    def replace_address(found: re.Match[str]) -> str:
+        name = _name(found)
+        return f"cid:{content_id(name)}" if name in names else found[0]
+
+    return _ADDRESS.sub(replace_address, text)
 
 
 def _name(address: re.Match[str]) -> str:

@@ -136,7 +136,8 @@ def mailboxes(header: str) -> list[str]:
         elif not token.startswith("(") and not _WORD.fullmatch(token):
             entries[-1].append(token)
     found = [address for entry in entries for address in _entry_addresses(entry)]
-    words = [text for entry in entries if re.fullmatch(r"[\w.+@-]+", text := "".join(entry).strip(' \t"'))]
+    texts = ["".join(entry).strip(' \t"') for entry in entries]
+    words = [text for text in texts if re.fullmatch(r"[\w.+@-]+", text)]
     return found or words
 
 

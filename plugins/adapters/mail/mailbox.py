@@ -253,7 +253,10 @@ class Mailbox:
         mails = {}
         for item, rest in pairwise(answer):
             is_asked = isinstance(item, tuple) and (not start or b"<%d>" % start in item[0])
-            if is_asked and (uid := _UID.search(item[0] + (rest if isinstance(rest, bytes) else b""))):
+            if not is_asked:
+                continue
+            uid = _UID.search(item[0] + (rest if isinstance(rest, bytes) else b""))
+            if uid:
                 mails[int(uid[1])] = item[1]
         return {number: mail for number, mail in mails.items() if mail}
 

@@ -117,19 +117,20 @@ def split_parts(part: Part) -> Iterator[Part]:
     default_kind = "message/rfc822" if part.kind == "multipart/digest" else "text/plain"
     body = part.body
     start = None
-    for line in re.finditer(rb"--%s(--)?[ \t]*\r?(?:\n|\Z)" % boundary, body) if boundary else ():
-        if line.start() and body[line.start() - 1] != ord("\n"):
-            if _hides_part(body, line):
-                break
-            continue
-        if start is not None and start < line.start():
-            end = line.start() - (2 if body[line.start() - 2] == ord("\r") else 1)
-            yield parse_part(body[start:end], default_kind)
-        if line[1] and start is not None:
-            if re.search(rb"\S", body[line.end() :]):
-                yield Part(kind="", body=body[line.end() :])
-            return
-        start = line.end()
+    if boundary:
+        for line in re.finditer(rb"--%s(--)?[ \t]*\r?(?:\n|\Z)" % boundary, body):
+            if line.start() and body[line.start() - 1] != ord("\n"):
+                if _hides_part(body, line):
+                    break
+                continue
+            if start is not None and start < line.start():
+                end = line.start() - (2 if body[line.start() - 2] == ord("\r") else 1)
+                yield parse_part(body[start:end], default_kind)
+            if line[1] and start is not None:
+                if re.search(rb"\S", body[line.end() :]):
+                    yield Part(kind="", body=body[line.end() :])
+                return
+            start = line.end()
     raise DecodeError("the mail breaks off, or the boundary of its parts is wrong")
 
 
@@ -181,11 +182,12 @@ def _from_uuencode(body: memoryview) -> bytes:
     """Raises ValueError."""
     decoded = io.BytesIO()
     begin = _UUENCODED.search(body)
-    for found in re.finditer(rb"[^\r\n]+", body[begin.end() :]) if begin else ():
-        line = found[0]
-        if line.strip() == b"end":
-            return decoded.getvalue()
-        decoded.write(binascii.a2b_uu(line[: (((line[0] - 32) & 63) * 4 + 5) // 3]))  # some programs pad a line
+    if begin:
+        for found in re.finditer(rb"[^\r\n]+", body[begin.end() :]):
+            line = found[0]
+            if line.strip() == b"end":
+                return decoded.getvalue()
+            decoded.write(binascii.a2b_uu(line[: (((line[0] - 32) & 63) * 4 + 5) // 3]))  # some programs pad a line
     raise ValueError("no beginning or no end")
 
 

@@ -182,7 +182,8 @@ class SmtpTarget(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only
         contents = {}
         for file in filter(None, (attachment.file for attachment in self.attachments)):
             try:
-                if (path := context.resource(file)).stat().st_size > self.max_body:
+                path = context.resource(file)
+                if path.stat().st_size > self.max_body:
                     raise OptionError("attachments", f'"{file}" has over {self.max_body} (option max_body)')
                 contents[file] = path.read_bytes()
             except OSError as error:
@@ -192,7 +193,9 @@ class SmtpTarget(ClientOptions, frozen=True, forbid_unknown_fields=True, kw_only
     def warnings(self) -> Iterator[OptionError]:
         """Names with `{CEL}` are known only at the delivery."""
         names = [self.attachment or "", *(item.name or item.default_name for item in self.attachments)]
-        for name in () if "{" in "".join(names) else shown_names(self.html or ""):
+        if "{" in "".join(names):
+            return
+        for name in shown_names(self.html or ""):
             if name not in names and "{" not in name:
                 hint = f'write attachments = [{{ file = "{name}" }}]'
                 text = f'the HTML shows "cid:{name}", and no attachment has that name'

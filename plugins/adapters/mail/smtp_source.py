@@ -326,9 +326,11 @@ class _Connection(SMTP):
         if self.received > self._port.options.max_body + EXCESS_BYTES:
             self._note_size()
             self.end(_TOO_LARGE)
-        elif self.session is not None and (commands := self._without_content(data)):
-            self._tail = (self._tail + commands[-2:])[-2:]
-            super().data_received(commands)
+        elif self.session is not None:
+            commands = self._without_content(data)
+            if commands:
+                self._tail = (self._tail + commands[-2:])[-2:]
+                super().data_received(commands)
 
     def _without_content(self, data: bytes) -> bytes:
         if self._arriving is None:

@@ -61,9 +61,10 @@ class MllpTarget:
             for answer in await _receive(connection):
                 sender.read(answer, history)
             delivery.exchange.skipped = sender.skipped
-        if sender.code == "CA" and (
-            seconds := self._wait.seconds(sender, self._context.clock.now() - delivery.created)
-        ):
+        if sender.code != "CA":
+            return
+        seconds = self._wait.seconds(sender, self._context.clock.now() - delivery.created)
+        if seconds:
             try:
                 async with asyncio.timeout(seconds):
                     while sender.code == "CA":
@@ -101,7 +102,8 @@ async def _receive(connection: Connection) -> list[bytes]:
         except TimeoutError:
             pass
         except ConnectionError:
-            if not _is_whole(outside := connection.outside):
+            outside = connection.outside
+            if not _is_whole(outside):
                 raise
         before, outside = outside, connection.outside
         if outside and (frames or outside == before) and _is_whole(outside):

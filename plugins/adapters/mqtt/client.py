@@ -432,7 +432,8 @@ class Client:
 
     def _on_answer(self, packet_id: int, codes: Sequence[Any], properties: Any) -> None:
         self._packets += 1
-        if (answer := self._answers.pop(packet_id, None)) is not None and not answer.done():
+        answer = self._answers.pop(packet_id, None)
+        if answer is not None and not answer.done():
             answer.set_result([to_reason(code, properties) for code in codes])
 
 

@@ -60,7 +60,10 @@ def check_broker(options: BrokerOptions, client_id: str) -> None:
     if not 1 <= options.keep_alive <= 65_535:
         raise OptionError("keep_alive", f"keep_alive is {options.keep_alive}", 'write "1s" to "18h"')
     for option, text in (("client_id", client_id), ("user", options.user)):
-        if text is not None and (fault := text_fault(text) if text else "is empty"):
+        if text is None:
+            continue
+        fault = text_fault(text) if text else "is empty"
+        if fault:
             raise OptionError(option, f"{option} {fault}", 'write a name such as "esb"')
     if (will := options.will) is not None:
         if fault := topic_fault(will.topic):

@@ -89,8 +89,10 @@ async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
             if kind == SUBSCRIBE:
                 subscribers[:] = [writer]
                 writer.write(b"".join(packet(0x3A, message) for message, verdict in sent if not verdict.done()))
-            elif kind == PUBACK and not (verdict := sent[int.from_bytes(content[:2]) - 1][1]).done():
-                verdict.set_result("yes")
+            elif kind == PUBACK:
+                verdict = sent[int.from_bytes(content[:2]) - 1][1]
+                if not verdict.done():
+                    verdict.set_result("yes")
 
     async def send(body: bytes) -> Verdict:
         verdict: asyncio.Future[Verdict] = asyncio.Future()

@@ -228,7 +228,8 @@ class Session(BrokerSession[Item]):
         self._report()
 
     async def acknowledge(self, items: Sequence[Item], /) -> None:
-        if items and self._freed_series != (series := self._record.series):
+        series = self._record.series
+        if items and self._freed_series != series:
             self._record.has_freed_ids = True
             await self.save_record()
             self._freed_series = series
@@ -371,7 +372,10 @@ class Connector:
 
 def _abort_after_fault(client: Client, task: asyncio.Future[None]) -> None:
     """A connection without its subscriptions would look healthy, and bring nothing."""
-    if not task.cancelled() and (error := task.exception()) is not None:
+    if task.cancelled():
+        return
+    error = task.exception()
+    if error is not None:
         client.abort(Unavailable(f"the subscription has failed: {describe(error)}", code="D481"))
 
 

@@ -229,8 +229,10 @@ def refusal(header: PassedHeader) -> str:
 
 def _response_topic(text: str) -> str:
     """Raises Rejected for a topic because of which the broker would close the connection."""
-    if text and (fault := topic_fault(text)):
-        raise Rejected(f"the response topic {fault}", code="D930")
+    if text:
+        fault = topic_fault(text)
+        if fault:
+            raise Rejected(f"the response topic {fault}", code="D930")
     return text
 
 
@@ -276,7 +278,10 @@ def check_options(options: MqttTarget) -> None:
     if options.topic is None and options.subtopic is None:
         raise OptionError("topic", "the topic is missing", 'write for example topic = "plant/{body.machine}/order"')
     for option, text in (("topic", options.topic), ("subtopic", options.subtopic)):
-        if text is not None and (fault := topic_fault(_literal_ends(text))):
+        if text is None:
+            continue
+        fault = topic_fault(_literal_ends(text))
+        if fault:
             raise OptionError(option, f"{option} {fault}", "a message goes to one topic; + and # are for subscribers")
     for name in options.headers:
         if fault := text_fault(name):

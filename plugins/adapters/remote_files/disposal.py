@@ -136,10 +136,13 @@ class Disposal:
     ) -> None:
         """Writes the rejected rows of a file, or of its member of this name, into `bad`. With `extends` they replace
         the newest file of that name, if they include its rows."""
-        for bad_name, content in rejected_files(name, parts.rejected, parts.format).items() if parts.rejected else ():
+        if not parts.rejected:
+            return
+        for bad_name, content in rejected_files(name, parts.rejected, parts.format).items():
             newest, path = await _last_paths(session, await self._folder(session, self._options.bad, file), bad_name)
             if extends and newest and await _is_included(session, newest, content):
-                await session.remove(path := newest)
+                path = newest
+                await session.remove(path)
             await session.upload(path, chunks_of(content))
 
     async def _write_reason(self, session: Session, file: RemoteFile, name: str, reason: str, is_held: bool) -> str:

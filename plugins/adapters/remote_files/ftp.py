@@ -172,7 +172,9 @@ class FtpSession:
     async def upload(self, path: str, chunks: AsyncIterator[bytes], offset: int = 0, /) -> None:
         async with self._transfer(f"STOR {await self._argument(path)}", offset) as (_, writer):
             try:
-                async for chunk in _with_crlf(chunks) if self._options.ascii else chunks:
+                if self._options.ascii:
+                    chunks = _with_crlf(chunks)
+                async for chunk in chunks:
                     writer.write(chunk)
                     await self._call(writer.drain())
                 writer.close()
@@ -226,7 +228,8 @@ class FtpSession:
 
     async def _enter(self, folder: str) -> None:
         self._has_left_home = True
-        for step in filter(None, folder.split("/")) if _is_native(folder) else (folder,):
+        steps = filter(None, folder.split("/")) if _is_native(folder) else (folder,)
+        for step in steps:
             await self._command(f"CWD {step}")
 
     async def _argument(self, path: str) -> str:

@@ -248,7 +248,8 @@ def _check_smb(options: SmbOptions, address: Address) -> None:
     if options.password is None:
         raise OptionError("url", "the password is missing", 'write password = "secret:NAME"')
     is_source = isinstance(options, SmbSourceOptions)
-    for option in ("done", "bad") if is_source else ("receipts",):
+    folder_options = ("done", "bad") if is_source else ("receipts",)
+    for option in folder_options:
         path = str(getattr(options, option) or ".")
         if "\\" in path or resolve(path, f"/{address.share}", address.folder).split("/")[1] != address.share:
             hint = f'write a subfolder, or a path that begins with "/{address.share}/"'

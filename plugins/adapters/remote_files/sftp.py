@@ -86,8 +86,10 @@ class SftpSession:
         kind = item.attrs.type
         if name in (".", "..") or ("/" in name and kind == FILEXFER_TYPE_UNKNOWN):
             return Entry(name)
-        if kind == FILEXFER_TYPE_UNKNOWN and (letters := _LONG_NAME.match(os.fsencode(item.longname or ""))):
-            kind = _TYPES[letters[1]]
+        if kind == FILEXFER_TYPE_UNKNOWN:
+            letters = _LONG_NAME.match(os.fsencode(item.longname or ""))
+            if letters:
+                kind = _TYPES[letters[1]]
         if kind == FILEXFER_TYPE_UNKNOWN or (kind == FILEXFER_TYPE_REGULAR and attrs.size is None and is_dated(name)):
             with suppress(Refused):
                 asked = await self._call(self._client.lstat(os.fsencode(join(folder, name))))

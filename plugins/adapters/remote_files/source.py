@@ -199,8 +199,11 @@ class RemoteSource:
     async def _recheck_pending(self, session: Session, files: Sequence[RemoteFile], now: float) -> None:
         """Checks the files of this source that are stored and wait to be deleted."""
         self._disposal.pending = 0
-        for file in files if self._options.renames else ():
-            if (stored := split_pending_delete(file.name)) is not None and self._selection.reads(stored[0]):
+        if not self._options.renames:
+            return
+        for file in files:
+            stored = split_pending_delete(file.name)
+            if stored is not None and self._selection.reads(stored[0]):
                 with self._problems.reporting(file.path, "cannot be moved or deleted"):
                     await self._disposal.recheck_pending(session, file, *stored, now - self._since[file])
 

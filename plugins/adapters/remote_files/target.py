@@ -225,8 +225,10 @@ class RemoteTarget:
         is_repeat = upload.delivery.maybe_sent or upload.token in self._sent
         may_resume = self._options.verify and upload.size > CHUNK_BYTES
         begun = await self._size(session, upload.part) if is_repeat or may_resume else None
-        if is_repeat and begun is None and (written := await self._find_written(session, upload)):
-            return written
+        if is_repeat and begun is None:
+            written = await self._find_written(session, upload)
+            if written:
+                return written
         await upload.write(session, upload.part, (begun or 0) if may_resume else 0)
         if self._options.verify:
             await self._verify_part(session, upload)

@@ -64,7 +64,10 @@ class Upload:
         one, so the file is then read back."""
         content = None
         try:
-            if listed == self.size or (content := await measure(session, path)) == (self.size, self._sha256):
+            if listed == self.size:
+                return
+            content = await measure(session, path)
+            if content == (self.size, self._sha256):
                 return
         except Refused:
             if listed == UNKNOWN_SIZE:

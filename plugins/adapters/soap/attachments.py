@@ -25,7 +25,8 @@ def with_attachments(payload: Payload, parts: Sequence[MimePart]) -> Payload:
     for part in parts:
         values = {"id": part.id, "type": part.media_type, "name": part.name, "location": part.location}
         attributes = {name: "".join(filter(str.isprintable, text)) for name, text in values.items() if text}
-        root.append(item := reparse(f'<Attachment xmlns="{NAMESPACE}"/>'.encode()))
+        item = reparse(f'<Attachment xmlns="{NAMESPACE}"/>'.encode())
+        root.append(item)
         item.attrib.update(attributes)
         item.text = b64encode(part.content)
     return Payload(root.tag, etree.tostring(root, encoding="utf-8"))

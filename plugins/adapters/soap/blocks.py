@@ -38,7 +38,8 @@ def write_carried(carried: Carried) -> dict[str, str]:
     left = list(carried.left)
     room = MAX_HEADER_BYTES
     for block in carried.blocks:
-        if len(xml := detach(block).xml) <= room:
+        xml = detach(block).xml
+        if len(xml) <= room:
             included.append(xml)
             room -= len(xml)
         else:

@@ -110,7 +110,8 @@ class Types:
             return Type("struct", name, {local_name(member.tag): member for member in members}, is_open)
         item = members[0] if members else Member("item")
         for attribute in declaration.iter(f"{XS}attribute"):
-            if (written := attribute.get(f"{WSDL}arrayType")) and not members:
+            written = attribute.get(f"{WSDL}arrayType")
+            if written and not members:
                 item = Member("item", resolve_name(attribute, written.rpartition("[")[0] or written))
         return Type("array", name, item=item)
 

@@ -149,8 +149,11 @@ async def _first_admitting(routes: Sequence[SoapRoute], credentials: Credentials
     RequestRefused, and Busy when a route cannot check them now."""
     if not routes:
         raise Closing("the route is stopped")
+    if len(routes) == 1:
+        await routes[0].login.caller(credentials)
+        return routes[0]
     errors: dict[SoapRoute, BaseException | None] = {}
-    for route in routes if len(routes) > 1 else ():
+    for route in routes:
         if any(
             other.context.auth is route.context.auth and not isinstance(error, ScopeMissing)
             for other, error in errors.items()
@@ -191,9 +194,9 @@ def find_route(routes: Sequence[SoapRoute], envelope: Envelope, action: str) -> 
         actions = " or ".join(sorted({f'"{item.action}"' for item in fitting}))
         subcodes = [f"{{{WSA}}}ActionNotSupported"] if envelope.addressing("Action") else []
         raise Fault("Sender", f'the action "{action[:200]}" does not fit the body; it must be {actions}', subcodes)
-    if (stated := envelope.addressing("Action")) not in (found[0].action, found[0].request.action, "") and any(
-        stated == item.request.action for item in offered
-    ):
+    stated = envelope.addressing("Action")
+    is_foreign = stated not in (found[0].action, found[0].request.action, "")
+    if is_foreign and any(stated == item.request.action for item in offered):
         subcodes = [f"{{{WSA}}}InvalidAddressingHeader", f"{{{WSA}}}ActionMismatch"]
         raise Fault(
             "Sender", f'the header block Action "{stated[:200]}" names another operation than the body', subcodes

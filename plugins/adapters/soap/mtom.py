@@ -114,8 +114,10 @@ def inline_attachments(root: Element, parts: Sequence[MimePart], limit: int) -> 
 def find_attachments(body: Element, names: Sequence[str]) -> list[tuple[Element, bytes]]:
     """The elements of these names with their decoded content. Their text is written anew as a receiver will restore it,
     so that a signature holds. Raises Invalid."""
+    if not names:
+        return []
     found = []
-    for element in body.iterdescendants(*(f"{{*}}{name}" for name in names)) if names else ():
+    for element in body.iterdescendants(*(f"{{*}}{name}" for name in names)):
         if element.text and not len(element):
             try:
                 content = b64decode("".join(element.text.split()), validate=True)

@@ -109,8 +109,9 @@ class Definitions:
             named = replace(common, name=_input_name(bound) or name if name in names else name)
             names.add(name)
             try:
-                for item in () if declared else self._find("portType", binding, "type").iterfind(f"{WSDL}operation"):
-                    declared[item.get("name")].append(item)
+                if not declared:
+                    for item in self._find("portType", binding, "type").iterfind(f"{WSDL}operation"):
+                        declared[item.get("name")].append(item)
                 yield self._operation(named, bound, _declaration(declared.get(name, []), bound))
             except _Unusable as error:
                 yield replace(named, refusal=f'operation "{name}" {error}')

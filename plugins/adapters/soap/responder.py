@@ -69,7 +69,8 @@ class Responder:
             if bodies.obstacle(shape):
                 continue
             with suppress(Invalid):
-                bodies.check(empty := detach(etree.Element(tag) if tag else None), shape)
+                empty = detach(etree.Element(tag) if tag else None)
+                bodies.check(empty, shape)
                 fixed[tag] = empty
         for name in self._options.responses:
             try:
@@ -137,7 +138,8 @@ class Responder:
     def _read_reply(self, accepted: Accepted, operation: Operation) -> tuple[Payload | Fault | None, Sequence[Element]]:
         """The element or the fault of a reply in XML, which may be in an envelope, and its header blocks. Raises
         MessageError."""
-        if (reply := accepted.reply) is None or not reply.body.strip():
+        reply = accepted.reply
+        if reply is None or not reply.body.strip():
             return None, () if reply is None else read_carried(reply.headers).blocks
         media = ContentType.parse(reply.media_type)
         carried = read_carried(reply.headers)

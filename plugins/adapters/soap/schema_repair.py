@@ -99,7 +99,8 @@ def _qualify_references(schema: Element) -> None:
     wrong = (XS[1:-1], WSDL[1:-1], *([] if has_plain_import else [""]))
     for item in schema.iter():
         for attribute in ("type", "base", "ref", "itemType"):
-            if (name := item.get(attribute)) and name in names and (item.nsmap.get(None) or "") in wrong:
+            name = item.get(attribute)
+            if name and name in names and (item.nsmap.get(None) or "") in wrong:
                 item.set(attribute, f"{_OWN_PREFIX}:{name}")
 
 

@@ -94,7 +94,9 @@ def _references(declaration: Element, inherited: str) -> Iterator[Name]:
     for item in declaration.iter(f"{XS}*"):
         for attribute, value in item.items():
             kind = {"ref": local_name(item.tag), "substitutionGroup": "element", "refer": "key"}.get(attribute)
-            for text in value.split() if kind or attribute in _TYPE_ATTRIBUTES else ():
+            if not (kind or attribute in _TYPE_ATTRIBUTES):
+                continue
+            for text in value.split():
                 tag = resolve_name(item, text)
                 yield kind or "type", tag if tag.startswith("{") else qualified(inherited, tag)
 
@@ -195,7 +197,8 @@ class Schemas:
 
 def compile_element(documents: Sequence[Document], tag: str) -> Any:
     """The validator of lxml for a contract. Raises ValueError when this element cannot be checked."""
-    schemas = Schemas(documents, [shape := Shape(tag)])
+    shape = Shape(tag)
+    schemas = Schemas(documents, [shape])
     if obstacle := schemas.obstacle(shape):
         raise ValueError(obstacle)
     return schemas.compiled

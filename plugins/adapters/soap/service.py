@@ -106,7 +106,8 @@ def read_service(options: SoapSource | SoapTarget, context: Context) -> Service:
         if name not in names:
             raise OptionError("mtom", f'the WSDL has no element "{name}"', "write its name without a prefix or a path")
     bodies = Bodies(documents, shapes, checks=options.check)
-    if all(obstacles := [bodies.obstacle(item.request) for item in operations]):
+    obstacles = [bodies.obstacle(item.request) for item in operations]
+    if all(obstacles):
         hint = f'operation "{operations[0].name}" uses it; correct it, or write check = false'
         raise OptionError("soap", obstacles[0], hint)
     return Service(documents, operations, choose(every, None, options.port, options.version), bodies)

@@ -83,7 +83,8 @@ def sign(envelope: Envelope, options: Sign, folder: Path, password: str) -> None
     security.append(signature)
     context = xmlsec.SignatureContext()
     for element in signed:
-        element.set(_WSU_ID, name := f"id-{uuid4().hex}")
+        name = f"id-{uuid4().hex}"
+        element.set(_WSU_ID, name)
         context.register_id(element, "Id", WSU)
         reference = xmlsec.template.add_reference(signature, _transform(options.hash), uri=f"#{name}")
         xmlsec.template.add_transform(reference, _TRANSFORMS.TransformExclC14N)

@@ -58,8 +58,10 @@ class ValueReader:
         if depth > MAX_DEPTH or self._room < 0:
             raise Fault("Sender", "its references form a circle, or make it too deep or too long")
         attributes = {name: text for name, text in element.items() if name not in _CONSUMED}
-        if element is not accessor and (position := accessor.get(name := f"{{{SOAP_ENCODING}}}position")):
-            attributes[name] = position
+        if element is not accessor:
+            name = f"{{{SOAP_ENCODING}}}position"
+            if position := accessor.get(name):
+                attributes[name] = position
         if _first(element, _NILS) in ("true", "1"):
             attributes[NIL] = "true"
         children = [self.read(child, depth + 1) for child in element]

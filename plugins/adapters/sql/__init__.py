@@ -129,8 +129,10 @@ def _source_locations(options: SqlSource) -> list[Location]:
 
 def _target_locations(options: SqlTarget) -> list[Location]:
     """The change of a statement is not known, so no source is taken to read it."""
-    if options.table is None and (table := table_of(options)):
-        return [Location(options.sql, f"{table.lower()} statement")]
+    if options.table is None:
+        table = table_of(options)
+        if table:
+            return [Location(options.sql, f"{table.lower()} statement")]
     return _locations(options, "rows updated" if options.upsert else "rows inserted")
 
 

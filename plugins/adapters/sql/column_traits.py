@@ -100,11 +100,12 @@ async def with_partial_dates(database: Database, found: Rows, query: str | None,
     if not doubtful:
         return found
     exact = defaultdict[str, deque[Values]](deque)
-    for row in () if query is None else await _with_texts(database, query, values, found, doubtful):
-        read = row[: len(found.names)]
-        shown = with_exact_values(row, found.traits, doubtful)[0]
-        if any(shown[index] != read[index] for index in doubtful):
-            exact[repr(read)].append(shown)
+    if query is not None:
+        for row in await _with_texts(database, query, values, found, doubtful):
+            read = row[: len(found.names)]
+            shown = with_exact_values(row, found.traits, doubtful)[0]
+            if any(shown[index] != read[index] for index in doubtful):
+                exact[repr(read)].append(shown)
     rows = [same.popleft() if (same := exact.get(repr(row))) else row for row in found.values]
     required = [index for index in doubtful if found.traits[index] == "required date"]
     if any(exact.values()) or any(row[index] is None for row in rows for index in required):

@@ -218,7 +218,9 @@ def _range(value: Any, column: Column) -> str:
     text = value.strip() if isinstance(value, str) else ""
     if text.lower() == "empty":
         return text
-    if not text.startswith(("[", "(")) or not text.endswith(("]", ")")) or len(ends := split_fields(text[1:-1])) != 2:
+    has_brackets = text.startswith(("[", "(")) and text.endswith(("]", ")"))
+    ends = split_fields(text[1:-1]) if has_brackets else []
+    if len(ends) != 2:
         raise ValueError('the column takes a range as a string such as "[1,5)"')
     return text[0] + join_fields(_fit_literal(end, column.parts[0]) for end in ends) + text[-1]
 
@@ -234,7 +236,8 @@ def _record(value: Any, column: Column) -> str:
     if isinstance(value, dict) and set(value) <= set(names):
         return f"({join_fields(fit(value.get(part.name), part) for part in column.parts)})"
     text = value.strip() if isinstance(value, str) else ""
-    if text[:1] + text[-1:] != "()" or len(fields := split_fields(text[1:-1])) != len(names):
+    fields = split_fields(text[1:-1]) if text[:1] + text[-1:] == "()" else None
+    if fields is None or len(fields) != len(names):
         raise ValueError(f"the column takes an object with the fields {', '.join(names):.200}")
     return f"({join_fields(map(_fit_literal, fields, column.parts))})"
 

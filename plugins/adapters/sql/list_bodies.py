@@ -57,7 +57,10 @@ class ListReader:
         self._rest += chunk
         if len(self._rest) > MAX_BODY_BYTES:
             raise Rejected(f"the body is larger than {MAX_BODY_BYTES // 10**6} MB; split it")
-        while self._rest.startswith(LINES_BEGIN) and (end := self._rest.find(b"\n")) > 0:
+        while self._rest.startswith(LINES_BEGIN):
+            end = self._rest.find(b"\n")
+            if end <= 0:
+                break
             tree = self._decode(bytes(self._rest[:end]))
             del self._rest[: end + 1]
             if tree["esb list"] == "group":
@@ -95,7 +98,8 @@ def _flat(piece: Piece) -> Piece:
     places: list[int] = []
     rows: list[Fields] = []
     for at, tree in enumerate(piece.rows):
-        if isinstance(found := rows_in(tree), Rejected):
+        found = rows_in(tree)
+        if isinstance(found, Rejected):
             raise Rejected(f"{piece.place(at)}: {found}")
         places += [at] * len(found)
         rows += found

@@ -25,8 +25,10 @@ def literals(column: Sequence[Any]) -> Iterable[str | None]:
         return column
     if types == {date}:
         return map({day: str(day) for day in set(column)}.get, column)
-    if types <= {int, Decimal} and "E" not in "".join(texts := list(map(str, column))):
-        return texts
+    if types <= {int, Decimal}:
+        texts = list(map(str, column))
+        if "E" not in "".join(texts):
+            return texts
     return map(literal, column)
 
 

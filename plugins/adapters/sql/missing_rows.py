@@ -46,8 +46,10 @@ class MissingRows(Struct, frozen=True):
 
     async def delete_all(self, bodies: Sequence[bytes]) -> Sequence[bytes]:
         """Returns the rows that stay. They are tried again while others go, because those may have referred to them."""
-        while len(refused := await self._try_all(bodies, TRANSACTION_ROWS)) < len(bodies):
+        refused = await self._try_all(bodies, TRANSACTION_ROWS)
+        while len(refused) < len(bodies):
             bodies = refused[::-1]
+            refused = await self._try_all(bodies, TRANSACTION_ROWS)
         return refused
 
     async def _try_all(self, bodies: Sequence[bytes], size: int) -> list[bytes]:

@@ -46,11 +46,13 @@ def exact(value: Any, scale: int | None) -> int | Decimal:
 
 def all_exact(values: Sequence[Any], scale: int | None) -> list[int | Decimal | None]:
     """`exact` of each value but None. Numbers in their usual spelling are checked by one pattern."""
-    if (scale is None or scale >= 0) and (types := set(map(type, values))) <= {str, Decimal}:
-        fraction = "" if scale == 0 else rf"(?:\.[0-9]{{1,{min(scale or 18, 18)}}})?"
-        text = ",".join(map(str, values)) + ","
-        if text.count(",") == len(values) and re.fullmatch(rf"(?>-?[0-9]{{1,18}}{fraction},)*+", text):
-            return list(map(int, values)) if scale == 0 else list(map(Decimal, values) if str in types else values)
+    if scale is None or scale >= 0:
+        types = set(map(type, values))
+        if types <= {str, Decimal}:
+            fraction = "" if scale == 0 else rf"(?:\.[0-9]{{1,{min(scale or 18, 18)}}})?"
+            text = ",".join(map(str, values)) + ","
+            if text.count(",") == len(values) and re.fullmatch(rf"(?>-?[0-9]{{1,18}}{fraction},)*+", text):
+                return list(map(int, values)) if scale == 0 else list(map(Decimal, values) if str in types else values)
     return [None if value is None else exact(value, scale) for value in values]
 
 
@@ -58,8 +60,11 @@ def exact_float(value: int | Decimal | str) -> int | float:
     """The number for a column of SQLite that is declared as exact, but keeps a whole number of 64 bits or a float."""
     if type(value) is int and -(2**63) <= value < 2**63:
         return value
-    if type(value) is Decimal and len(text := str(value)) <= FLOAT_DIGITS and "E" not in text:
-        return int(short) if (short := float(text)).is_integer() else short
+    if type(value) is Decimal:
+        text = str(value)
+        if len(text) <= FLOAT_DIGITS and "E" not in text:
+            short = float(text)
+            return int(short) if short.is_integer() else short
     number = exact(value, None)
     if -(2**63) <= number < 2**63 and number == int(number):
         return int(number)
@@ -72,8 +77,10 @@ def nearest_float(value: Any, scale: int | None, *, is_single: bool) -> float:
     """The number for a floating-point column of 64 bits, or of 32. With `scale` the column rounds to so many digits
     after the point."""
     is_short = type(value) is Decimal and len(str(value)) <= (6 if is_single else FLOAT_DIGITS)
-    if scale is None and is_short and 1e-30 < abs(short := float(value)) < 1e30:
-        return short
+    if scale is None and is_short:
+        short = float(value)
+        if 1e-30 < abs(short) < 1e30:
+            return short
     number = Decimal(exact(value, scale))
     double = float(number)
     stored = array("f", [double])[0] if is_single else double

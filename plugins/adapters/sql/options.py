@@ -243,7 +243,8 @@ def _check_database(options: SqlOptions) -> Kind:
     kind = parse_address(options.sql).kind
     for option in options.__struct_fields__:
         value = getattr(options, option)
-        for text in value if isinstance(value, tuple) else (value,):
+        texts = value if isinstance(value, tuple) else (value,)
+        for text in texts:
             if isinstance(text, str) and (not text.strip() or PARAMETER in text):
                 raise OptionError(option, f"{option} is empty, or has a NUL character")
     if options.password is not None and kind == "sqlite":

@@ -85,6 +85,9 @@ def has_unknown_key(options: SqlTarget) -> bool:
 
 def accumulates(options: SqlTarget) -> bool:
     """Whether a statement that overwrites may build on the old value, as `SET qty = qty + :qty` does."""
-    if options.statement is None or not statement_key(options) or (kind := kind_of(options.sql)) is None:
+    if options.statement is None or not statement_key(options):
+        return False
+    kind = kind_of(options.sql)
+    if kind is None:
         return False
     return not _COMBINING.isdisjoint(map(str.upper, tokens_of(options.statement, kind)))

@@ -66,7 +66,10 @@ def change_of(sql: str, kind: Kind, fold: Callable[[str], str] = str) -> Change 
     nodes = nodes_of(sql, kind)
     while nodes and nodes[0].word not in (*_VERBS, "SELECT"):
         del nodes[0]
-    if not nodes or (verb := nodes.pop(0).word) == "SELECT":
+    if not nodes:
+        return None
+    verb = nodes.pop(0).word
+    if verb == "SELECT":
         return None
     while nodes and nodes[0].word in _BEFORE_NAME:
         del nodes[0]
@@ -90,7 +93,10 @@ def comparisons_of(sql: str) -> tuple[set[str], dict[int, str]]:
 
 def statement_key(options: SqlTarget) -> tuple[str, ...] | None:
     """The fields that choose the row of a statement; None if it overwrites nothing with values of the message."""
-    if options.statement is None or (kind := kind_of(options.sql)) is None:
+    if options.statement is None:
+        return None
+    kind = kind_of(options.sql)
+    if kind is None:
         return None
     sql, names = bind_names(options.statement, kind)
     numbers = key_parameters(sql, kind) if names else None
@@ -171,7 +177,9 @@ def _assigned(verb: str, nodes: list[Node]) -> Iterator[tuple[Parameter, str | i
         elif is_insert and node.word in ("VALUES", "VALUE", "SELECT", "WITH"):
             is_insert = False
             rows = [item[0].inner for item in items_of(nodes[at:])]
-            for row in [nodes[at:]] if node.word == "SELECT" else rows:
+            if node.word == "SELECT":
+                rows = [nodes[at:]]
+            for row in rows:
                 yield from _paired(names, row)
         elif is_insert and node.text == "(":
             names = [item[0].name if len(item) == 1 else "" for item in items_of(node.inner)]

@@ -402,8 +402,10 @@ class RowTarget:
                 f"SELECT DISTINCT {column} FROM {table} WHERE {condition}", values, len(values)
             )
             known.update(str(row[0]).rstrip() for row in found.values)
-        if options.id_table is not None and (new := [[name] for name in ids if name not in known]):
-            await database.execute_many(dialect.insert(options.id_table, [options.id_column]), new)
+        if options.id_table is not None:
+            new = [[name] for name in ids if name not in known]
+            if new:
+                await database.execute_many(dialect.insert(options.id_table, [options.id_column]), new)
         return known
 
 
@@ -440,10 +442,11 @@ class TableTarget(RowTarget):
         if is_apart or not 1 < count <= self._size.most:
             return None
         rows = list(part.trees or ())
-        for found in () if rows else rows_of(part.bodies, self._json):
-            if isinstance(found, Rejected):
-                return found
-            rows += found
+        if not rows:
+            for found in rows_of(part.bodies, self._json):
+                if isinstance(found, Rejected):
+                    return found
+                rows += found
         item = Item(part.part, rows, count=count)
         return item.result if await self._is_in_time([item]) else OutOfTime("the part ran out of time")
 

@@ -60,7 +60,8 @@ class BrokerOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     def address(self) -> str:
         """`HOST:PORT`. Raises OptionError."""
         found = _URL.fullmatch(self.url)
-        if found is None or not 0 < (port := int(found[3] or _DEFAULT_PORTS[found[1]])) < 65_536:
+        port = 0 if found is None else int(found[3] or _DEFAULT_PORTS[found[1]])
+        if found is None or not 0 < port < 65_536:
             problem = "an address takes no login" if "@" in self.url else f'"{self.url}" is not the address of a broker'
             raise OptionError("url", problem, 'write "stomp://HOST:61613", with user and password beside it')
         return f"{found[2]}:{port}"

@@ -171,7 +171,8 @@ class Client:
 
     async def _set_up(self, name: str, frame: bytes) -> Frame:
         """Like `_call`, for a frame that has no effect when the connection ends."""
-        if isinstance(outcome := await self._call(name, frame), Frame):
+        outcome = await self._call(name, frame)
+        if isinstance(outcome, Frame):
             return outcome
         self.check()
         raise outcome
@@ -184,7 +185,8 @@ class Client:
         return await outcome
 
     def _resolve(self, name: str, outcome: Frame | DeliveryError) -> None:
-        if (waiting := self._receipts.pop(name, None)) is not None and not waiting.done():
+        waiting = self._receipts.pop(name, None)
+        if waiting is not None and not waiting.done():
             waiting.set_result(outcome)
 
     async def _read(self) -> None:
@@ -226,7 +228,8 @@ class Client:
     def _refuse(self, frame: Frame) -> None:
         """An ERROR without `receipt-id` may also be the end of the connection after a message was stored. So it is the
         outcome of a frame only when it names a cause, and only one frame waits."""
-        self._end(error := refusal(frame, self._url))
+        error = refusal(frame, self._url)
+        self._end(error)
         if "receipt-id" in frame.headers:
             self._resolve(frame.headers["receipt-id"], error)
         elif "CONNECT" in self._receipts or (len(self._receipts) == 1 and not isinstance(error, Unavailable)):

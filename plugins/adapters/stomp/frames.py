@@ -95,7 +95,10 @@ class FrameParser:
     def feed(self, data: bytes) -> Iterator[Frame]:
         """Yields the frames that are complete now. Raises ValueError for bytes that are no frame."""
         self._bytes += data
-        while (head := self._head or self._read_head()) is not None and (end := self._find_end()) is not None:
+        while (head := self._head or self._read_head()) is not None:
+            end = self._find_end()
+            if end is None:
+                return
             is_too_large = self._skipped + end > self._limit
             body = b"" if is_too_large else bytes(self._bytes[:end])
             del self._bytes[: end + 1]

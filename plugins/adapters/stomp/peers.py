@@ -72,8 +72,10 @@ async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
                 subscribers.append((writer, frame.headers["id"]))
                 for name in messages:
                     deliver(name)
-            elif frame.command == "ACK" and not (verdict := messages[frame.headers["id"]][1]).done():
-                verdict.set_result("yes")
+            elif frame.command == "ACK":
+                verdict = messages[frame.headers["id"]][1]
+                if not verdict.done():
+                    verdict.set_result("yes")
 
     async def send(message: bytes) -> Verdict:
         name = str(len(messages) + 1)

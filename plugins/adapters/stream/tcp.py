@@ -116,8 +116,12 @@ async def _open_target(options: TcpTargetOptions, context: Context) -> AsyncIter
 
 async def _probe(options: TcpTargetOptions, context: Context) -> str:
     """A second connection could end that of a source, so a shared line is only looked at."""
-    if is_astm(options.frame) and ((line := await _line(options, context)).has_source or not options.dial):
-        return f"{line.links[-1].connection.peer} is connected" if line.links else "it uses the connection of a source"
+    if is_astm(options.frame):
+        line = await _line(options, context)
+        if line.has_source or not options.dial:
+            return (
+                f"{line.links[-1].connection.peer} is connected" if line.links else "it uses the connection of a source"
+            )
     async with ConnectionPool(options, Frames(), context) as pool:
         return await pool.probe()
 

@@ -62,7 +62,8 @@ class Delimiters:
         olds = [part for item in before.split(self._repetition) for part in item.split(self._component)]
         known = {self._unescape(old): old for old in olds}
         repetitions = []
-        for item in value if isinstance(value, list) else [value]:
+        items = value if isinstance(value, list) else [value]
+        for item in items:
             texts = [_text(part, place) for part in (in_order(item, place) if isinstance(item, Mapping) else [item])]
             repetitions.append(self._component.join(known.get(text) or self._escaped(text) for text in texts))
         return self._repetition.join(repetitions)

@@ -98,7 +98,12 @@ class _Builder:
 
     def _fields(self, name: str, text: str, first: int) -> dict[str, Any]:
         texts = enumerate(text.split(self._delimiters.field)[first - 1 :], first)
-        fields = {str(number): value for number, item in texts if item and (value := self._delimiters.read(item))}
+        fields: dict[str, Any] = {}
+        for number, item in texts:
+            if not item:
+                continue
+            if value := self._delimiters.read(item):
+                fields[str(number)] = value
         for key in REPEATING.get(name, ()):
             if key in fields and type(fields[key]) is not list:
                 fields[key] = [fields[key]]

@@ -39,9 +39,10 @@ class Writer:
         self._delimiters = delimiters_of(STANDARD_MARKS, encoding)
         self._old_marks: dict[int, str] = {}
         self._old_lists: set[tuple[int, ...]] = set()
-        for message in read_messages(self._lines, old_encoding) if self._lines else ():
-            self._old_marks |= dict.fromkeys(range(message["H"]["at"], message["L"]["at"] + 1), message["H"]["2"])
-            self._old_lists.update(_lists_of(message), _lists_of(message["H"]))
+        if self._lines:
+            for message in read_messages(self._lines, old_encoding):
+                self._old_marks |= dict.fromkeys(range(message["H"]["at"], message["L"]["at"] + 1), message["H"]["2"])
+                self._old_lists.update(_lists_of(message), _lists_of(message["H"]))
 
     def write(self, tree: Any) -> str:
         """The text of a message, or of a list of messages. Raises EncodeError."""

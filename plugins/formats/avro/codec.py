@@ -207,8 +207,10 @@ def _has_length(content: bytes) -> bool:
 
 def _find_broken_field(file: BytesIO, schema: Any, maker: TreeMaker) -> str:
     """The first field of the record that cannot be read on its own; "" when there is none."""
-    names: dict[str, Any] = schema.get("__named_schemas", {}) if isinstance(schema, dict) else {}
-    for field in schema.get("fields", ()) if isinstance(schema, dict) else ():
+    if not isinstance(schema, dict):
+        return ""
+    names: dict[str, Any] = schema.get("__named_schemas", {})
+    for field in schema.get("fields", ()):
         one = {"type": "record", "name": "One_", "fields": [field], "__fastavro_parsed": True, "__named_schemas": names}
         try:
             maker.make(fastavro.schemaless_reader(file, one, None), "")

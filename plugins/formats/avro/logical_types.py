@@ -193,7 +193,9 @@ def _mark_branches(union: list[Any], named: Mapping[str, Any], *, is_root: bool)
     names = frozenset(str(one.get("name", one["type"])) for one in branches)
     for one in branches:
         twins = frozenset(other["name"] for other in records if other["fields"] == one.get("fields"))
-        for definition in (one, named.get(one.get("name"), one)) if one["type"] != "null" else ():
+        if one["type"] == "null":
+            continue
+        for definition in (one, named.get(one.get("name"), one)):
             _mark(definition)
             definition["esb.union"] = names
             definition["esb.twins"] = twins

@@ -100,7 +100,8 @@ def _collect_types(schema: Any, namespace: str, types: dict[str, Any]) -> None:
         types.setdefault(name, {**schema, "namespace": name.rpartition(".")[0]})
         _collect_types([field["type"] for field in schema.get("fields", ())], name.rpartition(".")[0], types)
     elif isinstance(schema, (dict, list)):
-        for inner in schema if isinstance(schema, list) else map(schema.get, _INNER_KEYS):
+        inner_schemas = schema if isinstance(schema, list) else map(schema.get, _INNER_KEYS)
+        for inner in inner_schemas:
             _collect_types(inner, namespace, types)
 
 

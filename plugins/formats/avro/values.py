@@ -61,8 +61,10 @@ class ValueConverter:
         if kind in self._named_types:
             schema = self._named_types[kind]
             kind = type_name(schema)
-        if self._forms.connect.is_on and (name := connect_name_of(schema)):
-            value = _as_sent(value, name, schema, place)
+        if self._forms.connect.is_on:
+            name = connect_name_of(schema)
+            if name:
+                value = _as_sent(value, name, schema, place)
         if kind in self._CONVERTERS:
             return self._CONVERTERS[kind](self, value, schema, place)
         if kind == "string" and isinstance(schema, dict) and schema.get("logicalType") == "uuid":
@@ -123,7 +125,8 @@ class ValueConverter:
         """Yields each branch that accepts the value, with the converted value. Raises EncodeError if there is none."""
         errors: list[EncodeError] = []
         # A text is Base64 only where it can be nothing else.
-        for branch in sorted(branches, key=_is_binary) if isinstance(value, str) else branches:
+        by_preference = sorted(branches, key=_is_binary) if isinstance(value, str) else branches
+        for branch in by_preference:
             try:
                 yield branch, self._value(value, branch, place)
             except EncodeError as error:

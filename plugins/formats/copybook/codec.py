@@ -167,8 +167,10 @@ class CopybookCodec:
             at = self._skip_line_end(data, at, offset)
             raw = data[start:at]
             yield BadPart(raw, fault) if fault else Part(tree=tree, raw=raw, outer=outer)
-            if len(data) - at < max_length and (more := file.read(max(_CHUNK_BYTES, max_length))):
-                data, at, offset = data[at:] + more, 0, offset + at
+            if len(data) - at < max_length:
+                more = file.read(max(_CHUNK_BYTES, max_length))
+                if more:
+                    data, at, offset = data[at:] + more, 0, offset + at
 
     def _is_rest(self, data: bytes, at: int, max_length: int) -> bool:
         """Whether only line ends are left, which editors add after the last record, or a Ctrl-Z, with which programs of

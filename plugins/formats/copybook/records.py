@@ -223,7 +223,8 @@ class RecordFormat:
             self._write_value(item, value, record, f"{place}[{index}]", groups)
 
     def _write_value(self, item: Item, value: Any, record: bytearray, place: str, groups: _Groups) -> None:
-        if type(day := time_of(value)) is date:
+        day = time_of(value)
+        if type(day) is date:
             value = _spell_day(day, item)
         if item.kind == "group":
             self._write_group(item, value, record, place, groups)

@@ -94,7 +94,8 @@ def _state(segment: Segment, element: int) -> str:
 
 
 def _errors(segment: Segment, elements: range, words: Mapping[str, str], where: str = "") -> list[str]:
-    codes = [code for element in elements if (code := component_at(segment, element)).strip("0")]
+    stated = [component_at(segment, element) for element in elements]
+    codes = [code for code in stated if code.strip("0")]
     return [f"{where}{': ' if where else ''}{words.get(code, 'error')} (code {code})" for code in codes]
 
 

@@ -125,8 +125,10 @@ def _x12(interchange: Unit, findings: _Findings) -> Iterator[dict[str, Any]]:
     if faults or head["ack_requested"] == "1" or not groups:
         verdict = ["R", _INTERCHANGE_CODES.get(faults[0].kind, "024")] if faults else ["A", "000"]
         yield {"type": "TA1", "segments": [["TA1", head["reference"], head["date"], head["time"], *verdict]]}
+    if faults:
+        return
     kind = findings.options.kind
-    for group in () if faults else groups:
+    for group in groups:
         version = _VERSION_999 if kind == "999" else group.fields["version"][:6]
         answer = {"sender": group.fields["recipient"], "recipient": group.fields["sender"], "version": version}
         segments = list(_group_segments(group, findings))
@@ -138,7 +140,8 @@ def _group_segments(group: Unit, findings: _Findings) -> Iterator[Segment]:
     messages = findings.inner[group]
     yield ["AK1", group.fields["type"], group.fields["reference"], group.fields["version"] if is_999 else ""]
     accepted = 0
-    for message in () if findings.is_refused else messages:
+    answered = () if findings.is_refused else messages
+    for message in answered:
         codes = sorted({_MESSAGE_CODES[fault.kind] for fault in findings.faults(message)})
         accepted += not codes
         yield ["AK2", message.fields["type"], message.fields["reference"], message.fields["version"] if is_999 else ""]

@@ -136,7 +136,8 @@ class EdiCodec:
         wrapping = lru_cache(maxsize=1)(self._wrapping)
         for unit in read_units(chunks, self._standard, self._options):
             is_message = unit.level is self._standard.message
-            for envelope in unit.envelopes if is_message else [unit]:
+            envelopes = unit.envelopes if is_message else [unit]
+            for envelope in envelopes:
                 for fault in envelope.refusals(self._options):
                     raise fault.error()
             if is_message:

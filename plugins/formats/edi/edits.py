@@ -225,7 +225,8 @@ class _Setter:
         if not found and (selector.qualifier is not None or not chooses):
             raise self._nothing_reached(selector, depth)
         others = frozenset(found)
-        for start in found if chooses else found[:1]:
+        starts = found if chooses else found[:1]
+        for start in starts:
             if chooses:
                 is_loop = begins_loop(index, start, self._type)
                 item = [index.segments[at] for at in (loop_positions(index, start, others) if is_loop else (start,))]
@@ -250,7 +251,8 @@ class _Setter:
                 self._replaced[position] = [with_element(segment, path.element, value)]
             return
         repetitions = (occurrences(segment[path.element]) if path.element < len(segment) else []) or [[""]]
-        for at in self._chosen(repetitions) if chooses else (0,):
+        chosen = self._chosen(repetitions) if chooses else (0,)
+        for at in chosen:
             repetitions += [[""]] * (at + 1 - len(repetitions))
             if (value := self._new_value(element_of([repetitions[at]]) if chooses else item)) is UNSET:
                 continue

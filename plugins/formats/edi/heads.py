@@ -35,7 +35,8 @@ _HINTS: Final = {"date": "; for example now"}
 def spell_value(value: Any, place: str, decimal_mark: str = ".") -> str:
     """The text of one value. Raises EncodeError for a value that has no single spelling in EDI."""
     value = element_text(value)
-    if type(day := time_of(value)) is date:
+    day = time_of(value)
+    if type(day) is date:
         return day.isoformat().replace("-", "")
     if value is None or isinstance(value, str):
         return value or ""

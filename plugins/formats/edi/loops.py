@@ -109,8 +109,10 @@ def _select_within(index: SegmentIndex, selectors: tuple[Selector, ...]) -> list
 def own_end(index: SegmentIndex, start: int) -> int:
     """The position after the loop that a segment begins, without inner levels."""
     tag = index.segments[start][0]
-    if tag in LEVEL_TAGS and (level := levels_of(index).get(start)):
-        return level.end
+    if tag in LEVEL_TAGS:
+        level = levels_of(index).get(start)
+        if level:
+            return level.end
     members = _members(index, start)
     return open_end(index, start) if members is None else _members_end(index.segments, start, members)
 

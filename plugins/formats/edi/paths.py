@@ -52,8 +52,10 @@ def _text(components: list[Any], path: Path) -> str:
 
 
 def _only_text(segment: Segment, path: Path) -> str:
-    if path.element < len(segment) and isinstance(text := segment[path.element], str):
-        return text if path.component < 2 and not path.repetition else ""
+    if path.element < len(segment):
+        text = segment[path.element]
+        if isinstance(text, str):
+            return text if path.component < 2 and not path.repetition else ""
     found = _repetitions(segment, path)
     if any(any(components) for components in found[1:]):
         element = path.text.removesuffix(f".{path.component}") if path.component else path.text

@@ -187,8 +187,9 @@ class Scanner:
     def _take_segment(self, gap: str) -> Scanned:
         pattern = self._patterns.segment
         line = self._line
-        while (found := pattern.match(self._text, self._at)) is None and self._fill():
-            pass
+        found = pattern.match(self._text, self._at)
+        while found is None and self._fill():
+            found = pattern.match(self._text, self._at)
         end = len(self._text) if found is None else found.end()
         if end - self._at > MAX_SEGMENT_BYTES:
             raise self._too_long()

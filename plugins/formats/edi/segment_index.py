@@ -94,7 +94,8 @@ def index_of(within: Any) -> SegmentIndex:
 
 
 def _source_of(within: Any) -> Any:
-    if isinstance(within, Mapping) and isinstance(messages := within.get("messages"), list):
+    messages = within.get("messages") if isinstance(within, Mapping) else None
+    if isinstance(messages, list):
         if len(messages) > 1:
             hint = 'add { split = "body.messages" } after the read, or name one, as in body.messages[0]'
             raise ExpressionError(f"the body has {len(messages)} messages; {hint}", code="M790")

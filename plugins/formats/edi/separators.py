@@ -75,8 +75,10 @@ def occurrences(element: Any) -> list[list[Any]]:
 
 def component_at(segment: Segment, element: int, component: int = 1) -> str:
     """The text at this position, counted from 1, in the first repetition; "" when there is none."""
-    if component == 1 and element < len(segment) and isinstance(text := segment[element], str):
-        return text
+    if component == 1 and element < len(segment):
+        text = segment[element]
+        if isinstance(text, str):
+            return text
     found = occurrences(segment[element]) if element < len(segment) else []
     value = found[0][component - 1] if found and component <= len(found[0]) else None
     return value if isinstance(value, str) else "" if value is None else str(value)

@@ -98,7 +98,10 @@ def _origins(old: Sequence[Line], new: Sequence[Line]) -> list[int | None]:
             if at not in taken:
                 free[last, getattr(line, field)].append(at)
         for number, line in enumerate(new):
-            if origins[number] is None and (candidates := free.get((anchors[number], getattr(line, field)))):
+            if origins[number] is not None:
+                continue
+            candidates = free.get((anchors[number], getattr(line, field)))
+            if candidates:
                 origins[number] = candidates.popleft()
                 taken.add(origins[number])
     return origins

@@ -161,7 +161,8 @@ def _messages_of(tree: Any) -> Iterator[tuple[Any, str]]:
 def _segments_of(given: Any, standard: Standard, message_type: str, place: str) -> list[Segment]:
     """The flat segments, with the numbers and the totals that the tree leaves out."""
     envelope_tags = standard.envelope_tags
-    if (tags := _tags_of_flat(given)) is not None and tags.isdisjoint(envelope_tags):
+    tags = _tags_of_flat(given)
+    if tags is not None and tags.isdisjoint(envelope_tags):
         return with_totals(given, message_type, place)
     segments = flatten(given, place)
     for number, segment in enumerate(segments):

@@ -115,9 +115,11 @@ def _format_field(row: Mapping[str, Any], field: Field, form: TextForm, place: s
     if value is None:
         return " " * field.width
     is_narrow = field.type == "int" or (field.type == "text" and field.width < len("2026-12-24"))
-    if is_narrow and type(day := time_of(value)) is date:
-        digits = day.isoformat().replace("-", "")
-        value = int(digits) if field.type == "int" else digits
+    if is_narrow:
+        day = time_of(value)
+        if type(day) is date:
+            digits = day.isoformat().replace("-", "")
+            value = int(digits) if field.type == "int" else digits
     text = _format_text(value, place) if field.type == "text" else _format_digits(value, field, place)
     if form.counts_bytes:
         text = encode_value(text, form.encoding, place).decode("latin-1")  # one character for each byte

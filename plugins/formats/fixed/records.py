@@ -53,8 +53,10 @@ class TextForm(Struct, frozen=True):
             text = raw.decode(self.encoding, "surrogateescape")
         except UnicodeError:
             raise DecodeError(f"line {line} is not {self.encoding}", code="M213", line=line) from None
-        if not text.isascii() and (fault := letters.find_fault(text, line)):
-            raise DecodeError(fault, code="M213", line=line)
+        if not text.isascii():
+            fault = letters.find_fault(text, line)
+            if fault:
+                raise DecodeError(fault, code="M213", line=line)
         return raw.decode("latin-1") if self.counts_bytes else text
 
 

@@ -102,8 +102,10 @@ def _unescape(body: bytes, begin: int, end: int) -> bytes:
     pieces = []
     while begin < end:
         cut = min(begin + _PIECE_BYTES, end)
-        if cut < end and (escape := body.rfind(b"%", cut - 2, cut)) >= 0:
-            cut = escape
+        if cut < end:
+            escape = body.rfind(b"%", cut - 2, cut)
+            if escape >= 0:
+                cut = escape
         pieces.append(unquote_to_bytes(body[begin:cut].replace(b"+", b" ")))
         begin = cut
     return b"".join(pieces)

@@ -45,7 +45,8 @@ def fields_of(tree: Any, encoding: str, *, brackets: bool) -> list[FormField]:
         elif depth > MAX_DEPTH:
             raise EncodeError(f"nested deeper than {MAX_DEPTH} levels", code="M214", place=place[:80])
         elif brackets or (is_list and not depth):
-            for key, item in enumerate(value) if is_list else value.items():
+            members = enumerate(value) if is_list else value.items()
+            for key, item in members:
                 inner = f"{place}[{key}]" if is_list else f"{place}.{key}"
                 if brackets and re.search(r"[\[\]]", str(key)):
                     raise EncodeError("a bracket in a name would be read as another level", code="M224", place=inner)

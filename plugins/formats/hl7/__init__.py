@@ -128,9 +128,11 @@ class CheckedHl7:
 
     def __call__(self, scope: Mapping[str, Any], tree: Any, path: Any) -> Any:
         value = hl7(tree, path)
-        if POSITION in tree and (name := _other_name(scope.get("body"), tree, path[:3])):
-            hint = f'write hl7(body, "{path:.80}")'
-            raise ExpressionError(f"hl7: this segment is {name}, not {path[:3]}; {hint}", code="M254")
+        if POSITION in tree:
+            name = _other_name(scope.get("body"), tree, path[:3])
+            if name:
+                hint = f'write hl7(body, "{path:.80}")'
+                raise ExpressionError(f"hl7: this segment is {name}, not {path[:3]}; {hint}", code="M254")
         return value
 
 
@@ -312,8 +314,10 @@ class Hl7Codec:
             memory = Original(None)
         tree = memory.annotate(tree)
         if isinstance(memory, Original) and memory.lacks_segments:
-            if not self._is_xml and (written := self._writer(tree, memory).write_among_unread(tree)):
-                return written
+            if not self._is_xml:
+                written = self._writer(tree, memory).write_among_unread(tree)
+                if written:
+                    return written
             tree, memory = memory.completed(tree)
         return self._write_xml(tree) if self._is_xml else self._writer(tree, memory).write(tree)
 

@@ -226,7 +226,9 @@ def _split_large(content: bytes, separators: Separators, line: int, *, only_cr: 
         piece = header + content[start:stop].decode("latin-1")
         line -= _count_lines(header)
         segments = list(zip(*_split_segments(piece, separators, line, only_cr=only_cr), strict=True))
-        for text, own_end in segments[1:] if header else segments:
+        if header:
+            segments = segments[1:]
+        for text, own_end in segments:
             texts.add(start, len(text))
             ends.append(sys.intern(own_end))
             start += len(text) + len(own_end)

@@ -31,8 +31,13 @@ class Charsets(Struct, frozen=True):
 
     def encoding(self, names: list[str]) -> str:
         """The encoding for the repetitions of MSH-18. Japanese senders name theirs in a later one."""
-        for name in names if self.use_msh_18 else ():
-            if name and (found := _encoding_named(name.strip().upper()[:40])):
+        if not self.use_msh_18:
+            return self.default
+        for name in names:
+            if not name:
+                continue
+            found = _encoding_named(name.strip().upper()[:40])
+            if found:
                 return found
         return self.default
 

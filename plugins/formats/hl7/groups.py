@@ -55,7 +55,8 @@ def drop(tree: Any, path: TreePath) -> Any:
     for one in paths:
         name, *rest = one.steps
         segments = segments_named(tree, str(name))
-        if rest and isinstance(choice := rest[0], PathChoice):
+        choice = rest[0] if rest else None
+        if isinstance(choice, PathChoice):
             segments, rest = [segments[at] for at in choice.chosen(segments, numbered=True)], rest[1:]
         if not rest:
             segments = _with_orders(tree, str(name), segments)
@@ -90,8 +91,10 @@ def _deep_paths(tree: Any, path: TreePath, *, is_every: bool) -> list[TreePath]:
 
 def _replaced(tree: dict[str, Any], new: Mapping[int, Any]) -> dict[str, Any]:
     """The tree with other segments for those of these identities; None removes one. Unchanged maps are not copied."""
+    if not new:
+        return tree
     changed = {}
-    for name, value in tree.items() if new else ():
+    for name, value in tree.items():
         if type(value) in (dict, list) and is_member(name):
             items = [_replaced_item(item, new) for item in listed(value)]
             if any(item is not old for item, old in zip(items, listed(value), strict=True)):

@@ -93,7 +93,9 @@ def names_in(owner: tuple[str, ...]) -> dict[str, int]:
 
 def _parts(segment: str) -> Any:
     """The fields of a segment. One that came after 2.5.1 has those of the last version."""
-    for version in () if segment.startswith("Z") else (DEFAULT_VERSION, LAST_VERSION):
+    if segment.startswith("Z"):
+        return ()
+    for version in (DEFAULT_VERSION, LAST_VERSION):
         if segment in (segments := definitions_of(version).SEGMENTS):
             return segments[segment][1] or ()
     return ()

@@ -130,7 +130,9 @@ def add_to_list(rows: list[Row], column: Column, columns: Sequence[Column], stru
             continue
         instance = places[index[block[0]]][0]
         at = _extent(rows, index[block[0]], places, spans)[1]
-        for other in columns if column.name in instance.group.leaders else ():
+        if column.name not in instance.group.leaders:
+            continue
+        for other in columns:
             is_extended = other is not column and other.is_positioned and other.has_new_blocks
             if is_extended and other.name in instance.group.names:
                 raise _unknown_order(other, f"which {column.name} a new {other.name} belongs to", column.name)

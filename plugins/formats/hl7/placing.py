@@ -48,8 +48,10 @@ def ordered_segments(tree: Any, place: str, originals: Sequence[str] = ()) -> li
         raise EncodeError("an HL7 message is a map of segments, with one MSH", place=place)
     if (segments := simply_ordered(tree, place)) is not None:
         return segments
-    rows = (order := _Order(tree, place, originals)).rows()
-    if order.has_groups and (strays := order.count_strays(rows)):
+    order = _Order(tree, place, originals)
+    rows = order.rows()
+    strays = order.count_strays(rows) if order.has_groups else 0
+    if strays:
         # Positions contradict the groups when a member was moved to another group.
         by_structure = _Order(tree, place, originals, follows_positions=False).rows()
         rows = by_structure if order.count_strays(by_structure) < strays else rows
@@ -208,8 +210,9 @@ def _names_in(tree: Any, depth: int) -> Iterator[str]:
     for name, value in tree.items():
         if value and is_member(name):
             yield name
-            for item in leaves(value, "") if depth else ():
-                yield from () if FIELD_KEYS.issuperset(item) else _names_in(item, depth - 1)
+            if depth:
+                for item in leaves(value, ""):
+                    yield from () if FIELD_KEYS.issuperset(item) else _names_in(item, depth - 1)
 
 
 def _checked(fields: Any, place: str) -> dict[str, Any]:

@@ -56,7 +56,9 @@ class History:
 
     def read(self, answer: bytes) -> None:
         """Takes bytes that came while no message was under way."""
-        for piece in split_answers(answer) if answer else ():
+        if not answer:
+            return
+        for piece in split_answers(answer):
             with suppress(DecodeError):
                 self.take(Acknowledgement.read(piece))
 

@@ -217,9 +217,12 @@ class Separators:
     def _write_parts(self, value: Any, marks: str, place: str) -> str:
         if value is None or (type(value) is str and self._reserved.search(value) is None):
             return value or ""
-        if type(value) is SpelledText and (written := self._write_spelled(value)) is not None:
-            return written
-        if self.escape and (pieces := formatted_pieces(value)):
+        if type(value) is SpelledText:
+            written = self._write_spelled(value)
+            if written is not None:
+                return written
+        pieces = formatted_pieces(value) if self.escape else None
+        if pieces:
             texts = [piece if at % 2 else self._write_parts(piece, "", place) for at, piece in enumerate(pieces)]
             if not any(map(self._reserved.search, texts[1::2])):
                 return self.escape.join(texts)

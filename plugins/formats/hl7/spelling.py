@@ -129,11 +129,11 @@ class Spellings(NamedTuple):
         if type(tree) is not dict:
             return tree
         made = {key: value if str(key).isdigit() else self.annotate(value, key) for key, value in tree.items()}
-        if any(str(key).isdigit() for key in made) and (spelling := self._spelling_of(made, name)) != made.get(
-            SPELLING, ""
-        ):
-            made.pop(SPELLING, None)
-            return {**made, SPELLING: spelling} if spelling else made
+        if any(str(key).isdigit() for key in made):
+            spelling = self._spelling_of(made, name)
+            if spelling != made.get(SPELLING, ""):
+                made.pop(SPELLING, None)
+                return {**made, SPELLING: spelling} if spelling else made
         return tree if all(map(is_, made.values(), tree.values())) else made
 
     def _spelling_of(self, made: dict[str, Any], name: Any) -> str:

@@ -198,7 +198,9 @@ def _find_structure(version: str, code: str, event: str, stated: str) -> tuple[s
     names = [stated if stated.startswith(code) else "", own, _SHARED.get(own, ""), stated]
     prefix = _SHARED_TYPES.get(code, code)
     is_standard = len(code) == 3 and not code.startswith("Z")
-    for one in (version, *_OTHER_VERSIONS) if is_standard or stated[:1] not in ("", "Z") else ():
+    if not is_standard and stated[:1] in ("", "Z"):
+        return version, "", general_structure()
+    for one in (version, *_OTHER_VERSIONS):
         name = next((name for name in names if name in _messages(one)), "")
         if not name and is_standard and own not in _SHARED:
             name = min((name for name in _messages(one) if name[:3] == prefix), default="")

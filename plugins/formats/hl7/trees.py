@@ -84,7 +84,8 @@ def has_groups(tree: Mapping[str, Any]) -> bool:
 def segments_named(tree: Mapping[str, Any], name: str) -> list[Any]:
     """The segments of a name in a message or in a group, at any depth and in their order. A segment that the message
     itself has once hides others, such as the PID of an earlier result."""
-    if type(value := tree.get(name)) is dict or not has_groups(tree):
+    value = tree.get(name)
+    if type(value) is dict or not has_groups(tree):
         return listed(value)
     found = [item for key, item in all_members(tree) if key == name]
     is_positioned = all(type(item.get(POSITION)) is int for item in found)
@@ -94,7 +95,9 @@ def segments_named(tree: Mapping[str, Any], name: str) -> list[Any]:
 def all_members(tree: Mapping[str, Any]) -> Iterator[Segment]:
     """The segments of a message or of a group, at any depth."""
     for name, value in tree.items():
-        for item in listed(value) if value and name not in FIELD_KEYS and is_member(name) else ():
+        if not value or name in FIELD_KEYS or not is_member(name):
+            continue
+        for item in listed(value):
             if type(item) is dict:
                 yield name, item
                 yield from () if FIELD_KEYS.issuperset(item) else all_members(item)

@@ -34,7 +34,10 @@ def spell_timestamp(seconds: int, nanos: int) -> str:
 def read_timestamp(value: object) -> tuple[int, int]:
     """The seconds and nanoseconds of a time with an offset. Raises ValueError."""
     text = spell_moment(value) if isinstance(value, datetime) and value.tzinfo is not None else value
-    if not isinstance(text, str) or (moment := read_moment(text)).tzinfo is None:
+    if not isinstance(text, str):
+        raise ValueError
+    moment = read_moment(text)
+    if moment.tzinfo is None:
         raise ValueError
     digits = found[1] if (found := _FRACTION.search(text)) else ""
     seconds = (moment.replace(microsecond=0) - _EPOCH) // timedelta(seconds=1)

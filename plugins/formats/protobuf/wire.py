@@ -75,7 +75,8 @@ class LossFinder:
                 raise DecodeError(f"{text} (byte {start}; option unknown)", code="M923", offset=start, place=place)
             at = self._check_value(field, wire_type, at, end, place if field is None else f"{place}.{field.name}")
             if field is not None and not field.is_repeated:
-                if (single := field.containing_oneof or field) in seen and self._refuses_twice():
+                single = field.containing_oneof or field
+                if single in seen and self._refuses_twice():
                     text = f"{single.name} comes twice: are these two messages in one body? (byte {start})"
                     raise DecodeError(text, offset=start, place=place)
                 seen.add(single)

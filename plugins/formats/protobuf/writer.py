@@ -86,9 +86,11 @@ def _fill_fields(message: Any, tree: Mapping[Any, Any], place: str, depth: int, 
         if value is None:
             text = "null would be read as 0 or as empty: leave the field out, or declare it optional"
             raise EncodeError(text, code="M389", place=here)
-        if field.containing_oneof is not None and (other := message.WhichOneof(field.containing_oneof.name)):
-            text = f"only one field of {field.containing_oneof.name} may have a value, and {other} has one"
-            raise EncodeError(text, code="M389", place=here)
+        if field.containing_oneof is not None:
+            other = message.WhichOneof(field.containing_oneof.name)
+            if other:
+                text = f"only one field of {field.containing_oneof.name} may have a value, and {other} has one"
+                raise EncodeError(text, code="M389", place=here)
         _set(message, field, value, here, depth, writing)
 
 

@@ -62,12 +62,14 @@ def number_reader(format_id: int, code: str | None, epoch: datetime) -> NumberRe
         code = builtin_format_code(format_id) or asian
     code = code[:_MAX_FORMAT_CHARS]
     first, _, rest = code.partition(";")
-    if rest and (condition := _CONDITION.match(first)):
-        holds = _COMPARISONS[condition[1]]
-        limit = float(condition[2])
-        then = _section_reader(first, epoch)
-        otherwise = number_reader(format_id, rest, epoch)
-        return lambda text: (then if holds(float(text), limit) else otherwise)(text)
+    if rest:
+        condition = _CONDITION.match(first)
+        if condition:
+            holds = _COMPARISONS[condition[1]]
+            limit = float(condition[2])
+            then = _section_reader(first, epoch)
+            otherwise = number_reader(format_id, rest, epoch)
+            return lambda text: (then if holds(float(text), limit) else otherwise)(text)
     return _section_reader(code, epoch)
 
 
@@ -136,8 +138,10 @@ def respell_date(text: str, reader: NumberReader | None, epoch: datetime) -> str
         value = None
     if value is None:
         return text
-    if reader is not None and type(shown := reader(repr(to_excel(value, epoch)))) is TimeText:
-        return shown
+    if reader is not None:
+        shown = reader(repr(to_excel(value, epoch)))
+        if type(shown) is TimeText:
+            return shown
     return spell_date(value) if isinstance(value, (datetime, time)) else text
 
 

@@ -189,9 +189,11 @@ class XlsxCodec:
             if unexpected := [key for key in row if key not in columns]:
                 declared = "declared columns" if self.columns else "columns of the first row; declare columns"
                 raise EncodeError(f'"{unexpected[0]}" is not among the {declared}', code="M228", place=place)
-            if not self.columns and (missing := [column for column in columns if column not in row]):
-                message = f'"{missing[0]}" is missing, the first row has it; declare columns'
-                raise EncodeError(message, code="M228", place=place)
+            if not self.columns:
+                missing = [column for column in columns if column not in row]
+                if missing:
+                    message = f'"{missing[0]}" is missing, the first row has it; declare columns'
+                    raise EncodeError(message, code="M228", place=place)
         cells = list(map(row.get, columns))
         if not any(map(is_filled, cells)):
             raise EncodeError("a row without a value would be a blank line", code="M294", place=place)

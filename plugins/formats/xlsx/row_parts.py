@@ -68,5 +68,6 @@ def format_rejected(rejected: Sequence[tuple[int | None, bytes, str]]) -> bytes:
         cells = map(with_moments(values).get, columns)
         rows.append([*cells, line, reason[:_MAX_REASON_CHARS]])
     endings = (f"_{number}" if number > 1 else "" for number in count(1))
-    added = next(pair for end in endings if set(columns).isdisjoint(pair := [f"line{end}", f"reason{end}"]))
+    pairs = ([f"line{end}", f"reason{end}"] for end in endings)
+    added = next(pair for pair in pairs if set(columns).isdisjoint(pair))
     return SheetWriter(REJECTED_SHEET, None).write([*columns, *added], rows)

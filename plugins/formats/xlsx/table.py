@@ -61,7 +61,9 @@ def find_header(first: Sequence[Line], options: Options, named: Collection[str])
 def _declared_names(header: Cells, columns: Sequence[str]) -> Names:
     """The `columns` by their numbers, if they are those of this header in their order; else none."""
     filled = filled_columns(header)
-    for start in range(filled[-1] - len(columns) + 1, filled[0] + 1) if filled else ():
+    if not filled:
+        return {}
+    for start in range(filled[-1] - len(columns) + 1, filled[0] + 1):
         texts = [cell_text(header.get(at)).strip() for at in range(start, start + len(columns))]
         is_possible = start == filled[0] or columns[filled[0] - start - 1].startswith("column_")
         if start > 0 and is_possible and KnownHeader(texts).is_declared_by(columns):
@@ -74,7 +76,8 @@ def read_names(header: Line) -> Names:
     line, cells = header
     names = {column: cell_text(cells[column]).strip() for column in filled_columns(cells)}
     for column in names:
-        if isinstance(value := cells[column], Fault):
+        value = cells[column]
+        if isinstance(value, Fault):
             raise DecodeError(f"the header's cell {cell_name(column, line)} {value.fault}", code="M890", line=line)
     return names
 

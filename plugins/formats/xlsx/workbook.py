@@ -212,9 +212,10 @@ class Workbook:
         text = b""
         for chunk in self._archive.chunks(sheet.file):
             text = text[-_MAX_TAG_BYTES:] + chunk
-            for letters, first, last in _MERGED.findall(text) if b"mergeCell" in text else ():
-                if int(first) < int(last):
-                    found.add((int(first), column_number(letters.decode()), int(last)))
+            if b"mergeCell" in text:
+                for letters, first, last in _MERGED.findall(text):
+                    if int(first) < int(last):
+                        found.add((int(first), column_number(letters.decode()), int(last)))
             if len(found) > MAX_MERGED:
                 raise DecodeError(f"the sheet has over {MAX_MERGED:,} merged ranges", code="M215")
         return sorted(found, reverse=True)

@@ -162,8 +162,10 @@ class Reader:
 
     def _read_list(self, place: str, depth: int) -> list[Any]:
         items: list[Any] = []
-        while not isinstance(event := next(self._events), yaml.SequenceEndEvent):
+        event = next(self._events)
+        while not isinstance(event, yaml.SequenceEndEvent):
             items.append(self.read_value(event, f"{place}[{len(items)}]", depth))
+            event = next(self._events)
         return items
 
     def _read_map(self, place: str, depth: int) -> dict[str, Any]:

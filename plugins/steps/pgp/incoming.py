@@ -88,7 +88,8 @@ class Unwrap:
         if is_binary:
             _check_packets(source, is_text)
         else:
-            self._check_armor(armor := read_armor(source))
+            armor = read_armor(source)
+            self._check_armor(armor)
             if not armor.is_clear:
                 _check_output(["--dearmor"], source, is_text, keys, seconds)
         if "decrypt" in self._secrets:

@@ -47,9 +47,10 @@ def _read_key(records: list[list[str]]) -> Key:
     primary = records[0]
     usable = [fields for fields in records if fields[0] in ("pub", "sec", "sub", "ssb") and _is_valid(fields)]
     ends: dict[str, float] = {}
-    for fields in usable if _is_valid(primary) else ():
-        for purpose in {"e", "s"} & set(fields[11]):
-            ends[purpose] = max(ends.get(purpose, 0.0), min(_end(fields), _end(primary)))
+    if _is_valid(primary):
+        for fields in usable:
+            for purpose in {"e", "s"} & set(fields[11]):
+                ends[purpose] = max(ends.get(purpose, 0.0), min(_end(fields), _end(primary)))
     return Key(next(fields[9] for fields in records if fields[0] == "fpr"), primary[0] == "sec", ends)
 
 

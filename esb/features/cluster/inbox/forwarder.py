@@ -90,8 +90,10 @@ class HomeForwarder:
             if is_home and not await inbox.blocks_callers(can_wait=not messages[0].urgent):
                 await inbox.overtake(self._route, self._acceptor.name, messages)
                 break
-            if not is_home and (has_reader := await inbox.has_reader()) is not None:
-                return await self._forward_all(inbox, messages, has_reader)
+            if not is_home:
+                has_reader = await inbox.has_reader()
+                if has_reader is not None:
+                    return await self._forward_all(inbox, messages, has_reader)
             is_hopeless = inbox.problem if is_home else inbox.is_broker_away
             if is_hopeless or monotonic() > until or messages[0].urgent:
                 why = "is still emptying its inbox" if is_home else "cannot be reached without the broker"
@@ -150,9 +152,12 @@ class HomeForwarder:
         results = await self._ask(inbox, frame, unreported) if has_reader else ()
         results = results or await self._deposit(inbox, frame)
         for at, result in enumerate(results):
-            if isinstance(result, Accepted) and at in unreported:
+            if not isinstance(result, Accepted):
+                continue
+            if at in unreported:
                 notify_stored(messages[at])
-            if isinstance(result, Accepted) and (checkpoint := messages[at].checkpoint) is not None:
+            checkpoint = messages[at].checkpoint
+            if checkpoint is not None:
                 await self._store.sources.save_checkpoint(frame.source, checkpoint)
                 self._acceptor.context.forwarding.save_checkpoint(frame.source, messages[at])
         return results
@@ -248,7 +253,10 @@ def _small_bodies(messages: Sequence[Incoming]) -> list[bytes]:
     bodies = list[bytes]()
     size = 0
     for message in messages:
-        if not isinstance(message.body, bytes) or (size := size + len(message.body)) > MAX_BODY_BYTES:
+        if not isinstance(message.body, bytes):
+            break
+        size += len(message.body)
+        if size > MAX_BODY_BYTES:
             break
         bodies.append(message.body)
     return bodies

@@ -150,7 +150,10 @@ class Homes:
     async def hold_left_behind(self, rows: Sequence[StoredDelivery]) -> set[int]:
         """Makes dead letters of those deliveries of one target that may overwrite a value of its new home, and returns
         their rows. One that an operator has released since the move goes on. Raises ConnectionError, StoreError."""
-        if not rows or (resource := f"target {rows[0].target}") not in self._claims:
+        if not rows:
+            return set()
+        resource = f"target {rows[0].target}"
+        if resource not in self._claims:
             return set()
         if self._broker.connected and self._may_be_outdated() and not await self._broker.is_away():
             await self.update()

@@ -27,7 +27,8 @@ class KeyOrder:
 
     def finish(self, key: str, row: int) -> None:
         """Removes a delivery that has ended. If it was the first of its key, the next one starts."""
-        if (line := self._lines.get(key)) is None or line[0].row != row:
+        line = self._lines.get(key)
+        if line is None or line[0].row != row:
             return
         line.popleft()
         if line:

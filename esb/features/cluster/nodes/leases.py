@@ -134,9 +134,13 @@ class Leases:
                 or (away + CHECK_INTERVAL_S > BROKER_TIMEOUT_S and await self._needs_group(source, has_siblings))
             ):
                 return False
-            elif not is_strict and (away := away + CHECK_INTERVAL_S) > BROKER_TIMEOUT_S:
-                log.warning("%s runs without a lease: the broker is not available", source, extra={"component": source})
-                return True
+            elif not is_strict:
+                away += CHECK_INTERVAL_S
+                if away > BROKER_TIMEOUT_S:
+                    log.warning(
+                        "%s runs without a lease: the broker is not available", source, extra={"component": source}
+                    )
+                    return True
             await asyncio.sleep(CHECK_INTERVAL_S)
         self._borrowed.discard(source)
         await self._save_holder(source, is_elsewhere=False)

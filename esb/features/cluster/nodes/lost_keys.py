@@ -45,7 +45,8 @@ class LostKeys:
         node = self._store.node
         generation = self._store.start.generation
         await self._membership.is_loaded.wait()
-        if self._members.active_notice(SCOPE, name := f"{node} {generation}") is None:
+        name = f"{node} {generation}"
+        if self._members.active_notice(SCOPE, name) is None:
             # A generation is the time of its restore, in whole seconds.
             gap = Gap(node, copied_at, min(self._started, generation + 1))
             self._membership.announce(SCOPE, name, msgspec.json.encode(gap).decode(), "restore")

@@ -191,9 +191,11 @@ class Receipts:
 def erase_receipts(transaction: Transaction, uids: Collection[str]) -> int:
     """Removes requests, responses and reasons from the stored receipts of these messages. Returns how many had any.
     The outcomes stay, so that a repeated frame is still recognised."""
+    if not uids:
+        return 0
     changed: dict[int, bytes] = {}
     count = 0
-    for number, _, data, _ in broker_sent.read_receipts(transaction.db) if uids else ():
+    for number, _, data, _ in broker_sent.read_receipts(transaction.db):
         before = _decode(data)
         after = [_without_content(item) if item.uid in uids else item for item in before]
         if after != before:

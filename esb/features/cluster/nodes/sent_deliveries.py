@@ -212,7 +212,9 @@ class SentDeliveries:
         sent_targets = {target for target, _ in await self._store.query(count_by_target)}
         sent_targets |= {row.target for row in self._sent.values()}
         count = 0
-        for target in sent_targets if targets is None else targets:
+        if targets is None:
+            targets = sent_targets
+        for target in targets:
             for row in [row for row in self._sent.values() if row.target == target]:
                 self.unmark_sent(row)
                 if target in self._windows:

@@ -452,7 +452,8 @@ class RabbitMQBroker:
 
     async def _open_connections(self) -> None:
         for name in ("out", "in"):  # each is noted at once, so that it is closed if the next one fails
-            self._connections.append(connection := await self._connect(name))
+            connection = await self._connect(name)
+            self._connections.append(connection)
             connection.close_callbacks.add(lambda *_: self._changed.set())
         publishing, consuming = self._connections
         self.exclusive_locks.on_connected(consuming)

@@ -157,7 +157,10 @@ def _check(allowance: Allowance, disk: Outline, draft: Outline) -> Iterator[Prob
         yield draft.source_map.locate(place, Problem("C951", f"a draft cannot change {place[-1]}", "change it on disk"))
     refused: set[Place] = set()
     for claim in list_claims(draft):
-        if claim.place not in refused and (problem := allowance.find_problem(claim)):
+        if claim.place in refused:
+            continue
+        problem = allowance.find_problem(claim)
+        if problem:
             refused.add(claim.place)
             yield draft.source_map.locate(claim.place, problem)
 

@@ -35,7 +35,8 @@ def write_form_route(config: Config, registry: Registry, template: str, route: s
     ]
     for name, parameter in spec.params.items():
         try:
-            if (text := fields.get(name, "").strip()) or parameter.default is None:
+            text = fields.get(name, "").strip()
+            if text or parameter.default is None:
                 values[name] = _parse_field(text, parameter, config)
         except ValueError as error:
             problems.append(Problem("C951", str(error), place=name))
@@ -46,7 +47,9 @@ def write_form_route(config: Config, registry: Registry, template: str, route: s
         problems.append(Problem("C951", message, place=ROUTE_FIELD))
     problems += () if problems else check_secret_names(spec, values)
     problems += () if problems else dict.fromkeys(check_addresses(spec, values, config.var, registry.names("source")))
-    for name in () if problems else values:
+    if problems:
+        raise ConfigError(problems)
+    for name in values:
         if spec.params[name].type in ("text", "list"):
             probe = [_PROBE] if spec.params[name].type == "list" else _PROBE
             added = format_template_route(route, template, spec, {**values, name: probe})
@@ -114,7 +117,8 @@ def _list_expressions(config: Config, registry: Registry, added: str) -> Iterato
 def _list_braced(text: str) -> Iterator[str]:
     depth = start = place = 0
     while place < len(text):
-        if depth and (string := _STRINGS.match(text, place)):
+        string = _STRINGS.match(text, place) if depth else None
+        if string:
             place = string.end()
             continue
         if text[place] == "{":

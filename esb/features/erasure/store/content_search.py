@@ -84,8 +84,10 @@ class ContentSearch:
         before, behind = (r"(?<!\d\.)", r"(?!\.0{0,32}[1-9])") if is_number else ("", "")
         self._word = re.compile(rf"{label}(?<![0-9a-z]){before}{zeros}(?:{_any_of(self._forms)})(?![0-9a-z]){behind}")
         self._has_own_id = _OWN_IDS.search(_fold(value)) is not None
-        if value.isdecimal() and (number := int(value)) < 2**63:
-            self._packed.append(msgspec.msgpack.encode(number))
+        if value.isdecimal():
+            number = int(value)
+            if number < 2**63:
+                self._packed.append(msgspec.msgpack.encode(number))
         self._unpacked_bytes = 0
 
     def may_be_in(self, cells: Sequence[bytes]) -> bool:
@@ -109,7 +111,8 @@ class ContentSearch:
         )
 
     def _has_token(self, data: bytes) -> bool:
-        self.on_content(narrow := data.replace(b"\0", b""))
+        narrow = data.replace(b"\0", b"")
+        self.on_content(narrow)
         heads = tuple(head for head in self._token_heads if head in narrow)
         return any(form.startswith(heads) and form in narrow for form in self._tokens)
 
@@ -282,7 +285,8 @@ def _any_of(texts: Collection[str]) -> str:
 
 def _number_forms(value: str) -> list[str]:
     """4711 is also `4,711`, `4.711`, `4 711` and `4.711e3`."""
-    if not is_number_key(key := key_of(value)):
+    key = key_of(value)
+    if not is_number_key(key):
         return []
     number = Decimal(key)
     grouped = [f"{number:,f}".translate({ord(","): mark, ord("."): "," if mark == "." else "."}) for mark in ",. '"]

@@ -422,7 +422,8 @@ def _end_message(transaction: Transaction, member: Member) -> None:
         ).fetchone()
         if state != "open":
             transaction.entries.add_message(member.route, accepted_at, state, -1)
-        transaction.entries.add_message(member.route, accepted_at, state := "dropped")
+        state = "dropped"
+        transaction.entries.add_message(member.route, accepted_at, state)
         if member.made != "source":
             transaction.reply_notices.append((member.row, None, ""))
     inherited.copy_to_parts(transaction.db, member.row, "headers", "source")

@@ -165,11 +165,12 @@ class FamilySearch:
         if kind in ("own-event", "shared-event"):
             for member in self._subscribed.get(uid, ()):
                 self._add_copy(member, is_own=kind == "own-event")
-        for member in self._read(f"WHERE m.id = {ROW_OF_UID}", uid) if kind in ("own", "shared", "origin") else ():
-            if kind == "origin":
-                self._add_with_origins(member, is_own=False)
-            else:
-                self._add_copy(member, is_own=kind == "own")
+        if kind in ("own", "shared", "origin"):
+            for member in self._read(f"WHERE m.id = {ROW_OF_UID}", uid):
+                if kind == "origin":
+                    self._add_with_origins(member, is_own=False)
+                else:
+                    self._add_copy(member, is_own=kind == "own")
 
     def finish(self) -> Family:
         """Origins come first: they decide which parts of a whole are of other people."""
@@ -212,13 +213,16 @@ class FamilySearch:
 
     def _add_origins(self, member: Member) -> None:
         origins = [] if member.parent is None else self._read("WHERE m.id = ?", member.parent)
-        if member.made == "gathered" and (members := self._gathered.get(member.uid)):
+        members = self._gathered.get(member.uid) if member.made == "gathered" else None
+        if members:
             origins = [item for item in members if self._has_value(item) or self._names_value(item)]
             origins = origins or [item for item in members if item.values is None]
         elif member.made == "part" and member.parent is not None:
             self._family.wholes.add(member.parent)
-        elif member.made == "source" and (event := self._source_of(member.row).get("event")):
-            self._link(f"origin:{event}")
+        elif member.made == "source":
+            event = self._source_of(member.row).get("event")
+            if event:
+                self._link(f"origin:{event}")
         for origin in origins:
             self._add_with_origins(origin, is_own=False)
 
@@ -238,9 +242,10 @@ class FamilySearch:
         if has_known_parts:  # its message has the reason of a part that failed
             for made in filter(self._names_value, self._select(_GATHERED_PARTS, member.row)):
                 self._add(made, is_own=False)
-        for made in self._read(f"WHERE m.id = {ROW_OF_UID}", member.gathered_into) if member.gathered_into else ():
-            count = self._source_of(made.row).get("gathered", {}).get("count")
-            self._add(made, is_own=self._own_members[made.uid] == count)
+        if member.gathered_into:
+            for made in self._read(f"WHERE m.id = {ROW_OF_UID}", member.gathered_into):
+                count = self._source_of(made.row).get("gathered", {}).get("count")
+                self._add(made, is_own=self._own_members[made.uid] == count)
         if member.made == "event":
             self._link(f"{kind}-event:{member.uid}")
         for target, nr, round_ in self._db.execute(_TO_KEY_OWNER, (member.row,)).fetchall():

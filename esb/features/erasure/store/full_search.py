@@ -79,8 +79,9 @@ class FullSearch:
                         self._add_row(db, table, row, column, Result.FOUND)
                     if table == "body":
                         self._search_bodies(rows)
-                    for row in rows if table == "draft" else ():
-                        self._add_row(db, table, row, "content", search_draft(self._content, row))
+                    if table == "draft":
+                        for row in rows:
+                            self._add_row(db, table, row, "content", search_draft(self._content, row))
                     yield
             yield from self._search_body_files()
             yield from self._add_bodies(db)
@@ -109,7 +110,10 @@ class FullSearch:
         bodies = {row["id"]: row["data"] for row in rows if row["data"]}
         may_have = self._content.may_be_in(list(bodies.values()))
         for number, data in bodies.items():
-            if (may_have or is_binary(data)) and (result := self._content.search(iter((data,)))):
+            if not (may_have or is_binary(data)):
+                continue
+            result = self._content.search(iter((data,)))
+            if result:
                 self._bodies[number] = result
 
     def _search_body_files(self) -> Iterator[None]:
@@ -132,7 +136,9 @@ class FullSearch:
     def _add_bodies(self, db: sqlite3.Connection) -> Iterator[None]:
         """Finds the messages of the bodies. No index leads to them."""
         unowned = set(self._bodies)
-        for table, columns in _BODY_OWNERS.items() if unowned else ():
+        if not unowned:
+            return
+        for table, columns in _BODY_OWNERS.items():
             for rows in _read_chunks(db, table, columns):
                 for row, number in ((row, row[name]) for row in rows for name in columns):
                     if number in self._bodies:
@@ -188,8 +194,9 @@ class FullSearch:
                         bodies = [row["data"] for row in rows if table == "body" and row["data"]]
                         if any(self._find_cells(table, rows)) or any(map(self._content.is_in_cell, bodies)):
                             self._add_file(file, Result.FOUND)
-                        for row in rows if table == "draft" else ():
-                            self._add_file(file, search_draft(self._content, row))
+                        if table == "draft":
+                            for row in rows:
+                                self._add_file(file, search_draft(self._content, row))
                         yield
         except (EsbError, sqlite3.Error):
             self._add_file(file, Result.UNREADABLE)
@@ -242,10 +249,11 @@ def _read_chunks(db: sqlite3.Connection, table: str, columns: Sequence[str] = ("
         condition = f"WHERE ({order}) > ({', '.join('?' * len(key))})"
         last = found[-1][: len(key)]
         rows = [dict(zip(names, cells, strict=True)) for cells in found]
-        for row in rows if cipher.is_on else ():
-            if table in KEY_TABLES:
-                row["scope"], row["key"] = open_name(cipher, (row["scope"], row["key"]))
-            row.update({name: open_cell(cipher, cell) for name, cell in row.items()})
+        if cipher.is_on:
+            for row in rows:
+                if table in KEY_TABLES:
+                    row["scope"], row["key"] = open_name(cipher, (row["scope"], row["key"]))
+                row.update({name: open_cell(cipher, cell) for name, cell in row.items()})
         yield rows
 
 
@@ -263,8 +271,10 @@ def _cells(table: str, row: Row, key: str) -> dict[str, bytes]:
 
 def _find_owner(db: sqlite3.Connection, table: str, row: Row) -> tuple[int, str, str] | None:
     """Row, id and route of the message that a row belongs to."""
-    for name in (table,) if table in _OWNERS else _OWNERS:
-        if type(number := row.get("id" if table == name else name)) is int:
+    owner_tables = (table,) if table in _OWNERS else _OWNERS
+    for name in owner_tables:
+        number = row.get("id" if table == name else name)
+        if type(number) is int:
             owner: tuple[int, str, str] | None = db.execute(_OWNERS[name], (number,)).fetchone()
             return owner
     return None

@@ -49,7 +49,9 @@ def erase_mention(db: sqlite3.Connection, subject: Subject, row: int) -> None:
     inherited.copy_to_parts(db, row, "headers", "source")
     db.execute("UPDATE message SET headers = ?, source = ? WHERE id = ?", (*(pack(it) for it in cleaned), row))
     deliveries = db.execute("SELECT id FROM delivery WHERE message = ?", (row,)).fetchall()
-    for (table, column), key in _OF_DELIVERIES.items() if subject.is_distinct else ():
+    if not subject.is_distinct:
+        return
+    for (table, column), key in _OF_DELIVERIES.items():
         for (number,) in deliveries:
             (cell,) = db.execute(f"SELECT {column} FROM {table} WHERE {key} = ?", (number,)).fetchone() or (None,)
             before = msgspec.msgpack.decode(cell) if isinstance(cell, bytes) else cell
@@ -69,9 +71,11 @@ def _without_hash(record: SentRecord) -> SentRecord:
 
 def _clean_fields(subject: Subject, headers: dict[str, Any], source: dict[str, Any]) -> tuple[Any, Any]:
     """A short value is in many fields by chance, and is removed only from the name of the file."""
-    if "delivery" in source and isinstance(reason := source.get("reason"), str):
-        reason = without_response(reason)
-        source = {**source, "reason": ERASED if subject.is_distinct and subject.is_in(reason) else reason}
+    if "delivery" in source:
+        reason = source.get("reason")
+        if isinstance(reason, str):
+            reason = without_response(reason)
+            source = {**source, "reason": ERASED if subject.is_distinct and subject.is_in(reason) else reason}
     if subject.is_distinct:
         return _clean(subject, headers), _clean(subject, source)
     return headers, {name: _clean(subject, item) if name == "name" else item for name, item in source.items()}

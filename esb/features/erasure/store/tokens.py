@@ -85,5 +85,6 @@ def _typed_values(text: str) -> Iterator[object]:
     yield text
     for kind in (int, Decimal, float):
         with suppress(ValueError, ArithmeticError):
-            if str(number := kind(text)) == text:
+            number = kind(text)
+            if str(number) == text:
                 yield number

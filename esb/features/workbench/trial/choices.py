@@ -130,7 +130,8 @@ class Choices:
     def _list_forks_at(self, rule: Computed, step: Any, whole: Any, path: Keys, rest: Keys) -> Iterator[_Fork]:
         above = path[:-1]
         name = path[-1]
-        owner = next((found for body in self._bodies if (found := body.at(above)).field(name)), UNKNOWN_SHAPE)
+        parents = (body.at(above) for body in self._bodies)
+        owner = next((parent for parent in parents if parent.field(name)), UNKNOWN_SHAPE)
         is_many = "[*]" in rule.text[step.start : step.end]  # each item has its own branch
         for own, others in _list_rivals(owner, name):
             other = min(others) if len(own) == len(others) == 1 else name if rest else ""

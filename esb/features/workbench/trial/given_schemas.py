@@ -25,9 +25,10 @@ def open_given_schema(job: Job) -> Schema | None:
     files = {f"/main/main/{item.name}": item.content for item in job.work.schemas}
     schemas = [path for path, content in files.items() if find_schema_kind(content)]
     if not schemas:
-        for item in () if job.work.is_input else job.work.schemas:
-            if description := describe_unreadable(item.content):
-                raise BadRequest(f"{item.name} is no sample, but {description}")
+        if not job.work.is_input:
+            for item in job.work.schemas:
+                if description := describe_unreadable(item.content):
+                    raise BadRequest(f"{item.name} is no sample, but {description}")
         return None
     by_name = {posixpath.basename(path): content for path, content in files.items()}
     named = {posixpath.basename(one) for path in schemas for one in list_references(files[path])}
@@ -36,7 +37,8 @@ def open_given_schema(job: Job) -> Schema | None:
     file, _, part = job.work.part.partition("#")
     if len(mains) > 1 and file not in choices:
         raise OpenChoice("the folder", "schema", "", sorted(choices), is_file=True)
-    main = posixpath.normpath(path := choices.get(file, mains[0]))
+    path = choices.get(file, mains[0])
+    main = posixpath.normpath(path)
     found = gather_files(
         main, files[path], lambda one: files.get(one) or by_name.get(posixpath.basename(one)), files.keys
     )

@@ -116,7 +116,9 @@ def load_steps(job: Job, registry: Registry, failed: LoadedWork) -> Iterator[Loa
         ("steps", steps, _ENDS),
         ("read", steps[: at + 1], (*_ENDS, *EDITED_KINDS)),
     ]
-    for runs, kept, left_out in tries if job.work.samples and at >= 0 else ():
+    if not job.work.samples or at < 0:
+        return
+    for runs, kept, left_out in tries:
         text = keep_sections(job.work.text, {item.key for item in sections if item.kind not in left_out})
         text += _STAND_IN.format(route=route, steps=format_value(kept), target=target)
         keys = (key for key in needed if key.partition(".")[0] not in left_out)
@@ -212,7 +214,8 @@ class _ExcerptLoader:
         loaded = LoadedWork(config, [], self._path, self._offset, self._lacks_values, self._job.work.text)
         unmet: dict[int, Fault] = {}
         for fault in map(loaded.describe, dict.fromkeys(problems)):
-            if fault["code"] == UNMET and (first := unmet.setdefault(fault["line"], fault)) is not fault:
+            first = unmet.setdefault(fault["line"], fault) if fault["code"] == UNMET else fault
+            if first is not fault:
                 first["cases"] += fault["cases"]
                 first["count"] += 1
             else:
@@ -252,9 +255,13 @@ class _ExcerptLoader:
             hint = "begin with [map.NAME]"
             return [Problem("E115", text, hint, str(self._path), self._offset + at + 1)]
         problems: list[Problem] = []
-        while len(problems) < MAX_SYNTAX_ERRORS and (problem := self._find_syntax_error()) is not None:
+        while len(problems) < MAX_SYNTAX_ERRORS:
+            problem = self._find_syntax_error()
+            if problem is None:
+                break
             problems.append(problem)
-            if not self._lines[at := self._index(problem)].strip() or _HEADER.match(self._lines[at]):
+            at = self._index(problem)
+            if not self._lines[at].strip() or _HEADER.match(self._lines[at]):
                 break
             self._lines[at] = ""
         return problems

@@ -193,7 +193,10 @@ def settle_guess(text: str, positions: Positions, mark: Mark) -> list[Remedy]:
     assert comment is not None
     drop = _make_edit(text, start, comment.end(), "\n" if start > line else "")
     remedies: list[Remedy] = [{"kind": "keep", "edits": [drop]}]
-    if mark.rival and (key := _UP_TO_VALUE.match(text, line)):
+    if not mark.rival:
+        return remedies
+    key = _UP_TO_VALUE.match(text, line)
+    if key:
         where = positions.position_at(key.end())
         for place in (place for place in positions.paths if positions.position(place) == where):
             rule = _make_edit(text, *positions.span(place), format_expression(mark.rival))

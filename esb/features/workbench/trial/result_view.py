@@ -49,7 +49,8 @@ class RowWriter:
         if isinstance(value, list) or any(type(key) is int for key in named):
             items = iter(value if isinstance(value, list) else [value])
             for index in count():
-                is_missing = (found := self._at.get((*path, index))) is not None and found.got is UNSET
+                found = self._at.get((*path, index))
+                is_missing = found is not None and found.got is UNSET
                 if (item := None if is_missing else next(items, UNSET)) is UNSET:
                     return
                 yield index, item
@@ -80,7 +81,8 @@ def _list_different(difference: Difference, depth: int, key: str | int) -> Itera
 def _list_marked(value: Any, depth: int, key: str | int, mark: Mark) -> Iterator[ResultRow]:
     if isinstance(value, (Mapping, list)) and value:
         yield depth, key, "", mark, ""
-        for inner, item in value.items() if isinstance(value, Mapping) else enumerate(value):
+        children = value.items() if isinstance(value, Mapping) else enumerate(value)
+        for inner, item in children:
             yield from _list_marked(item, depth + 1, inner, mark)
     else:
         yield (depth, key, "", mark, _format(value)) if mark == "missing" else (depth, key, _format(value), mark, "")

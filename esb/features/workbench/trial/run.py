@@ -127,7 +127,8 @@ async def open_trial(config: Config, route: str, registry: Registry) -> AsyncIte
     watchdog = Watchdog(float(config.bus.step_timeout))
     async with AsyncExitStack() as stack:
         stack.enter_context(watchdog.watching())
-        await stack.enter_async_context(services := TrialServices(config, registry))
+        services = TrialServices(config, registry)
+        await stack.enter_async_context(services)
         compiler = RouteCompiler(config, services.environment, services.open, stack, services.numberings)
         planners = await compile_planners(config, compiler, services.zone)
         yield Trial(route, Replanner(config, planners, services.codec, watchdog, services=services), services)
@@ -166,7 +167,8 @@ def _describe_trial(trial: Trial, loaded: LoadedWork, samples: Sequence[Sample],
     view = _TrialView(trial, loaded, trial.services.config, samples[0])
     tried = view.describe()
     tried["target"] = describe_target(trial.services, trial.route, focus, view.results)
-    if (choice := focus.choice) is not None and tried["inputs"]:
+    choice = focus.choice
+    if choice is not None and tried["inputs"]:
         source = next((item for item in tried["inputs"] if choice.map in item["maps"]), tried["inputs"][0])
         tried["likely"] = rank_fields(source["root"], choice)
     if loaded.runs == "read":
@@ -295,7 +297,9 @@ class _TrialView:
             if is_unmet and self._trial.services.contract(contract).checks_xml:
                 fault["xml_contract"] = contract
             yield fault
-        for plan in () if errors else self._result.with_inner():
+        if errors:
+            return
+        for plan in self._result.with_inner():
             reasons = [item.reason for item in plan.deliveries if item.state == "parked"]
             if plan.code or reasons or plan.state in ("quarantined", "refused"):
                 problem = Problem(plan.code, "; ".join(reasons) or plan.reason)

@@ -157,10 +157,12 @@ def _read_sample(test: Mapping[str, Any], folder: Path) -> SampleJson | None:
 
 
 def _read_document(given: Mapping[str, Any], folder: Path, name: str) -> DocumentJson | None:
-    if isinstance(text := given.get("text"), str):
+    text = given.get("text")
+    if isinstance(text, str):
         return {"name": name, "data": base64.b64encode(text.encode()).decode()}
     with suppress(OSError, ValueError):
-        if isinstance(file := given.get("file"), str) and (folder / file).stat().st_size <= MAX_OFFERED_BYTES:
+        file = given.get("file")
+        if isinstance(file, str) and (folder / file).stat().st_size <= MAX_OFFERED_BYTES:
             return {"name": PurePath(file).name, "data": base64.b64encode((folder / file).read_bytes()).decode()}
     return None
 

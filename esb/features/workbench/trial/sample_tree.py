@@ -34,9 +34,10 @@ def describe_tree(body: Any, format: str, use: BodyUse | None) -> InputTree:
     """`use` has the reads of the body; without it no field is marked."""
     builder = _TreeBuilder(TreeRules.of(format))
     root = builder.describe({"key": "body", "step": "body"}, [body], ())
-    for path in use.unused(builder.leaves) if use is not None else ():
-        for node in builder.leaves[path]:
-            node["is_unused"] = True
+    if use is not None:
+        for path in use.unused(builder.leaves):
+            for node in builder.leaves[path]:
+                node["is_unused"] = True
     return {"maps": [], "root": root, "is_cut": builder.count > MAX_NODES}
 
 
@@ -60,12 +61,14 @@ class _TreeBuilder:
     def describe(self, node: FieldNode, values: Sequence[Any], path: Keys) -> FieldNode:
         """Fills the node of a field that has these values."""
         lists = [value for value in values if type(value) is list]
-        if node.get("key", "").isdigit() and (name := self._find_name(path)):
-            node["name"] = name
+        if node.get("key", "").isdigit():
+            name = self._find_name(path)
+            if name:
+                node["name"] = name
         items = [item for value in values for item in (value if type(value) is list else [value])]
         if lists:
             node["count"] = len(items)
-        singles = [text for item in items if not isinstance(text := element_text(item), (Mapping, list))]
+        singles = [text for text in map(element_text, items) if not isinstance(text, (Mapping, list))]
         if singles:
             shown = dict.fromkeys(text if isinstance(text, str) else format_value(text) for text in singles[:100])
             node["values"] = [shorten(text) for text in islice(shown, _MAX_VALUES)]

@@ -121,7 +121,11 @@ def _set_shape(job: Job, registry: Registry, schema: Schema) -> Suggested:
     text = write_starter(job, registry) if is_new(job) else job.work.text
     route = choose_route(job.work.route, text)
     for at, step in enumerate(_read_steps(split_sections(text), route, ())):
-        if "read" in step and (positions := Positions(text)).is_inline(place := ("route", route, "do", at)):
+        if "read" not in step:
+            continue
+        positions = Positions(text)
+        place = ("route", route, "do", at)
+        if positions.is_inline(place):
             read = {"read": schema.format, **schema.options} if is_new(job) and not job.work.samples else step
             start, end = positions.span(place)
             store_schema(job, schema)
@@ -203,7 +207,8 @@ def _read_project_tables(job: Job, sections: Sequence[Section]) -> ProjectTables
 
 def _find_zone(job: Job) -> str:
     """The file may not exist yet."""
-    if (file := Path(job.main_file)).is_file() and file.stat().st_size:
+    file = Path(job.main_file)
+    if file.is_file() and file.stat().st_size:
         return read_format_and_zone(file)[1]
     return str(syntax.parse(job.texts[file.name], file.name).get("bus", {}).get("time_zone", "UTC"))
 

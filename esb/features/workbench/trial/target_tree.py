@@ -102,7 +102,7 @@ class _Walk:
             own = field.shape
             path = (*above, self._key_of(field))
             items = _list_items(_list_values(parents, field.name, is_xml=self._is_xml))
-            values = (text for item in items if not isinstance(text := element_text(item), (Mapping, list)))
+            values = (text for text in map(element_text, items) if not isinstance(text, (Mapping, list)))
             node: TargetField = {
                 "key": path[-1],
                 "need": "required" if field.least else "choice" if field.name in in_choice else "",

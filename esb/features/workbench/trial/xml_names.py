@@ -33,7 +33,8 @@ def add_prefixes(element: Any, prefixes: Mapping[str, str], namespace: str = "")
             if key != _NAMESPACE_KEY or value not in prefixes:
                 fields[f"@{prefixes[uri]}:{name}" if uri and prefixes.get(uri) else key] = [value]
             continue
-        for child in value if isinstance(value, list) else [value]:
+        children = value if isinstance(value, list) else [value]
+        for child in children:
             own = child.get(_NAMESPACE_KEY, namespace) if isinstance(child, Mapping) else namespace
             name = f"{prefixes[own]}:{key}" if prefixes.get(own) else key
             fields.setdefault(name, []).append(add_prefixes(child, prefixes, own))

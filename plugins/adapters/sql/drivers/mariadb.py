@@ -373,12 +373,14 @@ class Mariadb:
     async def _returned_dates(self, sql: str) -> dict[str, str]:
         """The date columns after RETURNING, by their names in the result. The driver gives None for 1971-06-00, and
         such a statement cannot run again to ask for the text."""
-        if sql not in self._dates and "RETURNING" in sql.upper() and (change := change_of(sql, "mariadb")):
-            schema, _, table = change.name.rpartition(".")
-            columns = [describe(*row) for row in (await self._run(COLUMNS, (schema, table))).rows]
-            dates = [column.name.lower() for column in columns if column.kind in ("date", "local", "instant")]
-            returned = {name: name for name in dates if "*" in change.returned} | change.returned
-            self._dates[sql] = {shown: name for shown, name in returned.items() if name in dates}
+        if sql not in self._dates and "RETURNING" in sql.upper():
+            change = change_of(sql, "mariadb")
+            if change:
+                schema, _, table = change.name.rpartition(".")
+                columns = [describe(*row) for row in (await self._run(COLUMNS, (schema, table))).rows]
+                dates = [column.name.lower() for column in columns if column.kind in ("date", "local", "instant")]
+                returned = {name: name for name in dates if "*" in change.returned} | change.returned
+                self._dates[sql] = {shown: name for shown, name in returned.items() if name in dates}
         return self._dates.get(sql, {})
 
     async def _run(self, sql: str, values: Values) -> Any:
@@ -389,7 +391,10 @@ class Mariadb:
             return await (await self._prepare(sql)).execute(_parameters(values, self._zone))
 
     async def _renew_zone(self) -> None:
-        if self._now is not None and (minute := self._now() // 60) != self._zone_minute:
+        if self._now is None:
+            return
+        minute = self._now() // 60
+        if minute != self._zone_minute:
             offset = datetime.fromtimestamp(minute * 60, self._followed).utcoffset()  # None without a zone
             zone = await self.server_zone() if offset is None else timezone(offset)
             self._zone_minute = minute

@@ -192,7 +192,10 @@ def encoding_of(charset: object) -> str | None:
 def state_of(product: str, state: str, message: str) -> str:
     """The SQLSTATE that says best what an error of pyodbc means."""
     state = state if len(state) == 5 else "HY000"
-    if state not in ("HY000", "S1000", "42000", "37000") or (found := _NATIVE_ERROR.search(message)) is None:
+    if state not in ("HY000", "S1000", "42000", "37000"):
+        return state
+    found = _NATIVE_ERROR.search(message)
+    if found is None:
         return state
     number = int(found[1])
     if number in _RAISED.get(product, ()):
@@ -319,8 +322,10 @@ class OdbcDriver:
     def error_of(self, error: Exception) -> DeliveryError:
         state = str(error.args[0])
         message = str(error.args[-1])
-        if self.product == SQLITE and (code := _SQLITE_CODE.search(message)):  # its state is HY000 for every error
-            return sqlite.sqlite_error(int(code[1]), message)
+        if self.product == SQLITE:  # its state is HY000 for every error
+            code = _SQLITE_CODE.search(message)
+            if code:
+                return sqlite.sqlite_error(int(code[1]), message)
         return error_of(state_of(self.product, state, message), message)
 
     def _encodings(self, cursor: Any, table: str, names: Sequence[str]) -> dict[str, str | None]:

@@ -144,7 +144,8 @@ def _real(raw: bytes) -> Decimal:
     """The digits that the server shows: the shortest that are nearer to this value than to any other."""
     (value,) = struct.unpack("!f", raw)
     for digits in (6, 7, 8):
-        near = float(text := f"{value:.{digits}g}")
+        text = f"{value:.{digits}g}"
+        near = float(text)
         if array("f", [nextafter(near, -inf), nextafter(near, inf)]).count(value) == 2:
             return Decimal(text)
     return Decimal(f"{value:.9g}")

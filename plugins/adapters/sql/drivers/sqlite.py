@@ -116,8 +116,10 @@ class SqliteDriver:
     def _stat(self) -> os.stat_result | None:
         """The state of the file; None if the name no longer belongs to the file that was opened."""
         with suppress(OSError):
-            if self._seen is not None and os.path.samestat(self._seen, now := self._file.stat()):
-                return now
+            if self._seen is not None:
+                now = self._file.stat()
+                if os.path.samestat(self._seen, now):
+                    return now
         return None
 
 

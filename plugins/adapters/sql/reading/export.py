@@ -81,7 +81,8 @@ class Export:
                 reset = await context.checkpoint("reset")
                 asked_at = msgspec.json.decode(reset, type=Reset).at / 1000 if reset else 0.0
                 # Without an instant of an earlier run, a crash in the first run would lose that run.
-                if not _INSTANT.fullmatch(saved := await context.checkpoint() or b""):
+                saved = await context.checkpoint() or b""
+                if not _INSTANT.fullmatch(saved):
                     since = asked_at - 1 if asked_at and not saved else context.clock.now()  # a reset may come first
                     await context.save_checkpoint(repr(since).encode())
                 if asked_at > float(await context.checkpoint() or 0):
@@ -118,9 +119,13 @@ class Export:
             self.connections.fresh() as database,
             aclosing(database.pages(query, self._options.page)) as pages,
         ):
-            while (page := await in_time(anext(pages))).values or not count:
+            while True:
+                page = await in_time(anext(pages))
+                if count and not page.values:
+                    return
                 piece = await asyncio.to_thread(self._write, page, count)
-                if count < MANY_ROWS <= count + len(page.values) and (scheme := database.dialect.streaming_scheme):
+                scheme = database.dialect.streaming_scheme
+                if count < MANY_ROWS <= count + len(page.values) and scheme:
                     self._context.logger("sql").warning(_HELD_WHOLE, self._context.name, scheme)
                 count, size = count + len(page.values), size + len(piece)
                 if size > MAX_EXPORT_BYTES:

@@ -104,7 +104,8 @@ async def _read_ends(pages: Pages, table: str | None) -> Ends | None:
     rows = [*last, *((await pages.read(None, END_ROWS)).rows if len(last) == END_ROWS else [])]
     storage = ""
     removals = ""
-    if table is not None and (query := pages.database.dialect.storage):
+    query = pages.database.dialect.storage
+    if table is not None and query:
         storage, removals = (await in_time(pages.database.fetch(query, [pages.origin], 1))).values[0]
     return Ends(
         highest=mark_of(last[0].place[0]),

@@ -159,7 +159,8 @@ class Position(Struct, frozen=True, kw_only=True):
                 f"rows that were read have other values now, or the highest {growing} is below the position: if the "
                 f"table was restored or filled anew, rows are passed over. {reset}"
             )
-        if self.ledger is not None and (missed := self.ledger.missed):
+        if self.ledger is not None and self.ledger.missed:
+            missed = self.ledger.missed
             rows = "1 row has" if missed == 1 else f"{missed} rows have"
             return f"{rows} appeared too far below the position to be read. {reset}"
         return ""

@@ -77,7 +77,8 @@ class Scanner:
     def next(self, *, is_quiet: bool = False) -> Token | None:
         """The next token; None when it is not complete. `is_quiet`: no byte has come for a while."""
         while self._bytes and not self._bytes.startswith(STX):
-            if (byte := self._remove(1)).strip(_BLANKS):
+            byte = self._remove(1)
+            if byte.strip(_BLANKS):
                 return byte
         found = _TEXT_END.search(self._bytes, self._searched)
         self._searched = len(self._bytes) if found is None else found.start()

@@ -84,7 +84,10 @@ class Link:
         """Returns when the connection has ended, or was not used for `idle` seconds."""
         cause = "the connection was closed"
         try:
-            while (token := await self._wait_in_neutral(idle)) is not None or self._outbox:
+            while True:
+                token = await self._wait_in_neutral(idle)
+                if token is None and not self._outbox:
+                    break
                 if token is None:
                     await self._send_first()
                 elif token == ENQ:

@@ -179,7 +179,10 @@ class Assembler:
         self._is_at_end = is_last
         if is_last and has_records(pending) and not pending.endswith((b"\r", b"\r\n")):
             pending += b"\r"
-        while has_records(pending) and (end := pending.find(b"\r", searched) + 1):
+        while has_records(pending):
+            end = pending.find(b"\r", searched) + 1
+            if not end:
+                break
             if self._record and _HEADER.match(pending, self._record):
                 ended.append(broken_off(self._take(self._record), "the next one began"))
             elif _TERMINATOR.match(pending, self._record):
@@ -366,8 +369,10 @@ class _Reception:
         incoming = replace(_incoming(transfer, connection.peer), on_stored=on_stored)
         [accepted] = await store_patiently([incoming], connection, self._accept, self._context)
         on_stored()
-        if self._relays and not transfer.fault and (cause := await self._reply(accepted, transfer.body)):
-            self._context.logger("network").warning("%s: %s", self._context.name, unsent_reply(accepted, cause))
+        if self._relays and not transfer.fault:
+            cause = await self._reply(accepted, transfer.body)
+            if cause:
+                self._context.logger("network").warning("%s: %s", self._context.name, unsent_reply(accepted, cause))
         reply = accepted.reply
         return not self._waits or reply is None or (reply.status < 300 and "location" not in reply.headers)
 
@@ -375,7 +380,8 @@ class _Reception:
         """Sends a reply that has records. Returns why a query gets none, or ""."""
         reply = accepted.reply or Reply()
         try:
-            if has_records(records := _as_records(reply.body)):
+            records = _as_records(reply.body)
+            if has_records(records):
                 await self.link.send(frames_of(records, self._source.limits.size))
             elif has_query(message):
                 return f"is not ASTM (status {reply.status}), so the query gets no answer"
