@@ -123,7 +123,8 @@ class Outbound:
 
     def wake(self, targets: Iterable[str] | None = None) -> None:
         """Makes all lanes, or the lanes of some targets, read the store again after a change from outside."""
-        for name in self.lanes if targets is None else targets:
+        names = self.lanes if targets is None else targets
+        for name in names:
             if name in self.lanes:
                 self.lanes[name].queue.refresh()
         self._staged.set()

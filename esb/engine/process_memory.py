@@ -32,14 +32,20 @@ def release_large_blocks_at_once() -> None:
     """Fixes two thresholds of glibc. By default it raises them with each large block, up to 32 MB, and then keeps the
     freed copies of large bodies, separately for each thread. Settings in the environment stay."""
     is_set = "MALLOC_MMAP_THRESHOLD_" in os.environ or "glibc.malloc" in os.environ.get("GLIBC_TUNABLES", "")
-    if not is_set and (set_option := getattr(ctypes.CDLL(None), "mallopt", None)):
+    if is_set:
+        return
+    set_option = getattr(ctypes.CDLL(None), "mallopt", None)
+    if set_option:
         set_option(_M_MMAP_THRESHOLD, MAPPED_BYTES)
         set_option(_M_TRIM_THRESHOLD, 4 * MAPPED_BYTES)
 
 
 async def release_free_memory() -> None:
     """Does nothing in a small process, and with another C library than glibc."""
-    if resident_bytes() > MIN_RESIDENT_BYTES and (trim := getattr(ctypes.CDLL(None), "malloc_trim", None)):
+    if resident_bytes() <= MIN_RESIDENT_BYTES:
+        return
+    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    if trim:
         await asyncio.to_thread(trim, 0)
 
 

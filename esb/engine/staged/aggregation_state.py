@@ -258,7 +258,8 @@ class AggregationBatch:
             self._update_group(replace(self._groups[name], due=self._now))
 
     def _encode_item(self, message: Message, item: Any) -> bytes:
-        data = self._json.encode(tree := message.annotated(item))
+        tree = message.annotated(item)
+        data = self._json.encode(tree)
         types = encode_types(tree, marks_of(message))
         return data + TYPES_MARK + types if types else data
 
@@ -359,7 +360,8 @@ class AggregationBatch:
         self._update_group(replace(group, state=None))
         if values := [item.value for item in items if item.value is not None]:
             origin = _decode_origin(group.about)
-            data = (array := ItemArray()).piece(values)
+            array = ItemArray()
+            data = array.piece(values)
             decisions = origin.begin_decisions(group.name.step, array.types())
             new = NewMessage(
                 uid=origin.uid,
@@ -452,7 +454,8 @@ class AggregationBatch:
         except MemoryError:
             raise
         except Exception as error:
-            data = (array := ItemArray()).piece(values)
+            array = ItemArray()
+            data = array.piece(values)
             return self._build_unjoined(finished, origin, NewBody(data=data, size=len(data)), array.types(), error)
         decisions = origin.begin_decisions(planner.route.step_name(stop), types)
         body = NewBody(data=data, size=len(data), media=message.media_type)
@@ -504,7 +507,8 @@ def empty_group(name: GroupKey, row: OpenMessage, planner: Planner, json: Codec)
     headers = row.headers
     route = planner.route
     at_split = replace(row, stage=str(Stage("split", str(route.split_index))))
-    if not route.streaming and isinstance(whole := restore(planner, at_split, json), Resumed):
+    whole = None if route.streaming else restore(planner, at_split, json)
+    if isinstance(whole, Resumed):
         with suppress(MessageError):  # the split has reported it
             source = source_with_variables(whole.message)
             headers = whole.message.headers

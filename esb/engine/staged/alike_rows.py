@@ -80,9 +80,16 @@ class AlikeRows:
     def plan(self, items: list[Row | Unplanned], call: GuardedCall) -> None:
         """Passes the rows through one step after the other, each row within a time limit. One that fails or has a
         doubt is replaced by an `Unplanned`: its own plan names the cause. The caller restores `WORK`."""
+        if self.source is not None:
+            self._run_steps(items, call)
+        for row in items:
+            if type(row) is Row:
+                row.part = None  # its memory is used again for the next rows, while it is still in the cache
+
+    def _run_steps(self, items: list[Row | Unplanned], call: GuardedCall) -> None:
         size = max([len(row.raw) for row in items if type(row) is Row], default=0)
         meter = call.meter
-        for work, convert in self._steps if self.source is not None else ():
+        for work, convert in self._steps:
             WORK.set(work)
             call.renew(size * len(items))
             if convert is self._write and self._write_at_once([row for row in items if type(row) is Row]):
@@ -102,15 +109,15 @@ class AlikeRows:
                         self._needs_own_plan = False
                         items[at] = self._begin_alone()
                         renewed_s = None
-        for row in items:
-            if type(row) is Row:
-                row.part = None  # its memory is used again for the next rows, while it is still in the cache
 
     def _write_at_once(self, rows: list[Row]) -> bool:
         """Returns False if each row must be written alone, for example to find the one with an error."""
         trees: list[Any] = [row.data for row in rows]
         bodies = None
-        if self._write_rows is None or (numbers := list_numbers(trees)) is None:
+        if self._write_rows is None:
+            return False
+        numbers = list_numbers(trees)
+        if numbers is None:
             return False
         with suppress(*PLUGIN_ERRORS):
             bodies = self._write_rows(trees)

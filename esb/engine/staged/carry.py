@@ -103,7 +103,8 @@ class Carry:
             if all(_has_path(first.outer, (*self._keys[:level], name)) for level, name in fields):
                 return repeat(())
             find_outers = CodecMembers.of(self._message.codec).outers
-            if find_outers is not None and (outers := find_outers(content, self._split.path, fields)) is not None:
+            outers = None if find_outers is None else find_outers(content, self._split.path, fields)
+            if outers is not None:
                 if self._rules.xml:
                     outers = iter(partial(self._keep_documents, content, next, iter(outers), None), None)
                 return ([tree] * len(self._paths) for tree in outers)

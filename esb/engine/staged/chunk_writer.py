@@ -36,7 +36,8 @@ class ChunkWriter:
     async def commit(self, progress: Progress) -> None:
         """Saves a chunk, then passes on its deliveries. Raises StoreError."""
         commits = self._commits[progress.message.route]
-        commits.add(commit := asyncio.ensure_future(self._save(progress)))
+        commit = asyncio.ensure_future(self._save(progress))
+        commits.add(commit)
         commit.add_done_callback(commits.discard)
         await asyncio.shield(commit)
 

@@ -111,12 +111,16 @@ async def find_correction(store: Store, row: OpenMessage, reader: PartReader, th
     originals = (
         await store.read(find_originals, row, reader.returned_head) if reader.may_write and reader.returned_head else []
     )
-    if not ((uids := [uid for uid in uids if uid != row.uid]) or originals):
+    uids = [uid for uid in uids if uid != row.uid]
+    if not (uids or originals):
         return Correction()
-    found = await _choose(store, uids, rows := await thread.run(reader.read_rows), is_returned=bool(returned))
+    rows = await thread.run(reader.read_rows)
+    found = await _choose(store, uids, rows, is_returned=bool(returned))
     # Returned rows whose reasons were edited have only probable originals: they inherit no write, and repeat none.
-    if originals and not found.name and (count := len(as_numbers(rows.digests))):
-        found = Correction(file_name(row.source), repeated=bytes(count), faults=originals[:count])
+    if originals and not found.name:
+        count = len(as_numbers(rows.digests))
+        if count:
+            found = Correction(file_name(row.source), repeated=bytes(count), faults=originals[:count])
     return await store.read(_guard_writes, found, head if returned else b"") if reader.may_write else found
 
 
@@ -175,7 +179,8 @@ async def _choose(store: Store, uids: Sequence[str], rows: Rows, *, is_returned:
 
 def _guard_shared(file: FaultyFile, way: Callable[[FaultyFile], Correction | None]) -> Correction | None:
     """Lets the new rows wait if a row that one target has refused has gone to others."""
-    if (found := way(file)) is None or file.shared.isdisjoint(found.faults):
+    found = way(file)
+    if found is None or file.shared.isdisjoint(found.faults):
         return found
     written = (
         f"bad rows of {file.name!r} have further recipients than the target that has refused them; "

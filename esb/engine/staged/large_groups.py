@@ -43,7 +43,8 @@ async def make_group_message(
         except MemoryError:
             error = _memory_error(size, "the memory was full")
     if error is not None:
-        body = await store.bodies.write(_as_array(context, finished, array := ItemArray()))
+        array = ItemArray()
+        body = await store.bodies.write(_as_array(context, finished, array))
         batch.set_aside(finished, body, array.types(), error)
 
 

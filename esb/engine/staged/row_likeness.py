@@ -111,7 +111,8 @@ def _meaning(text: str) -> str:
         numbers = [int(number or 0) % 100 for number in date.groups()]
         return str(sorted(numbers[:3]) + numbers[3:])
     text = _DECORATION.sub("", text).casefold()
-    if len(text) > _MAX_NUMBER_CHARS or not (number := _NUMBER.fullmatch(text)):
+    number = None if len(text) > _MAX_NUMBER_CHARS else _NUMBER.fullmatch(text)
+    if not number:
         return text
     sign, digits = number.groups()
     mark = -1 if _THOUSANDS.fullmatch(digits) else max(digits.rfind("."), digits.rfind(","))

@@ -138,7 +138,8 @@ class RowSender:
             raise
         except Exception as error:
             results = {at: results.get(at, error) for at in deliveries}
-        return {at: result for at in deliveries if isinstance(result := results[at], Exception)}
+        in_order = {at: results[at] for at in deliveries}
+        return {at: result for at, result in in_order.items() if isinstance(result, Exception)}
 
 
 def _may_have_arrived(error: Exception) -> bool:

@@ -111,9 +111,10 @@ class StageContext(Struct, frozen=True, kw_only=True):
         """Reads the messages that wait at a stage, up to the row `last`, and processes them page by page. Messages that
         arrive meanwhile may come without end; they are left for the next run."""
         after = 0
-        while after < last and (
-            rows := await self.store.read(read_staged, kind, page_size, after, self.store.bodies.file)
-        ):
+        while after < last:
+            rows = await self.store.read(read_staged, kind, page_size, after, self.store.bodies.file)
+            if not rows:
+                return
             after = rows[-1].row
             await process(rows)
 

@@ -125,7 +125,8 @@ class _ListWriter:
             raise error
         listed: list[tuple[RowPlace, bytes]] = []
         held: dict[str, list[tuple[RowPlace, bytes]]] = {}
-        for row in plans.rows if isinstance(plans, PlannedRows) else map(read_row, plans):
+        rows = plans.rows if isinstance(plans, PlannedRows) else map(read_row, plans)
+        for row in rows:
             if row.data is not None:  # it has the plan of an earlier row
                 listed.append((row.place, row.data))
             elif (bodies := self._read_bodies(row)) is None:

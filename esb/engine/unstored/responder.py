@@ -89,8 +89,9 @@ class Responder:
             if turn is not None:
                 plan = turn.progress
                 answers = {**row.answers, stop: {**state.answers, **turn.answers}}
-                for item in request.deliveries if plan.stage != row.stage else ():
-                    item.end("superseded")
+                if plan.stage != row.stage:
+                    for item in request.deliveries:
+                        item.end("superseded")
                 if not plan.stage:
                     request.message = replace(request.message, state=plan.state, reason=plan.reason, trace=plan.trace)
                     return plan
@@ -132,8 +133,9 @@ class Responder:
         return item
 
     async def _send_and_wait(self, request: UnstoredRequest) -> None:
-        for item in request.deliveries if request.failure is None else ():
-            item.send_if_due(self._clock.now())
+        if request.failure is None:
+            for item in request.deliveries:
+                item.send_if_due(self._clock.now())
         await request.wait()
 
     async def _watch(self) -> None:

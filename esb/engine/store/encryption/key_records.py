@@ -71,7 +71,10 @@ def unlock(db: sqlite3.Connection, cipher: Cipher, file: Path, cause: str = "") 
 
 def follow_store(db: sqlite3.Connection, cipher: Cipher) -> None:
     """Makes a cipher seal with the key that the store names as its current one."""
-    if isinstance(cipher, KeyedCipher) and (key := cipher.keys.find(read_keys(db).current)) is not None:
+    if not isinstance(cipher, KeyedCipher):
+        return
+    key = cipher.keys.find(read_keys(db).current)
+    if key is not None:
         cipher.use(Keys((key,)).with_others(cipher.keys))
 
 

@@ -65,7 +65,11 @@ class Table:
         width = len(self.key)
         cipher = cipher_of(self._db)
         rows = self.read([*self.key, *self.sealed], rest, given)
-        changes = [(*row[:width], *cells) for row in rows if any(cells := self._converted(cipher, row[width:]))]
+        changes = []
+        for row in rows:
+            cells = self._converted(cipher, row[width:])
+            if any(cells):
+                changes.append((*row[:width], *cells))
         if changes:
             size, values = padded_values(list(zip(*changes, strict=True)))
             new = (f"{column} = coalesce(column{width + at}, {column})" for at, column in enumerate(self.sealed, 1))

@@ -123,7 +123,8 @@ class BodyFile(Struct, frozen=True):
         digest = hashlib.sha256()
 
         def read_piece() -> bytes:
-            digest.update(piece := file.read(PIECE_BYTES))
+            piece = file.read(PIECE_BYTES)
+            digest.update(piece)
             return piece
 
         with self._open() as file:

@@ -15,7 +15,9 @@ from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 def find_stores(data: Path) -> dict[int, Path]:
     """Every store in a bus's data folder by its worker's number; 0 is one from a run without workers."""
     found = {0: data} if (data / DATABASE_NAME).exists() else {}
-    for folder in sorted((data / "workers").glob("*")) if (data / "workers").is_dir() else []:
+    if not (data / "workers").is_dir():
+        return found
+    for folder in sorted((data / "workers").glob("*")):
         if folder.name.isdigit() and folder.name != "0" and (folder / DATABASE_NAME).exists():
             found[int(folder.name)] = folder
     return found

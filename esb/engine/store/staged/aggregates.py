@@ -231,7 +231,10 @@ def read_values(
     query = f"{_VALUES} AND (place, message) > (?, ?) ORDER BY place, message"
     found = []
     with closing(db.execute(query, (group.number, group.name.step, *after))) as rows:
-        while size > 0 and (row := rows.fetchone()) is not None:
+        while size > 0:
+            row = rows.fetchone()
+            if row is None:
+                break
             found.append(row)
             _, _, value = row
             size -= len(value)

@@ -111,8 +111,9 @@ def commit_progress(
     parents = {row: Parent(*cells) for row, *cells in marking_damage(found)}
     request_states: dict[int, list[str]] = {}
     remote = [progress.message.row for progress in changes if may_have_asked(progress.message.stage)]
-    for row, state in transaction.db.execute(_ASKED, (_ids(remote),)) if remote else ():
-        request_states.setdefault(row, []).append(state)
+    if remote:
+        for row, state in transaction.db.execute(_ASKED, (_ids(remote),)):
+            request_states.setdefault(row, []).append(state)
     served = {row for (row,) in transaction.db.execute(_SERVED, (_ids(remote),))} if remote else ()
     chunks = []
     for item in changes:

@@ -48,8 +48,9 @@ def has_pruned_writes(db: sqlite3.Connection, part: int | str) -> bool:
 def save_pruned_writes(transaction: Transaction, rows: str | bytes) -> None:
     """Notes which failed parts have made writes, before the answers of these rows (a JSON array) are pruned."""
     for row, uid in transaction.db.execute(_WITH_REQUESTS, (rows,)).fetchall():
-        for name in (str(row), uid) if has_written(transaction.db, row) else ():
-            mark_pruned_writes(transaction, name, uid)
+        if has_written(transaction.db, row):
+            mark_pruned_writes(transaction, str(row), uid)
+            mark_pruned_writes(transaction, uid, uid)
 
 
 def mark_pruned_writes(transaction: Transaction, name: str, uid: str) -> None:

@@ -178,13 +178,15 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
             _end_corrected(transaction, row, file)
     bad = {part: row for part, row, _, _ in db.execute(_BAD, (message.row,))}
     earlier: dict[int, int] = {}
-    if not file.corrects and (original := _file_of(db, file.replaced)) is not None:
+    original = None if file.corrects else _file_of(db, file.replaced)
+    if original is not None:
         earlier = {bad[part]: row for part, row in enumerate(original.bad.values(), 1) if part in bad}
     if not (file.corrects and bad):
         _save_handled(db, list(set(file.replaced).difference(earlier.values())))
     if file.corrects:
         _forget(db, file.corrects)
-    if file.resembles and (resembled := read_file(db, file.resembles)) is not None:
+    resembled = read_file(db, file.resembles) if file.resembles else None
+    if resembled is not None:
         _update(db, msgspec.structs.replace(resembled, resembled_by=message.uid))
     is_cut_off = progress.state == "quarantined"
     if not file.digests:
@@ -301,7 +303,8 @@ def add_late_fault(transaction: Transaction, row: int, *, is_shared: bool = Fals
     added = db.execute(_ADD_PIECE, (*name, entry, pack((_SHARED if is_shared else _LATE, part, row)), expires + 1))
     if added.rowcount and returns and not is_shared:
         unreturned_rows.add(transaction, receiving_source(source, route), uid, row)
-    if state == _CLEAN and (file := read_file(db, uid)) is not None:
+    file = read_file(db, uid) if state == _CLEAN else None
+    if file is not None:
         _forget(db, uid)
         _save(db, origin, msgspec.structs.replace(file, returned=returned), expires)
 
@@ -314,7 +317,8 @@ def find_unread(db: sqlite3.Connection, origin: str) -> list[str]:
 def save_digests(transaction: Transaction, origin: str, uid: str, rows: SplitFile) -> None:
     """Gives such a file its digests. Without any it is forgotten."""
     db = transaction.db
-    if (file := read_file(db, uid)) is None or file.digests:
+    file = read_file(db, uid)
+    if file is None or file.digests:
         return
     _forget(db, uid)
     if rows.digests:

@@ -85,15 +85,20 @@ def unmatched_requests(rows: Sequence[AnswerRow]) -> list[EarlierRequest]:
     """The earlier requests among these rows that the present run has not made again."""
     moved = [row for row in reversed(rows) if row.step < SENDER_STEP]
     found = [replace(_stored(row), target=row.target, about=row.about) for row in moved]
-    for row in rows if found else ():
-        if row.step > SENDER_STEP and (same := next((one for one in found if one.about == row.about), None)):
-            found.remove(same)
+    if not found:
+        return []
+    for row in rows:
+        if row.step > SENDER_STEP:
+            same = next((one for one in found if one.about == row.about), None)
+            if same:
+                found.remove(same)
     return found
 
 
 def reused_ids(rows: Iterable[AnswerRow], step: int) -> dict[str, str]:
     """The ids of the earlier requests whose answers this step has used, by the names of its requests."""
-    return {row.target: found for row in rows if row.step == step and (found := _stored(row).id)}
+    ids = ((row.target, _stored(row).id) for row in rows if row.step == step)
+    return {target: found for target, found in ids if found}
 
 
 def _stored(row: AnswerRow) -> EarlierRequest:

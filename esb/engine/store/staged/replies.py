@@ -265,7 +265,10 @@ def _answer_sender(
 def _report_no_reply(transaction: Transaction, senders: Senders, root: RootMessage) -> None:
     """Notifies the sender that no reply will come, once that is certain."""
     spec = senders.reply_spec(root.route)
-    if spec is not None and (reason := _no_reply_reason(transaction.db, root.row, spec)):
+    if spec is None:
+        return
+    reason = _no_reply_reason(transaction.db, root.row, spec)
+    if reason:
         _save_reply(transaction, senders, root, Answer(reason=reason))
 
 

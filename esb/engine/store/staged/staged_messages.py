@@ -227,9 +227,10 @@ def _with_mark(new: NewMessage, mark: Mapping[str, int]) -> NewMessage:
 
 def _contents_of_files(made: Sequence[NewMessage], written: Sequence[NewMessage]) -> dict[str, bytes | None]:
     """The bodies of the deliveries with many rows, by the files that they were written to."""
-    return {
-        file: (item.body or part.body).data
-        for part, saved in zip(made, written, strict=True)
-        for item, same in zip(part.deliveries, saved.deliveries, strict=False)
-        if ROWS_KEY in item.values and (file := (same.body or saved.body).file)
-    }
+    contents: dict[str, bytes | None] = {}
+    for part, saved in zip(made, written, strict=True):
+        for item, same in zip(part.deliveries, saved.deliveries, strict=False):
+            file = (same.body or saved.body).file if ROWS_KEY in item.values else None
+            if file:
+                contents[file] = (item.body or part.body).data
+    return contents
