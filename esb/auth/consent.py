@@ -72,7 +72,8 @@ class Consent:
     async def listen(self) -> asyncio.Server | None:
         """Listens at the redirect address; None when that is not plain HTTP on this machine. Raises OSError."""
         parts = urlsplit(self._redirect)
-        if parts.scheme != "http" or not is_loopback(host := parts.hostname or ""):
+        host = parts.hostname or ""
+        if parts.scheme != "http" or not is_loopback(host):
             return None
         host = "127.0.0.1" if host == "localhost" else host
         return await asyncio.get_running_loop().create_server(lambda: _Browser(self), host, parts.port or 80)

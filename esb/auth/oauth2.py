@@ -157,7 +157,8 @@ class Tokens:
         file = self._grant_file()
         async with file.locked(replaces=True):
             fields = await self._ask(post, {"grant_type": "authorization_code", **code})
-            if not isinstance(token := fields.get("refresh_token"), str) or not token:
+            token = fields.get("refresh_token")
+            if not isinstance(token, str) or not token:
                 advice = 'add offline_access to scope, or "?access_type=offline&prompt=consent" to authorize'
                 raise Unauthorized(f"the provider gave no refresh token; {advice}", code="D522")
             await file.save(Grant(token))
@@ -279,7 +280,8 @@ class Tokens:
                 form |= {"client_id": identity, "client_secret": secret}
             else:
                 login = f"{quote(identity, safe='')}:{quote(secret, safe='')}"
-                texts.values.add(encoded := b64encode(login.encode()).decode())
+                encoded = b64encode(login.encode()).decode()
+                texts.values.add(encoded)
                 headers["Authorization"] = f"Basic {encoded}"
         elif request.grant is None:
             form["client_id"] = self._resolve(spec.id, "id")
@@ -312,7 +314,8 @@ def _refusal(status: int, body: bytes, secrets: Collection[str]) -> DeliveryErro
     body = without_secrets(body, secrets)
     name = _fields_of(body).get("error")
     text = f"the token endpoint answered {status}" + (f": {one_line(name)}" if isinstance(name, str) else "")
-    if isinstance(description := _fields_of(body).get("error_description"), str) and description.strip():
+    description = _fields_of(body).get("error_description")
+    if isinstance(description, str) and description.strip():
         text += f" ({one_line(description, 200)})"
     if status in (408, 429) or status >= 500 or name in _TRANSIENT_ERRORS:
         return Unavailable(text, evidence=body[:4096], code="D433")

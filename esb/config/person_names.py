@@ -11,7 +11,7 @@ from esb.message.config_format import ConfigFormat
 def comparable_person(name: str) -> str:
     """One spelling of a name: capitals do not count. A sign that only turns into a letter, as that for Kelvin does into
     k, stays: its owner would get the rights of another person."""
-    return "".join(small if (small := letter.lower()).upper() == letter else letter for letter in name)
+    return "".join(letter.lower() if letter.lower().upper() == letter else letter for letter in name)
 
 
 def is_among(name: str, others: Iterable[str]) -> bool:

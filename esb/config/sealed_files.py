@@ -78,7 +78,8 @@ def _remove_if_plain(path: Path) -> None:
     """An empty or encrypted one may be written by another worker now."""
     try:
         with suppress(FileNotFoundError):
-            if (stored := path.read_bytes()) and _key_id(stored) is None:
+            stored = path.read_bytes()
+            if stored and _key_id(stored) is None:
                 path.unlink()
     except OSError as error:
         raise as_disk_error(error, f"{path} cannot be removed") from error
@@ -87,7 +88,8 @@ def _remove_if_plain(path: Path) -> None:
 def _convert(path: Path, cipher: Cipher) -> None:
     try:
         with ExitStack() as stack, suppress(FileNotFoundError):
-            if not (stored := path.read_bytes()) or _key_id(stored) == cipher.key_id:
+            stored = path.read_bytes()
+            if not stored or _key_id(stored) == cipher.key_id:
                 return
             # Other workers convert the file too, and a refresh token may be renewed meanwhile.
             fcntl.flock(stack.enter_context(path.with_suffix(".lock").open("ab")), fcntl.LOCK_EX)

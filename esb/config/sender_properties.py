@@ -59,12 +59,14 @@ def _find_left_out(config: Config, route: RouteSpec, source: SourceSpec) -> Iter
     """A source that replies by itself, and a route or map that reads the field, have made use of it.
 
     Only `to` relays a message: the receiver of a copy or a request must not reply to its sender."""
+    if source.reply.kind != "stored":
+        return
     named = targets_of(config, [route], without=OUTSIDE_TO)
     targets = [(it.name, config.targets.get(name, it)) for it in named for name in it.members or [it.name]]
     places = places_of_route(config, config.names.stored("route", str(source.place[1])))
     sections = [config.raw_values.get(str(kind), {}).get(name) for kind, name, *_ in places if kind in _READERS]
     reached = [target for target in config.targets.values() if target.place in places]
-    for role, field in source.properties.items() if source.reply.kind == "stored" else ():
+    for role, field in source.properties.items():
         if role == "expiration" or _reads(sections, field):
             continue
         without = [(name, target) for name, target in targets if not _sends(config, target, role, field)]

@@ -157,7 +157,8 @@ class PlanComparison:
             yield from self._compare_content(noun, verb, change)
             labels = {**_METADATA, "values": "the status or the addressee"} if kind == "reply" else _METADATA
             others = [labels[field] for pair in change.pairs for field in _changed_metadata(*pair)]
-            if change.pairs and kind != "reply" and (option := self._changed_templates.get(name)):
+            option = self._changed_templates.get(name)
+            if change.pairs and kind != "reply" and option:
                 others.append(f"the {option}")
             others += ["the order"] * change.is_reordered
             found = [
@@ -194,7 +195,8 @@ class PlanComparison:
 
     def _compare_metadata(self, target: str, change: TargetChange) -> Iterator[str]:
         shown = self._names.shown("target", target)
-        if change.pairs and (option := self._changed_templates.get(target)):
+        option = self._changed_templates.get(target)
+        if change.pairs and option:
             yield f"the {option} at {shown}"
         if change.is_reordered:
             yield f"the order of the deliveries to {shown}"
@@ -225,10 +227,11 @@ _OUTPUT_WORDS: Final[Mapping[OutputKind, tuple[str, str]]] = {
 
 def _differ_in(what: str, addressed: TargetChange | None) -> Difference:
     """A difference apart from the content. It shows the first changed address of the `addressed` deliveries."""
-    for pair in addressed.pairs if addressed else ():
-        old, new = (planned_values(side.delivery.values) for side in pair)
-        if old != new:
-            return Difference("otherwise", what, f"differ in {what}", partial(describe_placeholders, old, new))
+    if addressed:
+        for pair in addressed.pairs:
+            old, new = (planned_values(side.delivery.values) for side in pair)
+            if old != new:
+                return Difference("otherwise", what, f"differ in {what}", partial(describe_placeholders, old, new))
     return Difference("otherwise", what, f"differ in {what}")
 
 
@@ -256,28 +259,34 @@ def _groups(result: ReplanResult) -> list[str]:
 def _find_changed_templates(before: Config, after: Config) -> dict[str, str]:
     """A changed template of each target apart from its address, such as the name of its files. Deliveries have only
     the values of the placeholders, not the text around them."""
-    return {
-        name: option
-        for name, new in after.targets.items()
-        if (old := before.targets.get(name)) is not None and type(old.options) is type(new.options)
-        for option in getattr(new.options, "__struct_fields__", ())
-        if option != new.component.main
-        and (was := getattr(old.options, option)) != (now := getattr(new.options, option))
-        and (isinstance(was, Template) or isinstance(now, Template))
-    }
+    changed = {}
+    for name, new in after.targets.items():
+        old = before.targets.get(name)
+        if old is None or type(old.options) is not type(new.options):
+            continue
+        for option in getattr(new.options, "__struct_fields__", ()):
+            was = getattr(old.options, option)
+            now = getattr(new.options, option)
+            if option != new.component.main and was != now and (isinstance(was, Template) or isinstance(now, Template)):
+                changed[name] = option
+    return changed
 
 
 def _match(old: Sequence[Sent], new: Sequence[Sent]) -> TargetChange:
     """Pairs equal deliveries first, so that one more or fewer does not make all later ones differ."""
     places: dict[int, int] = {}
-    for identify in (_with_metadata, _by_body, _by_message, _by_nothing) if len(old) + len(new) > 2 else (_by_nothing,):
+    ways = (_with_metadata, _by_body, _by_message, _by_nothing) if len(old) + len(new) > 2 else (_by_nothing,)
+    for identify in ways:
         free = defaultdict[object, deque[int]](deque)
         taken = set(places.values())
         for at, item in enumerate(new):
             if at not in taken:
                 free[identify(item)].append(at)
         for at, item in enumerate(old):
-            if at not in places and (candidates := free[identify(item)]):
+            if at in places:
+                continue
+            candidates = free[identify(item)]
+            if candidates:
                 places[at] = candidates.popleft()
     pairs = [(old[was], new[now]) for was, now in sorted(places.items())]
     is_same_set = len(old) == len(new) and all(was.body == now.body for was, now in pairs)
@@ -355,7 +364,8 @@ def _sent_by_target(result: ReplanResult) -> defaultdict[str, list[Sent]]:
     """An event counts as a delivery to its topic, regardless of the subscribers."""
     found = defaultdict[str, list[Sent]](list)
     for made in result.with_inner():
-        for item in [event.delivery for event in made.outputs] if _is_event(made) else made.deliveries:
+        deliveries = [event.delivery for event in made.outputs] if _is_event(made) else made.deliveries
+        for item in deliveries:
             found[item.target].append(
                 Sent(item, made.body if item.body is None else item.body.data or b"", made.headers, made.uid)
             )

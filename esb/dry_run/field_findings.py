@@ -47,7 +47,10 @@ class FieldFindings:
                 name = "no items" if absence.is_list else "missing"
                 result = " is missing, so a loop has no items" if absence.is_list else ""
                 yield name, f"{field_path(absence.path)}{result}{suggestion(absence)}"
-        if key in self._builders and (unused := point.body.unused(leaf_paths(trees))):
+        if key not in self._builders:
+            return
+        unused = point.body.unused(leaf_paths(trees))
+        if unused:
             yield "never used", join_paths(unused)
 
 

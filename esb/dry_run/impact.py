@@ -145,9 +145,10 @@ class ImpactComparison:
         self.impact = impact
         self._groups = {(item.route, item.kind, item.what): item for item in impact.groups}
         self._targets = {item.name: item for item in impact.targets}
-        for group in () if impact.counts else impact.groups:  # an earlier release has put each message in one group
-            impact.counts[group.kind] = impact.counts.get(group.kind, 0) + group.count
-            impact.changed += group.count
+        if not impact.counts:  # an earlier release has put each message in one group
+            for group in impact.groups:
+                impact.counts[group.kind] = impact.counts.get(group.kind, 0) + group.count
+                impact.changed += group.count
 
     def add(self, rows: Iterable[OpenMessage], duplicates: Collection[int] = ()) -> None:
         """Compares some more messages. `duplicates` are the rows of those that were dropped for their key."""
@@ -228,7 +229,8 @@ class ImpactComparison:
         return sum(bool(self.plans.compare(*pair)[0]) for pair in pairs)
 
     def _count_deliveries(self, name: str, change: TargetChange) -> None:
-        if not ((changed := len(change.changed)) or change.added or change.removed):
+        changed = len(change.changed)
+        if not (changed or change.added or change.removed):
             return
         if (total := self._targets.get(name)) is None:
             total = self._targets[name] = TargetImpact(name)

@@ -337,7 +337,7 @@ class _Continuation(Struct, frozen=True):
         """The plans of messages that are aggregated from these parts. A held part holds them all."""
         if any(part.state in HELD_STATES for part in parts):
             return []
-        rows = [row for part in parts if (row := self._after_requests(part)) is not None and row.stage]
+        rows = [row for row in map(self._after_requests, parts) if row is not None and row.stage]
         return self._made_results(
             aggregate_alone(self.planners[rows[0].route], rows, self.json, self.listener)[1] if rows else ()
         )

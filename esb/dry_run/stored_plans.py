@@ -68,7 +68,8 @@ class StoredPlans:
     def pair(self, row: OpenMessage) -> Pair:
         """Two times None when the message cannot be compared. Raises as `Replanner.plan` does."""
         # A stored failure shows that the source could not refuse the message.
-        cannot_refuse = row.made == "source" and (end := self._read_end(row)) is not None and end.is_held
+        end = self._read_end(row) if row.made == "source" else None
+        cannot_refuse = end is not None and end.is_held
         new = self._plan(replace(row, made="replay") if cannot_refuse else row)
         return next(self._pair(row, [_comparable(new)]), (None, None))
 
@@ -92,7 +93,8 @@ class StoredPlans:
                 trace=row.trace,
                 headers=row.headers,
             )
-            if new is not None and (why := self._why_incomparable(old, new)):
+            why = "" if new is None else self._why_incomparable(old, new)
+            if why:
                 self.left_out.append(why)
             else:
                 yield self._complete(row, sent, _comparable(old), new)

@@ -130,7 +130,8 @@ def values_at(tree: Any, path: Keys, *, is_flat: bool = True) -> Iterator[Any]:
     elif not path:
         yield tree
     elif isinstance(tree, Mapping):
-        for key in tree if path[0] == ANY_KEY else path[:1]:
+        keys = tree if path[0] == ANY_KEY else path[:1]
+        for key in keys:
             if key in tree:
                 yield from values_at(tree[key], path[1:], is_flat=is_flat)
 

@@ -213,10 +213,13 @@ class ReadCollector:
         return COMPUTED
 
     def _compared(self, subject: Any, literal: Any, variables: Variables) -> Value:
-        self.use_value(value := self.follow(subject, variables))
-        if len(value) == 1 and isinstance(subject, (Select, Index, Name)) and not (origin := min(value)).within:
-            constants = (node for node in (literal, *children(literal)) if isinstance(node, Constant))
-            self.comparisons += [Comparison(origin.path, node.value, self.place) for node in constants]
+        value = self.follow(subject, variables)
+        self.use_value(value)
+        if len(value) == 1 and isinstance(subject, (Select, Index, Name)):
+            origin = min(value)
+            if not origin.within:
+                constants = (node for node in (literal, *children(literal)) if isinstance(node, Constant))
+                self.comparisons += [Comparison(origin.path, node.value, self.place) for node in constants]
         return self._computed([literal], variables)
 
     def _without(self, owner: Value, names: Sequence[Any], variables: Variables) -> Value:

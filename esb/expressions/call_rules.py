@@ -99,9 +99,9 @@ def call_findings(node: Call, function: Function) -> Iterator[tuple[Any, str, st
         yield node, "W440", message, "write decimal(...) in place of double(...)"
     elif node.name == "hex" and first.type in ("int", "uint"):
         yield first, "E224", "hex() encodes a string or bytes", 'for the digits of a number write "%x".format([n])'
-    elif node.name == "hmac" and _is_plain_key(key := node.arguments[1]):
+    elif node.name == "hmac" and _is_plain_key(node.arguments[1]):
         message = "everybody who can read the configuration sees the key of hmac()"
-        yield key, "W326", message, 'declare hmac_NAME under [secrets], and write "secret:hmac_NAME"'
+        yield node.arguments[1], "W326", message, 'declare hmac_NAME under [secrets], and write "secret:hmac_NAME"'
 
 
 def _is_plain_key(node: Any) -> bool:

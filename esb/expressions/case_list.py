@@ -75,8 +75,10 @@ class LiteralLookup:
 
     def matching_cases(self, scope: Mapping[str, Any], value: Any) -> tuple[int, ...]:
         """The cases that are true for a value of the program, in order."""
-        if (isinstance(value, str) or type(value) is int) and (found := self._quick.get(value)) is not None:
-            return found
+        if isinstance(value, str) or type(value) is int:
+            found = self._quick.get(value)
+            if found is not None:
+                return found
         return self._find(scope, operand_text(value))
 
     def _by_letters(self, _scope: Any, value: Any) -> tuple[int, ...]:
@@ -98,7 +100,8 @@ class SingleCase(Struct, frozen=True):
         """Whether the case is true for this value. Raises ExpressionError when the value is neither true nor false."""
         if value is True or value is False or self.program is None:
             return bool(value)
-        if type(text := truth_of(value) if is_new(self.program.tree) else operand_text(value)) is bool:
+        text = truth_of(value) if is_new(self.program.tree) else operand_text(value)
+        if type(text) is bool:
             return text
         raise self.program.not_bool(value)
 
@@ -196,7 +199,8 @@ class Cases:
 def _compared_with_empty(programs: Sequence[Program | None]) -> Iterator[str]:
     """The fields that have a case of their own for no value, such as the row of a table with an empty key."""
     for program in filter(None, programs):
-        if is_new(program.tree) and (found := _literal_comparison(program.tree)) and "" in found[1]:
+        found = _literal_comparison(program.tree) if is_new(program.tree) else None
+        if found and "" in found[1]:
             yield from (program.text[found[0].start : found[0].end], *program.fields)
 
 
@@ -224,12 +228,10 @@ def _plan_steps(
     while start < len(programs):
         end = start
         first = compared[start]
-        while (
-            first is not None
-            and end < len(programs)
-            and (other := compared[end])
-            and is_same_expression(first[0], other[0])
-        ):
+        while first is not None and end < len(programs):
+            other = compared[end]
+            if not other or not is_same_expression(first[0], other[0]):
+                break
             end += 1
         if end - start < _MIN_LOOKUP_CASES:
             program = programs[start]

@@ -167,7 +167,8 @@ class Environment:
         """Returns the tree and its warnings. The rows of a routing table differ only in their last literal, so the rest
         is parsed once and shared."""
         row = _TABLE_ROW.fullmatch(text)
-        if row is not None and (known := self._comparisons.get(row[1])) is not None:
+        known = None if row is None else self._comparisons.get(row[1])
+        if row is not None and known is not None:
             subject, literal = known.arguments
             literal = replace(literal, value=row[2], end=len(text))
             rules = known.rules and replace(known.rules, text=text)

@@ -54,8 +54,10 @@ def placeholder_text(value: Any, quote: str | None, text: str, offset: int = 0) 
         )
     if quote in _READ_BY_PROGRAMS:
         refuse_misread_numbers(value, f"{{{text:.60}}}")
-    if isinstance(value, float) and "e" in (digits := repr(float(value))):
-        value = Decimal(digits)  # a receiver expects no exponent
+    if isinstance(value, float):
+        digits = repr(float(value))
+        if "e" in digits:
+            value = Decimal(digits)  # a receiver expects no exponent
     try:
         return escape(str(to_string(value)), quote, text, offset)
     except ExpressionError as error:
@@ -85,7 +87,8 @@ def escape(raw: str, quote: str | None, text: str, offset: int = 0) -> str:
         bad = raw[:1]
     if bad is not None or (quote == "topic" and not raw):
         shown = f"holds {bad!r}" if bad and bad in _FORBIDDEN[quote] else f"begins with {bad!r}"
-        if bad == "\\" and (byte := _ESCAPED_BYTE.search(raw)):
+        byte = _ESCAPED_BYTE.search(raw) if bad == "\\" else None
+        if byte:
             shown = f"holds {byte[0]}, which stands for a byte that is not UTF-8"
         raise ExpressionError(
             f"{{{text:.60}}} {shown if raw else 'is empty'}: it cannot be used in {_PLACES[quote]}",

@@ -178,7 +178,8 @@ def _deciding_nodes(node: Any, values: PartValues, depth: int = 0) -> Iterator[A
             winner = next((part for part in parts if values.value_of(part)[0] is decisive), None)
             if winner is None:
                 winner = next((part for part in parts if not isinstance(values.value_of(part)[0], bool)), None)
-            for part in parts if winner is None else (winner,):
+            deciding = parts if winner is None else (winner,)
+            for part in deciding:
                 yield from _deciding_nodes(part, values, depth + 1)
         case Ternary(condition=condition, yes=yes, no=no):
             yield from _deciding_nodes(condition, values, depth + 1)

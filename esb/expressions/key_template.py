@@ -110,7 +110,8 @@ class KeyTemplate:
         """Like `fill`, for a key that puts messages in one line. One without a value makes a notice."""
         if self._template.constant is not None:
             return self.fill(scope)
-        self._note_empty(values := self._values(scope, False))
+        values = self._values(scope, False)
+        self._note_empty(values)
         return self._fill_with(values, scope, required=False)
 
     def fill_once(self, scope: Mapping[str, Any]) -> FilledKey:
@@ -160,7 +161,8 @@ class KeyTemplate:
         """Like `fill`, as one text. A word or a whole number is its own key."""
         if self._is_single and not self._has_names:
             try:
-                if _is_own_key(value := self._programs[0].evaluate(scope)):
+                value = self._programs[0].evaluate(scope)
+                if _is_own_key(value):
                     return str(value)
             except MessageError:
                 pass  # `fill` knows which errors count
@@ -225,12 +227,14 @@ class KeyTemplate:
         for segment in self.segments:
             if isinstance(segment, str):
                 text = key = segment
-            elif has_no_value(value := next(given)) and self.is_by_value:
-                text = value if isinstance(value, str) else ""
-                key = ""
             else:
-                text = placeholder_text(value, None, segment.text, segment.offset)
-                key = text if type(value) is bytes else spell_key(value, mark_of_scope(scope), self.text)
+                value = next(given)
+                if has_no_value(value) and self.is_by_value:
+                    text = value if isinstance(value, str) else ""
+                    key = ""
+                else:
+                    text = placeholder_text(value, None, segment.text, segment.offset)
+                    key = text if type(value) is bytes else spell_key(value, mark_of_scope(scope), self.text)
             written.append(text)
             keys.append(key)
         return "".join(written), "".join(keys)

@@ -48,8 +48,11 @@ class ListAdvice:
     def _follow_fields(self, node: Any, items: Any) -> tuple[Any, list[Any]]:
         """The whole path that begins with the list, and those of its parts that are lists."""
         lists = [node]
-        while isinstance(parent := self._parents.get(id(node)), (Select, Index)) and parent.operand is node:
-            if isinstance(node := parent, Select):
+        parent = self._parents.get(id(node))
+        while isinstance(parent, (Select, Index)) and parent.operand is node:
+            node = parent
+            parent = self._parents.get(id(node))
+            if isinstance(node, Select):
                 values = [item.get(node.field) for item in items if isinstance(item, Mapping)]
                 if list in map(type, values) and not _INDEX.match(self._text, node.end):
                     lists.append(node)

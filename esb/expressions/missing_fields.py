@@ -53,7 +53,8 @@ def choose_error(first: Exception | None, error: ExpressionError, scope: Any, te
 
 def check_has(owner: Any, name: str, text: str) -> None:
     """Raises KeyAbsent if `has()` in the expression `text` is false only because of the letter case."""
-    if (other := find_other_case(owner, name)) and f".{other}" not in text:
+    other = find_other_case(owner, name)
+    if other and f".{other}" not in text:
         raise KeyAbsent(owner, name)
 
 

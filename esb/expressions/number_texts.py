@@ -44,7 +44,8 @@ def is_field(node: Any) -> bool:
 
 def check_lost_letters(scope: Any, names: Names, place: str = "") -> None:
     """Reports a field whose text is not the sender's, because a shape has made a number of it."""
-    if (field := declared_field(scope, names)) is not None and field.has_lost_letters:
+    field = declared_field(scope, names)
+    if field is not None and field.has_lost_letters:
         meaning = "a string is made from a field whose shape has removed a zero or a plus, such as 3 from 03"
         note_guess(meaning, 'give the field the type "text" or "int" in types of the read', place, is_information=True)
 
@@ -63,7 +64,8 @@ def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: 
         check_lost_letters(scope, names, place)
     if not has_point_zero:
         return
-    if (field := declared_field(scope, names)) is not None and not field.reading.has_numbers:
+    field = declared_field(scope, names)
+    if field is not None and not field.reading.has_numbers:
         return
     spelled = spelling(node)
     remedy = f"write string(int({spelled})) to drop the .0 and any other fraction, or string({spelled}) to keep it"
@@ -79,7 +81,10 @@ def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: 
 def check_seconds(scope: Any, value: Any) -> None:
     """Reports digits that `timestamp()` takes for seconds since 1970, though they spell a day or a time. Raises
     ExpressionError where they cannot be seconds."""
-    if isinstance(value, (str, int, float, Decimal)) and _OF_CALENDAR(digits := letters_of(value)):
+    if not isinstance(value, (str, int, float, Decimal)):
+        return
+    digits = letters_of(value)
+    if _OF_CALENDAR(digits):
         if len(digits) == 8 and digits.isdigit() and day_of_number(int(digits)):
             return  # it is read as that day
         remedy = "write date(string(x), FORMAT) or hl7Time(x) for a date, or fromMillis(int(x) * 1000) for seconds"

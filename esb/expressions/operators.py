@@ -143,7 +143,8 @@ def calculate_decimal(left: Any, right: Any, operator: str) -> Decimal:
     if not right and operator in "/%":
         raise ExpressionError(f"{operator} by zero", code="M257")
     try:
-        return (result := _DECIMAL_FUNCTIONS[operator](left, right)) or result.copy_abs()  # zero has no sign
+        result = _DECIMAL_FUNCTIONS[operator](left, right)
+        return result or result.copy_abs()  # zero has no sign
     except DecimalException:
         raise ExpressionError(f"the decimal of {operator} has over 1000 digits", code="M255") from None
 

@@ -100,7 +100,10 @@ def root_of(path: str) -> str:
 def _compared_path(node: Index, known_paths: Mapping[str, str | None]) -> Iterator[str]:
     """The path of the field that a selector compares."""
     choice = node.index.choice if isinstance(node.index, Selector) else None
-    if choice is not None and choice.field and (path := _path(node.operand, known_paths)) is not None:
+    if choice is None or not choice.field:
+        return
+    path = _path(node.operand, known_paths)
+    if path is not None:
         yield path + "".join(map(field_text, choice.field))
 
 

@@ -292,17 +292,25 @@ def absent_list(scope: Any, error: ExpressionError, use: ListUse, offset: int) -
 
 def refuse_member(rules: TreeRules, tree: Any, name: str, place: str) -> None:
     """Raises ExpressionError when a list that a message seems to lack stands within its groups."""
-    if rules.numbered and (head := _head_above(tree, name)):
+    if not rules.numbered:
+        return
+    head = _head_above(tree, name)
+    if head:
         text = f"{place} is a member of {head} in this tree; write the path through it"
         raise ExpressionError(text, code="M752", place=place)
 
 
 def _head_above(tree: Any, name: str) -> str:
     """The name of a segment that has segments of this name as its members, at any depth; else ""."""
-    for head, value in tree.items() if type(tree) is dict and not is_position(name) else ():
+    if type(tree) is not dict or is_position(name):
+        return ""
+    for head, value in tree.items():
         segments = () if is_position(str(head)) else value[:_SEARCHED_SEGMENTS] if type(value) is list else (value,)
         for segment in segments:
-            if type(segment) is dict and (found := head if segment.get(name) else _head_above(segment, name)):
+            if type(segment) is not dict:
+                continue
+            found = head if segment.get(name) else _head_above(segment, name)
+            if found:
                 return str(found)
     return ""
 
@@ -322,10 +330,13 @@ def refuse_several(scope: Any, body: Any, name: Any, known: Collection[str]) -> 
     if rules.of_message is None or type(body) is not dict or rules.messages in known:
         return
     if name is None:
-        if type(messages := body.get(rules.messages)) is list and rules.numbered and body.keys().isdisjoint(known):
+        messages = body.get(rules.messages)
+        if type(messages) is list and rules.numbered and body.keys().isdisjoint(known):
             raise several_messages("a loop over body", len(messages), rules)
-    elif isinstance(name, str) and (messages := rules.messages_of(body, name)) is not None:
-        raise several_messages(f"body.{name:.40}", len(messages), rules)
+    elif isinstance(name, str):
+        messages = rules.messages_of(body, name)
+        if messages is not None:
+            raise several_messages(f"body.{name:.40}", len(messages), rules)
 
 
 def several_messages(place: str, count: int, rules: TreeRules) -> ExpressionError:

@@ -42,7 +42,8 @@ class SecretWriter:
         def value_of(found: re.Match[str]) -> str:
             if not (name := self._name(found)):
                 return found[0]
-            sent.add(value := read_to_send(self._secrets, name))
+            value = read_to_send(self._secrets, name)
+            sent.add(value)
             if quote == "url":
                 value = sent.in_url[found[0]] = spell_in_url(value)
             elif quote == "header" and not value.isprintable():

@@ -173,8 +173,9 @@ def _owners(scope: Any, values: Sequence[Any], name: str) -> Sequence[Any]:
 
 def _fields(scope: Any, values: Sequence[Any], name: str, *, is_list: bool) -> list[Any]:
     maps = _owners(scope, values, name)
-    for owner in maps if name == TEXT_KEY else ():
-        note_cut_text(owner, name)
+    if name == TEXT_KEY:
+        for owner in maps:
+            note_cut_text(owner, name)
     found = [owner[name] for owner in maps if name in owner]
     if values and not found and (not is_list or (maps and find_similar_name(name, maps[0], ""))):
         raise KeyAbsent(maps[0] if maps else {}, name)

@@ -78,7 +78,10 @@ def zone_of_scope(scope: Any) -> tzinfo:
 def with_mark_of_scope(scope: Any, value: Any) -> Any:
     """A text such as `1,250` or `1.250` that has no decimal mark, with that of the file that was read. Beside a decimal
     comma the second is unclear: it can be a computed text or a variable."""
-    if type(value) is not str or (separator := value[-4:-3]) not in (",", "."):
+    if type(value) is not str:
+        return value
+    separator = value[-4:-3]
+    if separator not in (",", "."):
         return value
     if separator == ",":
         return with_decimal_mark(value, mark_of_scope(scope))

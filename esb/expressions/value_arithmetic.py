@@ -42,8 +42,10 @@ def _calculation(operator: str) -> Calculation:
         if type(right) is not int and type(right) is not Decimal:
             right = _operand(scope, right, 1)
         if type(left) is int and type(right) is int:
-            if of_ints is not None and INT_MIN <= (result := of_ints(left, right)) <= INT_MAX:
-                return result
+            if of_ints is not None:
+                result = of_ints(left, right)
+                if INT_MIN <= result <= INT_MAX:
+                    return result
             if operator != "%":
                 left = Decimal(left)
         elif type(left) in operators.EXACT_TYPES and type(right) in operators.EXACT_TYPES:

@@ -52,8 +52,10 @@ def equal_values(scope: Any, left: Any, right: Any, meter: Meter) -> bool:
             return bool(left.strip() == right.strip())
         if type(left) is str and _is_plain_number(left) and _is_plain_number(right) and Decimal(left) != Decimal(right):
             return False
-        if type(left) is TimeText and (times := _times_of(left, right)):
-            return times[0] == times[1]
+        if type(left) is TimeText:
+            times = _times_of(left, right)
+            if times:
+                return times[0] == times[1]
     left, right = unwrap_optional(left), unwrap_optional(right)
     if type(left) is dict or type(right) is dict:
         text_of = element_text if isinstance(left, Mapping) and isinstance(right, Mapping) else operand_text
@@ -111,7 +113,8 @@ def spelling_of_key(scope: Any, operand: Any, key: Any) -> Any:
     """The key as a map spells it, or as the index of a list. Without such a spelling, the key itself."""
     owner = unwrap_optional(operand)
     if isinstance(owner, (list, tuple)):
-        return place if isinstance(key, str) and (place := number_in(scope, key)) is not None else key
+        place = number_in(scope, key) if isinstance(key, str) else None
+        return key if place is None else place
     if is_typed_key(key) and type(owner) is dict:
         key = sent_key(key, owner, body_scope(scope).typed_from)
     if not isinstance(owner, Mapping) or isinstance(key, (list, tuple, Mapping)) or find(owner, key) is not ABSENT:
@@ -121,11 +124,15 @@ def spelling_of_key(scope: Any, operand: Any, key: Any) -> Any:
         if name is key and type(key) is SchemaText and any(text in owner for text in usual_spellings(str(key))):
             note_missed_key()
         return name
-    if (plain := key_of(key, mark_of_scope(scope))) in owner or plain != key_of(plain):  # 1.250 can be thousands
+    plain = key_of(key, mark_of_scope(scope))
+    if plain in owner or plain != key_of(plain):  # 1.250 can be thousands
         return plain
     if (spelt := next((text for text in usual_spellings(plain) if text in owner), None)) is not None:
         return spelt
-    is_number_text = isinstance(key, str) and key_of(number := number_in(scope, key)) == key_of(key) != ""
+    if not isinstance(key, str):
+        return key
+    number = number_in(scope, key)
+    is_number_text = key_of(number) == key_of(key) != ""
     return number if is_number_text and find(owner, number) is not ABSENT else key
 
 
@@ -144,7 +151,8 @@ def ordering(operator: str, *, as_texts: bool = False, has_word: bool = False) -
     holds = ORDER_FUNCTIONS[operator]
 
     def is_in_order(scope: Any, left: Any, right: Any, _meter: Any) -> bool:
-        if (keys := _quick_keys(left, right)) and not as_texts:
+        keys = _quick_keys(left, right)
+        if keys and not as_texts:
             return holds(*keys)
         left, right = operand_text(left), operand_text(right)
         if has_no_value(left) or has_no_value(right):
@@ -166,7 +174,9 @@ def _quick_keys(left: Any, right: Any) -> tuple[Any, Any] | None:
         is_number_text = type(left) is str and type(right) in (int, Decimal) and _is_plain_number(left)
         return (Decimal(left), right) if is_number_text else None
     if type(left) is DeclaredText:
-        return (one, other) if (one := left.strip()) and (other := right.strip()) else None
+        one = left.strip()
+        other = right.strip()
+        return (one, other) if one and other else None
     if type(left) is TimeText:
         return _times_of(left, right)
     are_texts = type(left) in (str, SchemaText)

@@ -106,7 +106,9 @@ def derive_facts(kind: RecordKind, state: str, text: str) -> Facts:
     The `state` of an attempt is its code, of a pause its actor, and of a response its status.
     """
     for states, pattern, cause in _SENTENCES[kind]:
-        if (not states or state in states) and (found := re.fullmatch(pattern, text, re.DOTALL)):
+        if states and state not in states:
+            continue
+        if found := re.fullmatch(pattern, text, re.DOTALL):
             return Facts(cause, *found.groups())
     return Facts()
 

@@ -131,7 +131,10 @@ class KeyedCipher(Cipher):
         return b"".join((key.bytes_prefix, nonce, key.gcm.encrypt(nonce, value, None)))
 
     def open(self, value: B, /) -> B:
-        if not value or (key := self._for_bytes.get(value[:BYTES_PREFIX])) is None:
+        if not value:
+            return value
+        key = self._for_bytes.get(value[:BYTES_PREFIX])
+        if key is None:
             return value
         try:
             return key.gcm.decrypt(value[BYTES_PREFIX:_DATA_AT], value[_DATA_AT:], None)
@@ -153,7 +156,10 @@ class KeyedCipher(Cipher):
         return self._current.index(text, group) if text else text
 
     def open_text(self, text: S, /) -> S:
-        if not text or (key := self._for_texts.get(text[:TEXT_PREFIX])) is None:
+        if not text:
+            return text
+        key = self._for_texts.get(text[:TEXT_PREFIX])
+        if key is None:
             return text
         try:
             sealed = a2b_base64(text[TEXT_PREFIX + 1 :].rpartition(GROUP_END)[2])

@@ -35,8 +35,10 @@ class CaselessHeaders(dict[str, str]):
     __slots__ = ()
 
     def __missing__(self, name: str) -> str:
-        if isinstance(name, str) and (lowered := name.lower()) != name:
-            return self[lowered]
+        if isinstance(name, str):
+            lowered = name.lower()
+            if lowered != name:
+                return self[lowered]
         raise KeyError(name)
 
     def __contains__(self, name: object) -> bool:

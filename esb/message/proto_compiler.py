@@ -103,7 +103,8 @@ def _library_paths() -> Iterator[str]:
     yield f"-I{resources.files('grpc_tools') / '_proto'}"
     import google
 
-    yield from (f"-Igoogle/type={path}" for folder in google.__path__ if (path := Path(folder, "type")).is_dir())
+    paths = (Path(folder, "type") for folder in google.__path__)
+    yield from (f"-Igoogle/type={path}" for path in paths if path.is_dir())
 
 
 def _first_error(lines: list[str]) -> str:

@@ -105,7 +105,8 @@ class SchemaFiles:
     def _search(self, name: str, folders: list[PurePosixPath]) -> Path | None:
         for folder in folders:
             with suppress(OptionError, ValueError, OSError):
-                if (file := self._find(str(folder / name))).is_file():
+                file = self._find(str(folder / name))
+                if file.is_file():
                     return file
         return None
 
@@ -138,8 +139,11 @@ def _json_references(tree: Any) -> Iterator[str]:
         address = tree["$ref"].partition("#")[0] if isinstance(tree.get("$ref"), str) else ""
         if address and "//json-schema.org/" not in address:
             yield address
-    for item in tree.values() if isinstance(tree, dict) else tree if isinstance(tree, list) else ():
-        yield from _json_references(item)
+        for item in tree.values():
+            yield from _json_references(item)
+    elif isinstance(tree, list):
+        for item in tree:
+            yield from _json_references(item)
 
 
 def _avro_references(schema: Any, namespace: str, defined: set[str]) -> Iterator[str]:

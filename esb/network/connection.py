@@ -102,15 +102,20 @@ class Connection(asyncio.Protocol):
             except TimeoutError:
                 if not is_begun:
                     raise
-                if len(self._buffer) == size and (message := self._end_after_pause()) is not None:
-                    return message
+                if len(self._buffer) == size:
+                    message = self._end_after_pause()
+                    if message is not None:
+                        return message
         return message
 
     def take_arrived(self, count: int) -> list[bytes]:
         """Up to `count` messages that are complete now. A broken frame ends them, and is left for `receive`."""
         messages: list[bytes] = []
         try:
-            while len(messages) < count and (message := self._next()) is not None:
+            while len(messages) < count:
+                message = self._next()
+                if message is None:
+                    break
                 messages.append(message)
         except BrokenFrame as error:
             self._found.appendleft(error)
@@ -146,7 +151,8 @@ class Connection(asyncio.Protocol):
     def _next(self) -> bytes | None:
         if not self._found:
             return self._buffer.next()
-        if isinstance(found := self._found.popleft(), BrokenFrame):
+        found = self._found.popleft()
+        if isinstance(found, BrokenFrame):
             raise found
         self._found_bytes -= len(found)
         return found
@@ -197,7 +203,8 @@ class Connection(asyncio.Protocol):
             self._transport.resume_reading()
             self._time_pause()
         loop = asyncio.get_running_loop()
-        self._waiters.append(waiter := loop.create_future())
+        waiter = loop.create_future()
+        self._waiters.append(waiter)
         timer = None if until is None else loop.call_at(until, _resolve, waiter, False)
         try:
             if not await waiter:
@@ -289,7 +296,8 @@ class Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport
         self._transport.set_write_buffer_limits(1 if transport.get_extra_info("sslcontext") else 0, 0)
-        if isinstance(address := transport.get_extra_info("peername"), tuple):
+        address = transport.get_extra_info("peername")
+        if isinstance(address, tuple):
             self.peer = self.peer or (f"[{address[0]}]" if ":" in address[0] else address[0]) + f":{address[1]}"
             keep_alive(transport.get_extra_info("socket"))
         if self._on_open is not None:

@@ -243,7 +243,10 @@ class _Flow(Generic[Item]):
     async def _start(self) -> None:
         """A window that is taken without room would return at the next stop, and each restart would count."""
         reported = ""
-        while self._session.counts_returns and (lack := self._context.lack_of_room()):
+        while self._session.counts_returns:
+            lack = self._context.lack_of_room()
+            if not lack:
+                break
             if (lost := self._session.lost) is not None:
                 raise lost
             if not reported:
@@ -259,7 +262,10 @@ class _Flow(Generic[Item]):
     async def _read_unacknowledged(self) -> None:
         """Ends also when only odd items come twice in a row: they stay unacknowledged, and would come for ever."""
         in_vain = 0
-        while in_vain < 2 and (items := await self._session.fetch_unacknowledged(self._batch)) and not self._is_ending:
+        while in_vain < 2:
+            items = await self._session.fetch_unacknowledged(self._batch)
+            if not items or self._is_ending:
+                return
             settled = self._settled
             self._put(items)
             await self._until(lambda: not (self._unread or self._commits or self._waiting))
@@ -290,7 +296,10 @@ class _Flow(Generic[Item]):
         the first is written, where `accept` can keep their order."""
         commits = self._commits
         at_once = 1 if self._pipelined is None else MAX_BATCHES
-        while (may_go_on := not (self._waiting or self._is_lost(reader))) or commits:
+        while True:
+            may_go_on = not (self._waiting or self._is_lost(reader))
+            if not may_go_on and not commits:
+                return
             is_worth_it = len(self._unread) > (self._batch // 2 if commits else 0)
             if commits and commits[0].done():
                 commits.pop(0).result()

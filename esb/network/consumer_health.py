@@ -54,7 +54,8 @@ class ConsumerHealth:
         reason = ""
         before = None
         while doubts < MAX_DOUBTS:
-            if (task := asyncio.current_task()) and task.cancelling():  # a library may swallow the cancellation
+            task = asyncio.current_task()
+            if task and task.cancelling():  # a library may swallow the cancellation
                 raise asyncio.CancelledError
             self._has_progress = False
             await self._context.clock.sleep(QUIET_S)

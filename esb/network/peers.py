@@ -30,7 +30,11 @@ def framed_target_peer(
     async def play(connection: Connection, script: Script) -> None:
         try:
             with suppress(OSError, BrokenFrame):
-                while (move := script.receive(message := await connection.receive())) != "close":
+                while True:
+                    message = await connection.receive()
+                    move = script.receive(message)
+                    if move == "close":
+                        return
                     if move == "late":
                         await script.overdue.wait()
                     if move != "silence":

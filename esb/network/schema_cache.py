@@ -81,7 +81,8 @@ class SchemaCache:
                 self._answers.move_to_end(key)
                 answer: T = self._answers[key]
                 return answer
-            if (refusal := self._refusals.get(key)) is not None and time.monotonic() < refusal.until:
+            refusal = self._refusals.get(key)
+            if refusal is not None and time.monotonic() < refusal.until:
                 raise DecodeError(refusal.text, code=refusal.code, offset=1)
             if key not in self._requests and len(self._requests) < MAX_REQUESTS:
                 new = _Request()

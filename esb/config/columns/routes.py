@@ -197,8 +197,9 @@ class _Flow:
                 self.columns.add_expression(path, scope)
             elif path in values:  # `into` always makes a new field
                 self.columns.add_set_path(path, scope)
-        for key in _COLUMN_OPTIONS if _has_columns(step) else ():
-            self.columns.add_columns(body, step.option("codec_options", {}).get(key, ()))
+        if _has_columns(step):
+            for key in _COLUMN_OPTIONS:
+                self.columns.add_columns(body, step.option("codec_options", {}).get(key, ()))
         for name in (*step.callees, *step.target_names):
             self._deliver(name, scope, values.get("with"))
         return values

@@ -93,7 +93,8 @@ class AvroSchema:
         """The type for a name: a primitive, or a type that was declared before."""
         if name in _PRIMITIVE:
             return AvroType(name)
-        for full in (name,) if "." in name or not namespace else (f"{namespace}.{name}", name):
+        full_names = (name,) if "." in name or not namespace else (f"{namespace}.{name}", name)
+        for full in full_names:
             if full in self._declared_names:
                 return AvroType("named", full)
         raise ValueError(f'there is no type "{name}"')

@@ -105,7 +105,9 @@ def compare_fields(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Change 
     if closed and old.get("additionalProperties") is not False and _can_be_map(old):
         yield Change("may have no other fields")
     yield from _compare_order(old, new)
-    for name, schema in old.get("xsi types", {}).items() if "xsi types" in new else ():
+    if "xsi types" not in new:
+        return
+    for name, schema in old.get("xsi types", {}).items():
         other = new["xsi types"].get(name)
         yield Change(f"cannot have the xsi:type {name}") if other is None else Inner((), schema, other)
 
@@ -214,8 +216,10 @@ def _compare_patterns(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Chan
     yield from (Change(f"matches {pattern}") for pattern in _patterns(new) if pattern not in _patterns(old))
     if old.get("nillable") and new.get("nillable") is False:
         yield Change("cannot be nil")
-    if "own namespace" in old and old["own namespace"] != (name := new.get("own namespace", old["own namespace"])):
-        yield _other_namespace(old["own namespace"], name)
+    if "own namespace" in old:
+        name = new.get("own namespace", old["own namespace"])
+        if old["own namespace"] != name:
+            yield _other_namespace(old["own namespace"], name)
     if old.get("namespace") != new.get("namespace"):
         yield Change(f"is in the namespace {new.get('namespace') or 'of no name'}")
     for name, rule in new.get("rules", {}).items():
@@ -258,7 +262,8 @@ _TYPE_NAMES: Final = {
 
 
 def _describe_value(schema: ExpandedSchema) -> str:
-    if "sequence" in schema and (value := schema.get("properties", {}).get("#text")):
+    value = schema.get("properties", {}).get("#text") if "sequence" in schema else None
+    if value:
         return f"{_describe_types(_types(value))} with attributes"
     return _describe_types(_types(schema))
 

@@ -76,8 +76,10 @@ def _explain(field: Field, value: Any, reading: Reading) -> str:
             return "is not a number"
         if message:
             return message
-    if field.length is not None and (message := _check_length(field, typed_value)):
-        return message
+    if field.length is not None:
+        message = _check_length(field, typed_value)
+        if message:
+            return message
     if field.pattern is not None and field.pattern.search(str(value)) is None:
         return f"does not match {spec.pattern}"
     return ""
@@ -159,7 +161,9 @@ class ValueFinder:
 
     def _add_segments(self, tree: Any, path: FieldPath) -> None:
         """Lists the segments by name, also those that are members of another."""
-        for name, value in tree.items() if type(tree) is dict else ():
+        if type(tree) is not dict:
+            return
+        for name, value in tree.items():
             if type(value) in (dict, list) and self._is_segment(name):
                 for item in items_of(Found((*path, name), value)):
                     self._segments[name].append(item)
@@ -248,8 +252,10 @@ class FieldChecker:
         if type(body) is bytes:
             text = "a field list needs the fields of the body; add a read before the check"
             raise MessageError(text, code="M280", place="body")
-        if (self._has_body_prefix or self._whole_names) and (variant := self._variant_for(body)) is not None:
-            return variant.check(message, formats)
+        if self._has_body_prefix or self._whole_names:
+            variant = self._variant_for(body)
+            if variant is not None:
+                return variant.check(message, formats)
         rules = message.tree_rules
         reading, is_valid = self._reading(rules.typed, message.mark_of_codec(), message.changed)
         if rules.numbered:
@@ -311,7 +317,9 @@ class FieldChecker:
         for at, one in enumerate(body[rules.messages] if inner else ()):
             checks.append((inner, ValueFinder(one, rules, (rules.messages, at))))
         problems = [problem for some, finder in checks for problem in self._check_lines(some, finder, reading)]
-        for some, finder in () if self._field_list.allows_others else checks[bool(inner) :]:
+        if self._field_list.allows_others:
+            return problems
+        for some, finder in checks[bool(inner) :]:
             unknown = finder.unknown_fields(line.path.keys for line in some)
             problems += [self._problem("is not allowed", None, path, None) for path in unknown]
         return problems

@@ -105,7 +105,12 @@ class FieldList(Struct, frozen=True):
 
     def with_names(self, names: Collection[str]) -> FieldList:
         """The list in which these of the `whole_names` are single names."""
-        return self._with_paths(lambda path: (name,) if (name := ".".join(path.keys)) in names else path.steps)
+
+        def steps_of(path: TreePath) -> Sequence[str | PathChoice]:
+            name = ".".join(path.keys)
+            return (name,) if name in names else path.steps
+
+        return self._with_paths(steps_of)
 
     def has_body_prefix(self) -> bool:
         """Whether lines begin with `body.` as expressions do, and no line describes a field of that name."""

@@ -50,7 +50,8 @@ def _void_in_line(spec: FieldSpec, place: Place) -> Iterator[Finding]:
         yield (*place, "enum"), "enum cannot be combined with lookup", "put its values into the code list"
     if spec.format and spec.type not in ("date", "timestamp"):
         yield (*place, "format"), "format applies only to dates", 'add type = "date" or "timestamp", or use pattern'
-    for form in [spec.format] if isinstance(spec.format, str) else spec.format:
+    forms = [spec.format] if isinstance(spec.format, str) else spec.format
+    for form in forms:
         if form and not _reads_what_it_writes(form):
             yield (*place, "format"), f'no date has the form "{form}"', 'write it as for date(): "%d.%m.%Y"'
 

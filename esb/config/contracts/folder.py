@@ -53,8 +53,10 @@ class ContractFolder:
     def openapi_schemas(self) -> list[str]:
         """All named schemas of OpenAPI documents, `shop.openapi.yaml#/components/schemas/Order`. Documents that cannot
         be read are skipped: the error is reported where one is used."""
+        if not self.folder.is_dir():
+            return []
         schemas: list[str] = []
-        for file in sorted(self.folder.iterdir()) if self.folder.is_dir() else ():
+        for file in sorted(self.folder.iterdir()):
             if file.name.endswith(openapi.SUFFIXES):
                 with suppress(ValueError, OSError):
                     schemas += [f"{file.name}#{place}" for place in openapi.schema_places(openapi.read_document(file))]

@@ -81,7 +81,8 @@ def json_contract(name: str, file: Path) -> Contract:
     """Loads a JSON Schema as a contract. Raises OptionError when it is invalid."""
     folder = SchemaFolder(file)
     try:
-        checker = JsonChecker(schema := read_json(file), file.name, folder)
+        schema = read_json(file)
+        checker = JsonChecker(schema, file.name, folder)
     except (ValueError, jsonschema_rs.ReferencingError) as error:
         message = folder.first_error or one_line(str(error).split("\n")[0], 200)
         raise OptionError("", f"{file.name} is not a JSON Schema that can be used: {message}", code="E233") from error

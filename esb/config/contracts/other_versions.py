@@ -71,7 +71,8 @@ def ignored_keywords(schema: Any, draft: str = _DRAFTS[-1]) -> Iterator[str]:
     """A sentence for each keyword of a JSON Schema that its draft ignores, and for a draft that is not known."""
     if not isinstance(schema, dict):
         return
-    if isinstance(address := schema.get("$schema"), str):
+    address = schema.get("$schema")
+    if isinstance(address, str):
         named = _DRAFT.fullmatch(address)
         if named is not None:
             draft = named[1] or _DRAFTS[-1]

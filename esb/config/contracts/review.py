@@ -83,11 +83,12 @@ def _check_samples(
             continue
         if kind == "bad" and not found:
             yield _file_problem(file, "E373", f"this bad sample is valid for contract {name}", "correct one of them")
-        for problem in found if kind == "good" else ():
-            message = f"{problem.place}: {problem.message}" if problem.place else problem.message
-            yield _file_problem(
-                file, "E373", f"this good sample breaks contract {name}: {message}", "correct one of them"
-            )
+        if kind == "good":
+            for problem in found:
+                message = f"{problem.place}: {problem.message}" if problem.place else problem.message
+                yield _file_problem(
+                    file, "E373", f"this good sample breaks contract {name}: {message}", "correct one of them"
+                )
 
 
 def _file_problem(file: Path, code: str, message: str, hint: str) -> Problem:
@@ -129,7 +130,9 @@ def _check_sunsets(policy: VersionPolicy, name: str, diagnostics: Diagnostics, t
 
 def _check_compatibility(policy: VersionPolicy, names: Sequence[str], folder: Path, diagnostics: Diagnostics) -> None:
     """Checks that each version is compatible with the one before, as the policy promises."""
-    for old, new in pairwise(names) if policy.compat is not None else ():
+    if policy.compat is None:
+        return
+    for old, new in pairwise(names):
         try:
             incompatibilities = list(find_incompatibilities(folder, old, new))
         except (ConfigError, ValueError, OSError) as error:

@@ -54,7 +54,8 @@ def find_schema(folder: Path, name: str) -> tuple[Path, Any]:
 def contract_files(folder: Path, name: str) -> list[Path]:
     """The files with the name of a contract. Schematron counts only without a file of another kind, and its source
     before its compiled form."""
-    files = [file for suffix in SUFFIXES if (file := folder / f"{name}{suffix}").is_file()]
+    candidates = (folder / f"{name}{suffix}" for suffix in SUFFIXES)
+    files = [file for file in candidates if file.is_file()]
     return [file for file in files if file.suffix not in SCHEMATRON_SUFFIXES] or files[:1]
 
 

@@ -144,7 +144,8 @@ def with_absolute_references(schema: Any, base: str, *, also_local: bool) -> Any
         return schema
     base = absolute_uri(base, schema["$id"]) if isinstance(schema.get("$id"), str) else base
     converted = {key: with_absolute_references(value, base, also_local=also_local) for key, value in schema.items()}
-    if isinstance(reference := schema.get("$ref"), str) and (also_local or not reference.startswith("#")):
+    reference = schema.get("$ref")
+    if isinstance(reference, str) and (also_local or not reference.startswith("#")):
         converted["$ref"] = absolute_uri(base, reference)
     return converted
 

@@ -183,8 +183,10 @@ class Locations:
                 break
             parent, element = element, found[position - 1]
             path.append(etree.QName(element).localname)
-            if parent is not None and len(siblings := self._named(parent, element.tag)) > 1:
-                path.append(self._index(element, siblings))
+            if parent is not None:
+                siblings = self._named(parent, element.tag)
+                if len(siblings) > 1:
+                    path.append(self._index(element, siblings))
         return path, element
 
     def _index(self, element: Any, siblings: list[Any]) -> int:
@@ -198,13 +200,12 @@ def _problem(finding: Any, locations: Locations) -> Problem:
     parts = finding.iterchildren(f"{SVRL}text", f"{SVRL}diagnostic-reference")
     text = " ".join(word for part in parts for word in "".join(part.itertext()).split())
     text = text or f"breaks the rule {' '.join(finding.get('test', '').split())}"
-    if (
-        path
-        and is_hidden_name(str(path[-1]))
-        and (value := element.get(str(path[-1])[1:]) or element.text or "").strip()
-    ):
-        text = text.replace(value.strip(), "***")
-    if (rule := finding.get("id")) and not text.startswith(f"[{rule}]"):
+    if path and is_hidden_name(str(path[-1])):
+        value = element.get(str(path[-1])[1:]) or element.text or ""
+        if value.strip():
+            text = text.replace(value.strip(), "***")
+    rule = finding.get("id")
+    if rule and not text.startswith(f"[{rule}]"):
         text = f"[{rule}] {text}"
     levels = (finding.get(name, "").strip().lower() for name in ("severity", "flag", "role"))
     severity = next((_SEVERITIES[level] for level in levels if level in _SEVERITIES), "error")

@@ -121,7 +121,9 @@ def _active_patterns(schema: Any, phase: Any) -> Iterator[Any]:
 
 
 def _replace_variables(pattern: Any, texts: dict[str, str]) -> None:
-    for element in pattern.iter(etree.Element) if texts else ():
+    if not texts:
+        return
+    for element in pattern.iter(etree.Element):
         for name, value in element.items():
             element.set(name, _VARIABLE.sub(lambda found: texts.get(found[1], found[0]), value))
 

@@ -33,8 +33,10 @@ def sensitive_fields(folder: Path, formats: Sequence[TreeRules] = ()) -> Mapping
 
 def contract_classes(contract: Contract) -> set[str]:
     """The classes that one contract gives its fields, in any of its versions."""
+    if not contract.secret:
+        return set()
     classes: set[str] = set()
-    for file in contract.files if contract.secret else ():
+    for file in contract.files:
         if file.suffix == ".toml" and "@" in file.name:
             classes |= set(read_field_list(file, None).data_classes().values())
         elif file.suffix in (".json", ".yaml", ".yml"):
@@ -48,12 +50,20 @@ def sensitive_properties(schema: Any) -> Mapping[str, str]:
 
 
 def _find_sensitive(schema: Any) -> Iterator[tuple[str, str]]:
-    if isinstance(schema, dict):
-        properties = schema.get("properties")
-        for name, value in properties.items() if isinstance(properties, dict) else ():
-            if isinstance(value, dict) and value.get("x-class") in DATA_CLASSES:
-                yield name, value["x-class"]
-            elif isinstance(value, dict) and value.get("writeOnly") is True:
-                yield name, "secret"
-    for part in schema.values() if isinstance(schema, dict) else schema if isinstance(schema, list) else ():
-        yield from _find_sensitive(part)
+    if isinstance(schema, list):
+        for part in schema:
+            yield from _find_sensitive(part)
+    elif isinstance(schema, dict):
+        yield from _sensitive_properties(schema.get("properties"))
+        for part in schema.values():
+            yield from _find_sensitive(part)
+
+
+def _sensitive_properties(properties: Any) -> Iterator[tuple[str, str]]:
+    if not isinstance(properties, dict):
+        return
+    for name, value in properties.items():
+        if isinstance(value, dict) and value.get("x-class") in DATA_CLASSES:
+            yield name, value["x-class"]
+        elif isinstance(value, dict) and value.get("writeOnly") is True:
+            yield name, "secret"

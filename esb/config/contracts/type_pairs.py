@@ -153,7 +153,8 @@ class _Pairs:
             yield [self._steps(olds[0], news[0], "")]
             return
         constants = [_constants(other) for other in news]
-        for one in olds if len(news) == 1 else compatibility.split_by_type(olds):
+        old_cases = olds if len(news) == 1 else compatibility.split_by_type(olds)
+        for one in old_cases:
             tags = _constants(one)
             clashes = [sum(theirs.get(name, tag) != tag for name, tag in tags.items()) for theirs in constants]
             misfits = [(not compatibility.share_a_type(one, other), n) for other, n in zip(news, clashes, strict=True)]

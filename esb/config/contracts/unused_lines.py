@@ -55,8 +55,10 @@ class UnusedLines:
         """The problems of a row or a table in which the column of an optional line or of a rule has nearly its name."""
         field = self._root
         row = body
-        if "rows" in field.subfields and type(body) is dict and type(rows := body.get("rows")) is list and rows:
-            field, row = field.subfields["rows"], rows[0]
+        if "rows" in field.subfields and type(body) is dict:
+            rows = body.get("rows")
+            if type(rows) is list and rows:
+                field, row = field.subfields["rows"], rows[0]
         if type(row) is not dict or (field.subfields.keys() <= row.keys() and not self._only_in_rules):
             return []
         header = (field.path, *row)
@@ -78,7 +80,9 @@ class UnusedLines:
         findings = [f"{field_path(path)} is spelled otherwise in the message" for path in _misspelled(self._root, body)]
         if not findings and fields and body and type(body) is dict and body.keys().isdisjoint(fields):
             findings = ["the message has none of its fields"]
-        for text in findings if message.route else ():
+        if not message.route:
+            return
+        for text in findings:
             self._log(f"{text}, so nothing is checked there (route {message.route})")
 
     def count_skipped(self, rule: Rule) -> None:
@@ -131,8 +135,10 @@ def _misspelled(field: Field, value: Any) -> Iterator[tuple[str, ...]]:
 def _misspelled_columns(field: Field, in_rules: Mapping[str, Severity | None], columns: list[str]) -> Iterator[Problem]:
     optional = {name: line.spec.severity for name, line in field.subfields.items() if not line.spec.required}
     for name, severity in {**optional, **in_rules}.items():
+        if name in columns:
+            continue
         others = (column for column in columns if name in in_rules or column not in field.subfields)
-        if name not in columns and (column := next((other for other in others if _is_misspelling(name, other)), "")):
+        if column := next((other for other in others if _is_misspelling(name, other)), ""):
             text = f"is not checked, because its column is spelled {shown(column)}; correct one of the names"
             yield Problem("M370", text, place=field_path((*field.path, name)), severity=severity or "error")
 

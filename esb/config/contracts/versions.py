@@ -55,16 +55,18 @@ def read_version_policy(file: Path, names: Sequence[str]) -> tuple[VersionPolicy
         diagnostics.add((section,), "E371", "the file of a contract needs a version in its name", hint, key=True)
         raise ConfigError(diagnostics.sorted())
     policy = values.convert(document, VersionPolicy, (), diagnostics)
+    if policy is None:
+        raise ConfigError(diagnostics.sorted())
     versions = [name.partition("@")[2] for name in names if name.partition("@")[0] == file.stem]
-    for version in () if policy is None else policy.version:
+    for version in policy.version:
         if version not in versions:
             message = f'there is no contract "{file.stem}@{version}"'
             diagnostics.add(("version", version), "E371", message, suggest_name(version, versions), key=True)
-    for version, spec in () if policy is None else policy.version.items():
+    for version, spec in policy.version.items():
         if spec.sunset and spec.deprecated and spec.sunset < spec.deprecated:
             hint = f"write a date from {spec.deprecated} on"
             diagnostics.add(("version", version, "sunset"), "E371", "sunset is before deprecated", hint)
-    if policy is None or diagnostics.problems:
+    if diagnostics.problems:
         raise ConfigError(diagnostics.sorted())
     return policy, diagnostics
 

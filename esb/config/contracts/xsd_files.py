@@ -68,7 +68,10 @@ class XsdFiles:
         schema = self.by_file.get(file)
         if schema is None or not schema.get("targetNamespace"):
             self._read(file, is_further=None)
-        if file in self.by_file and file not in (files := self._imported[_namespace(self.by_file[file])]):
+        if file not in self.by_file:
+            return
+        files = self._imported[_namespace(self.by_file[file])]
+        if file not in files:
             files.append(file)
 
     def _read(self, file: Path, *, is_further: bool | None) -> None:

@@ -67,12 +67,17 @@ def _conditions_for_refusals(
         return None if program is None or program.reads("status") else program
 
     ok = dict(leaves(target.options)).get(("ok",)) if "http" in target.traits else None
-    if isinstance(ok, Expression) and (program := without_status(ok)) and _has_choice(program):
+    program = without_status(ok) if isinstance(ok, Expression) else None
+    if program and _has_choice(program):
         yield (*target.place, "ok"), "200, 201, 409"
     each = None if target.batch is None or target.batch.results else target.batch.each
     if each and "[i]" not in each and _accepts_refusal(target) and without_status(each, "batch"):
         yield (*target.place, "batch", "each"), "200, 400"
-    if (question := target.ask_first) is not None and (asked := config.targets.get(question.target)) is not None:
+    question = target.ask_first
+    if question is None:
+        return
+    asked = config.targets.get(question.target)
+    if asked is not None:
         text = question.not_arrived
         if "http" in asked.traits and _ERROR_ANSWER.search(text) and without_status(text):
             yield (*target.place, "ask_first", "not_arrived"), "200, 404"
@@ -98,7 +103,9 @@ def _check_unmarked_requests(config: Config, diagnostics: Diagnostics) -> None:
     warned: set[str] = set()
     for route in config.routes.values():
         for step in steps_of(route, config.targets):
-            for name in step.callees if _needs_mark(config, step) else ():
+            if not _needs_mark(config, step):
+                continue
+            for name in step.callees:
                 if name not in warned and is_unmarked(config, name) and may_change(config, step, name):
                     warned.add(name)
                     message = (

@@ -32,14 +32,16 @@ class GroupRisk(NamedTuple):
 def check_homes(config: Config, diagnostics: Diagnostics) -> None:
     for risk in find_group_risks(config):
         diagnostics.warn(*risk, key=True)
-    for name, group in find_remembering(config).items() if config.bus.homes else ():
+    if not config.bus.homes:
+        return
+    for name, group in find_remembering(config).items():
         for source in config.routes[name].sources:
             if chosen_node(source) not in (None, group.node):
                 shared = ", ".join(group.resources)
                 message = f'route "{name}": another source makes "{group.node}" the home of {shared}'
                 hint = 'name one node, or add placement = "every node" to pass these messages to the home'
                 diagnostics.add((*source.place, "node"), "E319", message, hint)
-    for group in _find_divided_groups(config) if config.bus.homes else ():
+    for group in _find_divided_groups(config):
         message = f"the routes {', '.join(group.routes)} share {', '.join(group.resources)}, but name different nodes"
         hint = "name one node, or their messages can overtake each other"
         diagnostics.warn(("bus", "homes"), "W318", message, hint, key=True)

@@ -122,7 +122,8 @@ def _constants(config: Config, expressions: ExpressionChecker) -> Iterator[tuple
     for path, value in leaves(dict(config.var)):
         yield ("var", *path), str(path[-1]), value
     for entry in (entry for spec in config.maps.values() for entry in spec.entries):
-        if isinstance(written := entry.value, Fixed):
+        written = entry.value
+        if isinstance(written, Fixed):
             yield written.place, "".join(entry.path[-1:]), written.value
         elif isinstance(written, Computed):
             yield written.place, "".join(entry.path[-1:]), _constant_value(written.text, expressions)
@@ -412,9 +413,9 @@ class Linter:
             self._diagnostics.check_defined(
                 effect.lookup, known, option_place(step, effect.lookup), "lookup or target", "E355", offset=0
             )
-        for name in (
-            () if step.component.asks is None or effect is UNKNOWN_EFFECT else step.component.asks(step.options)
-        ):
+        if step.component.asks is None or effect is UNKNOWN_EFFECT:
+            return
+        for name in step.component.asks(step.options):
             if name != effect.lookup and name not in step.callees:
                 self._diagnostics.check_defined(
                     name, request_recipients(config), option_place(step, name), "target", "E206", offset=0

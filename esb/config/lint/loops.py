@@ -57,7 +57,9 @@ class RouteLoops:
 
     def _handovers(self, route: RouteSpec, always: bool) -> Iterator[Handover]:
         yield from (Handover(route, to, name) for to in route.to for name in self._certain_routes(to))
-        for case in () if always else route.cases:
+        if always:
+            return
+        for case in route.cases:
             yield from (Handover(route, to, name, case) for to in case.to for name in self._certain_routes(to))
 
     def _certain_routes(self, to: RecipientSpec) -> Iterator[str]:

@@ -116,7 +116,8 @@ class MapChecker:
     def _warn_of_equal_uuids(self, spec: MapSpec, scope: Scope) -> None:
         """Warns where `uuid()` is meant to give several values: in a map for items, or in a second field."""
         places = [value.place for value in spec.expressions for _ in _BARE_UUID.findall(value.text)]
-        for here in places if scope == "item" else places[1:]:
+        repeated = places if scope == "item" else places[1:]
+        for here in repeated:
             hint = "write uuid(item.id) with a field that differs" if scope == "item" else 'write uuid("a name")'
             self._diagnostics.warn(here, "W770", f"{message_prefix(here)}uuid() has one value for a message", hint)
 

@@ -44,7 +44,10 @@ def check_outcome_words(step: StepSpec, config: Config, diagnostics: Diagnostics
             parse = partial(parse_outcome, value, (*OUTCOME_WORDS, *further))
             parse_or_report(parse, (*step.place, key), diagnostics)
     is_clear = "miss" in outcomes and not _may_be_response(miss, step, config)
-    if is_clear or miss in ("error", "null") or (doubt := _find_doubt(miss, step, config)) is None:
+    if is_clear or miss in ("error", "null"):
+        return
+    doubt = _find_doubt(miss, step, config)
+    if doubt is None:
         return
     shown, advice = doubt
     value = f", or default = {shown} for the value" if hasattr(step.options, "default") else ""

@@ -35,7 +35,8 @@ def check_questions(config: Config, diagnostics: Diagnostics, expressions: Expre
         asked = config.targets.get(question.target)
         for reason, hint in (*_own_conflicts(config, target), *(_unfit(config, question, asked) if asked else ())):
             diagnostics.add(here, "E560", f'target "{target.name}" cannot ask first: {reason}', hint, key=True)
-        if question.response is None and (route := _route_with_response(config, target.name)):
+        route = _route_with_response(config, target.name) if question.response is None else None
+        if route:
             message = f'route "{route}" takes the response of "{target.name}", and gets none when it is lost'
             diagnostics.warn(here, "W560", message, 'add response = "reply" or a part of it to ask_first', key=True)
         _check_time_to_ask(config, target, diagnostics)

@@ -38,8 +38,10 @@ def _check_reply(config: Config, route: RouteSpec, source: SourceSpec, diagnosti
         message = f'route "{route.name}": the caller gets 202, and not the response of "{names[0]}"'
         hint = f'write reply = "from:{names[0]}" in from, or reply = "202 after stored" for a webhook'
         diagnostics.warn(source.place, "W786", message, hint)
+    if source.reply.kind != "from" or source.reply.late != "expire":
+        return
     awaited = [to.name for to in route.recipients if to.name == source.reply.target or to.response]
-    for name in awaited if source.reply.kind == "from" and source.reply.late == "expire" else ():
+    for name in awaited:
         if is_unmarked(config, name) and target_may_change(config, name):
             message = f'route "{route.name}": esb assumes that "{name}" changes data, so the caller may get 202'
             hint = f"write only_reads = true in [target.{name}] for a search, or only_reads = false for a write"

@@ -73,7 +73,9 @@ def list_login_uses(config: Config, registry: Registry, context_of: ContextOf) -
         auth = getattr(spec, "auth", None)
         named = [("auth", auth)] if auth else []
         named += [("secrets", name) for name in sorted(list_secret_names([spec.options, logins.get(auth)]))]
-        for remote in remotes_of(spec, context_of) if named else ():
+        if not named:
+            continue
+        for remote in remotes_of(spec, context_of):
             yield from ((spec.place[:2], kind, name, str(remote)) for kind, name in named)
     for place, remote in _of_sections(config):
         names = sorted(list_secret_names(config.raw_values[str(place[0])].get(place[1])))
@@ -82,7 +84,9 @@ def list_login_uses(config: Config, registry: Registry, context_of: ContextOf) -
 
 def find_unchecked_adapters(config: Config) -> Iterator[Problem]:
     """A warning for each source and target whose connections `[bus] egress` cannot check."""
-    for spec in () if config.bus.egress is None else filter(escapes_egress, config.adapters):
+    if config.bus.egress is None:
+        return
+    for spec in filter(escapes_egress, config.adapters):
         message = f"{message_prefix(spec.place)}[bus] egress cannot check the connections of {spec.component.name}"
         problem = Problem("W681", message, "limit them by a firewall", severity="warning")
         yield config.locate((*spec.place, spec.component.name), problem)

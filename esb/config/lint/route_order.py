@@ -165,11 +165,9 @@ def _waits_for_nodes(config: Config, route: RouteSpec, targets: Iterable[str]) -
 
 def _check_shared_places(config: Config, diagnostics: Diagnostics) -> None:
     """Each target has its own order, so only a route can order a PUT and a DELETE for one address."""
-    places = group_pairs(
-        (place_of(target, key), target)
-        for target in config.targets.values()
-        if not (target.members or target.is_unordered) and (key := find_overwritten(config, target)) is not None
-    )
+    ordered = (target for target in config.targets.values() if not (target.members or target.is_unordered))
+    overwritten = ((target, find_overwritten(config, target)) for target in ordered)
+    places = group_pairs((place_of(target, key), target) for target, key in overwritten if key is not None)
     shared = [targets for targets in places.values() if len(targets) > 1]
     starts = [route for route in config.routes.values() if route.sources] if shared else []
     ways = [found for route in starts for found in _ways(config, route, Way(), set())]

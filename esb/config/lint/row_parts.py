@@ -66,7 +66,10 @@ def _check_single_writes(config: Config, route: RouteSpec, split: StepSpec, diag
         return
     for to in {to.name: to for to in route.recipients if to.response is None}.values():
         target = config.targets.get(to.name)
-        if target is not None and target.batch is None and (hint := _way_to_share(target)):
+        if target is None or target.batch is not None:
+            continue
+        hint = _way_to_share(target)
+        if hint:
             message = f'route "{route.name}": target "{to.name}" commits each part of the split alone, which is slow'
             diagnostics.warn(to.place, "W994", message, hint)
 

@@ -23,7 +23,9 @@ def check_split_reach(config: Config, route: RouteSpec, diagnostics: Diagnostics
         message = f"{prefix}a message with an empty list is not dropped, but continues whole"
         hint = "remove if to send nothing, or test has(part.index) after the split"
         diagnostics.warn((*split.place, "if"), "W952", message, hint)
-    for name, text in split.options.carry.items() if is_streamed(route) else ():
+    if not is_streamed(route):
+        return
+    for name, text in split.options.carry.items():
         if path.startswith(f"{text.strip()}."):
             message = f"{prefix}carry copies {text.strip()} with all parts into each part"
             hint = f"carry single fields, such as {text.strip()}.NAME"

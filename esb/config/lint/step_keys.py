@@ -14,7 +14,8 @@ def check_step_keys(route: RouteSpec, diagnostics: Diagnostics) -> None:
     """Warns of each such key, and of a step that joins parts but also gets whole messages."""
     for step, key, reason, hint in _idle_keys(route):
         diagnostics.warn((*step.place, key), "W309", f"{message_prefix(step.place)}{key} has no effect: {reason}", hint)
-    if (split := find_split(route)) is not None and split.condition is not None:
+    split = find_split(route)
+    if split is not None and split.condition is not None:
         for step in (step for step in route.do if joins_parts(step) and step.condition is None):
             message = f"{message_prefix(step.place)}a message that skips the split is quarantined here"
             diagnostics.warn(step.place, "W952", message, "add if = 'has(part.index)'")
@@ -31,6 +32,7 @@ def _idle_keys(route: RouteSpec) -> Iterator[tuple[StepSpec, str, str, str]]:
         return
     if split.options.keep != "all" and keeps_all_parts(route):
         yield split, "keep", "parts with keys are always stored", "remove keep, or keys and once"
-    for step in [*steps_before_split(route), split] if is_streamed(route) else [split]:
+    reading_steps = [*steps_before_split(route), split] if is_streamed(route) else [split]
+    for step in reading_steps:
         if step.bad is not None and step.bad.kind != "quarantine":
             yield step, "bad", "a split quarantines the parts and messages that it cannot read", "remove bad"

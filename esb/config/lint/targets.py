@@ -127,7 +127,8 @@ def _check_times_of_groups(config: Config, route: RouteSpec, diagnostics: Diagno
     for to, steps, _ in ways_of(route, config.targets):
         for at, outer in enumerate(steps):
             for step in with_inner_steps((outer,)):
-                if step.effect.timing and (gather := _find_gather(config, route.name, steps[at + 1 :], [to], set())):
+                gather = _find_gather(config, route.name, steps[at + 1 :], [to], set()) if step.effect.timing else ""
+                if gather:
                     lost.setdefault((*step.place, step.component.name), gather)
     for place, gather in lost.items():
         message = f'route "{route.name}": {place[-1]} has no effect on the message that {gather} makes'
@@ -145,7 +146,8 @@ def _find_gather(
         if step.component.stateful and step.effect.body != "same":
             return f"{step.component.name} of route {route}"
     for to in recipients:
-        if (following := config.routes.get(to.route or "")) and following.name not in seen:
+        following = config.routes.get(to.route or "")
+        if following and following.name not in seen:
             seen.add(following.name)
             if found := _find_gather(config, following.name, following.do, following.recipients, seen):
                 return found
@@ -170,7 +172,9 @@ def check_responses(config: Config, diagnostics: Diagnostics) -> None:
                 _check_target(config, route, to.name, place, diagnostics, is_needed=True)
                 _check_route(f'route "{route.name}"', config.routes.get(to.response), place, diagnostics)
         for step in route.do:
-            for name in step.callees if step.effect.responses else ():
+            if not step.effect.responses:
+                continue
+            for name in step.callees:
                 is_needed = step.effect.responses == "needed"
                 _check_target(config, route, name, option_place(step, name), diagnostics, is_needed=is_needed)
 

@@ -41,7 +41,8 @@ async def try_open_steps(config: Config, opener: ComponentOpener) -> list[Proble
         if key not in results:
             results[key] = await _try_open(spec, place, opener)
         result = results[key]
-        for error in [result] if isinstance(result, ConfigError) else _findings(config, spec, result):
+        errors = [result] if isinstance(result, ConfigError) else _findings(config, spec, result)
+        for error in errors:
             found += locate_option_error(spec, error, config) if isinstance(error, OptionError) else error.problems
         found += () if isinstance(result, ConfigError) else given.warnings_of_step(spec, _programs(result))
         found += () if isinstance(result, ConfigError) else _doubts_about_template(config, spec, _programs(result))

@@ -26,12 +26,8 @@ def check_unstored_requests(config: Config, diagnostics: Diagnostics) -> None:
 def _check_source(config: Config, route: RouteSpec, source: SourceSpec, diagnostics: Diagnostics) -> None:
     is_unstored = "unstored" in source.traits
     name = f'route "{route.name}"'
-    if is_unstored and (need := next(_needs_of_store(config, route), "")):
-        diagnostics.add((*source.place, "keep"), "E790", f"{name} needs the store: {need}", "remove keep")
-    elif is_unstored and (shared := next(_shared_limits(config, route), "")):
-        message = f'{name} needs the store: the nodes share the limit or concurrency of "{shared}"'
-        hint = "give all sources that send to it keep and the same node, or remove keep"
-        diagnostics.add((*source.place, "keep"), "E790", message, hint)
+    if is_unstored:
+        _check_needs_no_store(config, route, source, diagnostics)
     if lost := sorted(named_logins(config, route) - passed_logins(config, route) - _set_headers(config, route)):
         hint = f"{_KEEP}, since a login is never stored"
         hint = (
@@ -46,6 +42,16 @@ def _check_source(config: Config, route: RouteSpec, source: SourceSpec, diagnost
         message = f"{name} stores each request and response readably, also passwords and tokens"
         must_store = any(_needs_of_store(config, route)) or any(_shared_limits(config, route))
         diagnostics.warn(source.place, "W791", message, hint if must_store else f"{_KEEP}, {hint}")
+
+
+def _check_needs_no_store(config: Config, route: RouteSpec, source: SourceSpec, diagnostics: Diagnostics) -> None:
+    name = f'route "{route.name}"'
+    if need := next(_needs_of_store(config, route), ""):
+        diagnostics.add((*source.place, "keep"), "E790", f"{name} needs the store: {need}", "remove keep")
+    elif shared := next(_shared_limits(config, route), ""):
+        message = f'{name} needs the store: the nodes share the limit or concurrency of "{shared}"'
+        hint = "give all sources that send to it keep and the same node, or remove keep"
+        diagnostics.add((*source.place, "keep"), "E790", message, hint)
 
 
 def _set_headers(config: Config, route: RouteSpec) -> set[str]:
@@ -88,7 +94,9 @@ def _shared_limits(config: Config, route: RouteSpec) -> Iterator[str]:
     """The targets whose limit would apply at several nodes. The broker chooses the node for stored deliveries.
 
     Only `to` counts: files with such a target behind another link are in use, and must not be refused."""
-    for target in targets_of(config, [route], without=OUTSIDE_TO) if config.bus.broker != "embedded" else ():
+    if config.bus.broker == "embedded":
+        return
+    for target in targets_of(config, [route], without=OUTSIDE_TO):
         senders = [
             other for other in config.routes.values() if target in targets_of(config, [other], without=OUTSIDE_TO)
         ]

@@ -55,7 +55,8 @@ class MapCompiler:
         if key not in self._maps:
             fields: list[Field] = []
             for entry in self._spec(name).entries:
-                fields.append(field := self._compile_entry(entry, f"map.{name}", types, makers))
+                field = self._compile_entry(entry, f"map.{name}", types, makers)
+                fields.append(field)
                 if entry.role == "let":
                     types = {**types, entry.path[0]: self._type_of(entry, types)}
                     makers = {**makers, entry.path[0]: field.maker}

@@ -47,8 +47,10 @@ def places_in_map(mapping: CompiledMap | MappedList) -> Places:
 
 
 def _fields_of(mapping: CompiledMap, within: frozenset[str] = frozenset()) -> dict[str, Places]:
+    if mapping.name in within:
+        return {}
     places: dict[str, Any] = {}
-    for field in () if mapping.name in within else mapping.entries:
+    for field in mapping.entries:
         if field.role == "field":
             owner = places
             for key in field.path[:-1]:

@@ -71,7 +71,8 @@ class NamedScope(InnerScope):
 
 def value_origin(tree: Any) -> Names:
     """The path that a named value comes from; for a computed list, the path of the list that has its items."""
-    if (names := origin(tree, {})) and not split_path(tree)[1]:
+    names = origin(tree, {})
+    if names and not split_path(tree)[1]:
         return names
     items = item_origin(tree, {})
     return items[:-1] if items[-1:] == (ONE_ITEM,) else ()

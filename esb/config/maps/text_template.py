@@ -172,7 +172,8 @@ def template_tokens(text: str) -> Iterator[Token]:
         begin = start if tag is None else tag.end()
         end = _closing_brace(text, begin)
         after = end + 1
-        if tag is not None and (rest := _REST_OF_LINE.match(text, after)):
+        rest = None if tag is None else _REST_OF_LINE.match(text, after)
+        if rest:
             indent = _LINE_START.search(text, place, literal_end)
             literal_end, after = (literal_end, after) if indent is None else (indent.start(), rest.end())
         yield Token("text", text[place:literal_end], place)

@@ -126,7 +126,8 @@ def _read_classes(folder: ContractFolder, name: str) -> set[str]:
     classes = set[str]()
     for version in [item for item in folder.names() if item.partition("@")[0] == name] or [name]:
         with suppress(EsbError, OSError, ValueError):
-            if version in folder.names() and (file := folder.folder / f"{version}.toml").is_file():
+            file = folder.folder / f"{version}.toml"
+            if version in folder.names() and file.is_file():
                 classes |= set(read_field_list(file, None).data_classes().values())
             else:
                 classes |= contract_classes(folder.get(version))

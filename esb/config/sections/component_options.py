@@ -102,11 +102,10 @@ class ComponentReader:
 
     def _accepts_keys(self, component: Component[Any], kind: Kind, value: Mapping[str, Any]) -> bool:
         accepted = keys.struct_keys(component.options) | {component.name} | _bus_keys(kind, component)
-        if (
-            _CODEC_OPTIONS in accepted
-            and (codec := self._registry.get("codec", str(value[component.name]))) is not None
-        ):
-            accepted |= keys.struct_keys(codec.options)
+        if _CODEC_OPTIONS in accepted:
+            codec = self._registry.get("codec", str(value[component.name]))
+            if codec is not None:
+                accepted |= keys.struct_keys(codec.options)
         return set(value) <= accepted
 
     def _report_unknown(self, kind: Kind, value: Mapping[str, Any], place: Place) -> None:
@@ -139,7 +138,8 @@ class ComponentReader:
                 return f"{word} is a {other}"
         if word in _SYNONYMS and _SYNONYMS[word] in self._known[kind]:
             return f"write {_SYNONYMS[word]} = ..."
-        if kind == "step" and (advice := explain_usual_word(word)):
+        advice = explain_usual_word(word) if kind == "step" else None
+        if advice:
             return advice
         hint = suggest_name(word, self._known[kind])
         if kind in ("source", "target") and word.isidentifier() and hint.startswith("choose"):

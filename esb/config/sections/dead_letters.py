@@ -39,7 +39,8 @@ def add_dead_letter_routes(merged: Mapping[str, Any], diagnostics: Diagnostics) 
     if not isinstance(targets, Mapping) or not isinstance(routes, Mapping):
         return merged
     added: dict[str, Any] = {}
-    default_owner = defaults.get("owner") if isinstance(defaults := merged.get("defaults"), Mapping) else None
+    defaults = merged.get("defaults")
+    default_owner = defaults.get("owner") if isinstance(defaults, Mapping) else None
     for name, target in targets.items():
         route = route_of_dead_letters(name, target)
         if route is None or requested_route(_recipient_of(target)) is not None:

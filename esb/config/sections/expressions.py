@@ -193,7 +193,8 @@ class ExpressionChecker:
                 self._diagnostics.unavailable.setdefault(place, reason)
         if _LOOKUP_CALL.search(text):
             self._check_lookup_columns(text, place, template, scope)
-        if isinstance(problems := self._compile(text, template, scope, named), ExpressionProblems):
+        problems = self._compile(text, template, scope, named)
+        if isinstance(problems, ExpressionProblems):
             for finding in problems.findings:
                 hint = self._improve_hint(finding.hint, text, finding.offset, finding.length, place)
                 message = f"{message_prefix(place)}{finding.message}"
@@ -223,7 +224,8 @@ class ExpressionChecker:
                 self._diagnostics.warn(place, found.code, message, found.hint, offset=begin + found.offset)
 
     def _check_lookup_columns(self, text: str, place: Place, template: bool, scope: Scope) -> None:
-        for program in self.parse_all(text, True) if template else filter(None, [self.parse_expression(text, scope)]):
+        programs = self.parse_all(text, True) if template else filter(None, [self.parse_expression(text, scope)])
+        for program in programs:
             for item in missing_in_calls(program.tree, self._config):
                 message = f"{message_prefix(place)}{item.message}"
                 self._diagnostics.warn(place, item.code, message, item.hint, offset=None if template else item.offset)

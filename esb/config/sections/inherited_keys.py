@@ -34,7 +34,8 @@ class InheritedKeys:
 
     def apply(self) -> Mapping[str, Any]:
         """Returns the values in which each target has its inherited keys in place of `like`."""
-        if not isinstance(targets := self._merged.get("target"), Mapping):
+        targets = self._merged.get("target")
+        if not isinstance(targets, Mapping):
             return self._merged
         return {**self._merged, "target": {name: self._resolve(name, ()) for name in targets}}
 
@@ -117,8 +118,9 @@ class KeyMerge(msgspec.Struct, frozen=True):
         location = self.source_map.require_location(origin)
         use = self.source_map.require_location(self.reference)
         self.source_map.add(place, *location, Expansion(location, use, given=False, exact=True))
-        for key, item in value.items() if isinstance(value, Mapping) else ():
-            self.record_origin(item, (*place, key), (*origin, key))
+        if isinstance(value, Mapping):
+            for key, item in value.items():
+                self.record_origin(item, (*place, key), (*origin, key))
 
 
 def _taken_back(own: Mapping[str, Any], lent: Mapping[str, Any]) -> set[str]:

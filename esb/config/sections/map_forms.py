@@ -43,7 +43,8 @@ def may_be_copied(written: Any) -> bool:
 def _entries(table: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     """The keys and values at any depth, without fixed texts and the names of the maps that `each` uses."""
     for key, written in table.items():
-        for value in written if isinstance(written, list) else [written]:
+        values = written if isinstance(written, list) else [written]
+        for value in values:
             yield key, value
             match value:
                 case {"text": str(), **others} if not others:

@@ -72,9 +72,10 @@ class _MapReader:
     def read_fields(self, fields: Mapping[str, Any], above: tuple[str, ...], place: Place) -> Iterator[MapEntry]:
         for key, written in fields.items():
             here: Place = (*place, key)
+            named = LET_KEY.fullmatch(key)
             if key == COPY_KEY and self._is_copy(written, here):
                 yield from self._read_copies(written, above, here)
-            elif (named := LET_KEY.fullmatch(key)) and self._is_named(named[1], here):
+            elif named and self._is_named(named[1], here):
                 yield from self._read_named(named[1], written, here)
             elif self._is_object(written, here):
                 yield from self.read_fields(written, (*above, *self._names(key, here)), here)
@@ -152,7 +153,9 @@ class _MapReader:
                 return Computed(written, place)
             case int() | Decimal():
                 return Fixed(written, place)
-            case {"each": str(items), "map": str(name), **rest} if _is_keys(by := rest.pop("by", [])) and not rest:
+            case {"each": str(items), "map": str(name), **rest} if not rest:
+                return Each.of_options(items, [], name, place)
+            case {"each": str(items), "map": str(name), "by": by, **rest} if _is_keys(by) and not rest:
                 return Each.of_options(items, by, name, place)
             case {"each": _}:
                 self._refuse(place, "a field of a map cannot have this value", _EACH_HINT)

@@ -19,7 +19,8 @@ def leaves(
     Struct are visited that may hold an expression, a template or a secret."""
     if isinstance(value, Struct):
         names = zip(value.__struct_fields__, value.__struct_encode_fields__, strict=True)
-        for name, encoded in names if all_fields else _text_fields(type(value)):
+        fields = names if all_fields else _text_fields(type(value))
+        for name, encoded in fields:
             yield from leaves(getattr(value, name), (*path, encoded), all_fields=all_fields)
     elif isinstance(value, dict):
         for key, item in value.items():

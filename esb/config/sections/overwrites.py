@@ -30,12 +30,14 @@ def with_overwrite_order(config: Config, diagnostics: Diagnostics) -> Config:
     deliveries would end a `batch` or a `concurrency`, so such a target gets a warning instead."""
     targets = dict(config.targets)
     for name, target in config.targets.items():
-        if target.is_unordered or (key := find_overwritten(config, target)) is None:
+        key = None if target.is_unordered else find_overwritten(config, target)
+        if key is None:
             continue
         if target.order_by is not None:
             targets[name] = replace(target, former_overwrites=key) if may_name_many(key) else target
             continue
-        if not callable(key) and _is_constant(key) and (setting := _parallel_setting(target)):
+        setting = _parallel_setting(target) if not callable(key) and _is_constant(key) else None
+        if setting:
             message = f'target "{name}" overwrites one place, and with {setting} its messages overtake each other'
             hint = 'write order_by = "all", a key such as "{body.id}", or "none" if the order does not matter'
             diagnostics.warn(target.place, "W780", message, hint, key=True)

@@ -38,7 +38,8 @@ def with_plain_folders(config: Config, registry: Registry, diagnostics: Diagnost
     both formats, so that is no error."""
     targets = dict(config.targets)
     for name, target in config.targets.items():
-        if not isinstance(text := target.main_value, FolderTemplate):
+        text = target.main_value
+        if not isinstance(text, FolderTemplate):
             continue
         place = (*target.place, target.component.name)
         if target.component.trusted and _leaves_project(config, target):

@@ -152,7 +152,9 @@ def _read_missing(
 def _with_keys_of_parts(context: ParseContext, route: RouteSpec) -> RouteSpec:
     moved = move_keys_to_split(route)
     split = find_split(route)
-    for key in () if split is None or split.condition is None else ("once", "order_by", "keys"):
+    if split is None or split.condition is None:
+        return moved
+    for key in ("once", "order_by", "keys"):
         if getattr(moved, key) != getattr(route, key):
             message = f'route "{route.name}": {key} is computed for each part, not for a message that skips the split'
             context.diagnostics.warn((*route.place, key), "W952", message, "if that is meant, move it to the split")

@@ -85,7 +85,9 @@ def _check_outside_do(route: RouteSpec, outside: Sequence[StepSpec], diagnostics
 def _check_pages(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
     """Reports a step that names pages to a target which would give the first one again."""
     for step in route.do:
-        for name in step.callees if step.effect.names_pages else ():
+        if not step.effect.names_pages:
+            continue
+        for name in step.callees:
             target = config.targets.get(name)
             if target is None and requested_route(name) is None:
                 continue  # it has an error of its own

@@ -19,7 +19,10 @@ def check_target_names(config: Config, diagnostics: Diagnostics) -> None:
                 diagnostics.add(place, "E206", message, suggest_name(name, config.targets))
     for target in config.targets.values():
         for name, place in _places_of_names(target):
-            if name in config.targets and (own := _member_conflict(config.targets[name])):
+            if name not in config.targets:
+                continue
+            own = _member_conflict(config.targets[name])
+            if own:
                 message = f'target "{target.name}": {name} has {own}, which a member cannot have'
                 diagnostics.add(place, "E364", message, f"write it in [target.{target.name}]")
 

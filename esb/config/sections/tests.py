@@ -205,9 +205,10 @@ def _check_expect(scenario: ScenarioSpec) -> Iterator[Fault]:
         if not isinstance(expect.get(key, {}), Mapping):
             yield ("expect", key), f"{key} needs a value for each target", f"write {key} = {{ NAME = ... }}"
     ends = expect.get("ends")
-    for name, end in ends.items() if isinstance(ends, Mapping) else ():
-        if end not in _ENDS:
-            yield ("expect", "ends", name), f'"{end}" is not a state of a delivery', suggest_word(str(end), _ENDS)
+    if isinstance(ends, Mapping):
+        for name, end in ends.items():
+            if end not in _ENDS:
+                yield ("expect", "ends", name), f'"{end}" is not a state of a delivery', suggest_word(str(end), _ENDS)
     try:
         Duration.parse(expect.get("within", "1s"))
     except ValueError as error:
@@ -217,7 +218,9 @@ def _check_expect(scenario: ScenarioSpec) -> Iterator[Fault]:
 def _body_conditions(scenario: ScenarioSpec) -> Iterator[tuple[Place, str]]:
     """Every expression that is checked against the delivered bodies."""
     holds = scenario.expect.get("holds")
-    for name, conditions in holds.items() if isinstance(holds, Mapping) else ():
+    if not isinstance(holds, Mapping):
+        return
+    for name, conditions in holds.items():
         if isinstance(conditions, str):
             yield ("expect", "holds", name), conditions
         elif isinstance(conditions, list):

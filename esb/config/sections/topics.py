@@ -102,13 +102,17 @@ def is_shared_unasked(config: Config, topic: str) -> bool:
 def _check_sharing(config: Config, diagnostics: Diagnostics) -> None:
     """Warns of each topic that is shared unasked, and of a subscription by the broker to a topic of this bus that
     does not go there."""
+    if config.bus.broker == "embedded":
+        return
     places = {topic: to.place for _, to, topic in reversed(list(publications(config)))}
-    for topic, place in sorted(places.items()) if config.bus.broker != "embedded" else ():
+    for topic, place in sorted(places.items()):
         section = f'[topic."{topic}"]'
         if is_shared_unasked(config, topic):
             message = f'the events of topic "{topic}" go to the broker in clear, although the bus has encrypt'
             diagnostics.warn(place, "W640", message, f"write shared = false or true under {section}")
-        for route, source in () if is_shared(config, topic) else remote_subscriptions(config):
+        if is_shared(config, topic):
+            continue
+        for route, source in remote_subscriptions(config):
             if source.options.bus == config.bus.name and topic_matches(source.options.topic, topic):
                 message = f'route "{route.name}": the events of topic "{topic}" do not go to the broker'
                 hint = f"remove bus, or write shared = true under {section}"

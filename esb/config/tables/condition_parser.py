@@ -110,7 +110,9 @@ def _padded_to(limit: str) -> int:
 def _parse_comparisons(text: str, parse_number: ParseNumber) -> Condition:
     ends: dict[str, Bound] = {}
     position = 0
-    while (match := _COMPARISON.match(text, position)) is not None and match[1][0] not in ends:
+    while match := _COMPARISON.match(text, position):
+        if match[1][0] in ends:
+            break
         ends[match[1][0]] = Bound(_limit(match[2], parse_number), match[1].endswith("="), _padded_to(match[2]))
         position = match.end()
     if position < len(text):

@@ -81,7 +81,9 @@ class Lookup(Struct, frozen=True, dict=True):
         found = written = self.key_of(key)
         if type(key) is not str and (typed_from == "texts" or written not in self.rows):
             found = written = choose_key(written, self._sent_keys(key, written), self.rows, typed_from)
-        if written not in self.rows and (found := self._find_by_value(key, written, decimal_mark)) is None:
+        if written not in self.rows:
+            found = self._find_by_value(key, written, decimal_mark)
+        if found is None:
             if default is not _MISSING:
                 return default
             self.on_miss(written)

@@ -85,9 +85,12 @@ class Column:
             if type(value) is SchemaText and value.strip() not in self._listed and self._has_key(key_of(str(value))):
                 note_missed_key("write decimal(x) or string(x) in when")
             return value.strip(), value if value.strip() else NO_VALUE
-        if self._has_days and (moment := read_day(value)) is not None:
+        moment = read_day(value) if self._has_days else None
+        if moment is not None:
             value = day_in(moment, self._zone)
-        if not (key := key_of(value := with_decimal_mark(value, mark), mark)):
+        value = with_decimal_mark(value, mark)
+        key = key_of(value, mark)
+        if not key:
             return "", NO_VALUE
         number = read_number(value) if self._has_number_ranges else None
         return self._as_listed(value, key) if self._listed else key, value if number is None else number

@@ -140,7 +140,8 @@ class ColumnIndex:
     def may_match(self, normalized: Any, value: Any, order_keys: OrderKeys) -> Rows:
         """The rows that a value may meet, and those that cannot be compared with it."""
         rows = self._empty | (self._negated ^ self._listing(normalized))
-        if self._listed_ranges and (number := finite_number(value)) is not None:
+        number = finite_number(value) if self._listed_ranges else None
+        if number is not None:
             rows |= self._lists_containing(number)
         if not self._ranges or value is NO_VALUE:
             return rows

@@ -174,8 +174,8 @@ class EffectiveConfigBuilder:
                 result[key] = self._annotate(shared[key], ("defaults", key))
             if _is_nested(value):
                 result[key] = self._fill_in(result.get(key, {}), value)
-            elif key not in result and (node := _default_node(value)) is not None:
-                result[key] = node
+            elif key not in result:
+                _add_default(result, key, value)
         return result
 
     def _fill_in(self, node: Node, settings: Struct) -> Node:
@@ -188,8 +188,8 @@ class EffectiveConfigBuilder:
             value = getattr(settings, field.name)
             if isinstance(result.get(key), dict) and _is_nested(value):
                 result[key] = self._fill_in(result[key], value)
-            elif key not in result and (default := _default_node(value)) is not None:
-                result[key] = default
+            elif key not in result:
+                _add_default(result, key, value)
         return result
 
 
@@ -222,3 +222,8 @@ def _default_node(value: Any) -> Node | None:
             return Value(sorted(value) if isinstance(value, frozenset) else list(value))
         case _:
             return None if value is NODEFAULT else Value(value)
+
+
+def _add_default(nodes: dict[str, Node], key: str, value: Any) -> None:
+    if (node := _default_node(value)) is not None:
+        nodes[key] = node

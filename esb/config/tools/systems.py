@@ -233,7 +233,9 @@ def _name_location(source: SourceSpec) -> str:
         name = getattr(source.options, key, None)
         if isinstance(name, str) and name:
             return f"{key} {name}"
-    for location in source.component.locations(source.options) if source.component.locations else ():
+    if not source.component.locations:
+        return source.component.name
+    for location in source.component.locations(source.options):
         if "files" in source.traits:
             folder = location.name.rpartition("/")[0].removesuffix("/**")
             return f"folder {_HOME_OF_USER.sub('~', folder)}"

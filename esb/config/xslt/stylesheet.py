@@ -126,13 +126,16 @@ def _calls(element: Any) -> Iterator[tuple[str, str]]:
     """The name and the namespace of each function in the attributes of an element."""
     for name, value in element.items():
         is_expression = element.tag.startswith(XSL) and name in _EXPRESSION_ATTRIBUTES
-        for expression in [value] if is_expression else _IN_BRACES.findall(value):
+        expressions = [value] if is_expression else _IN_BRACES.findall(value)
+        for expression in expressions:
             for prefix, function in _CALL.findall(_LITERAL.sub("''", expression)):
                 yield (f"{prefix}:{function}", element.nsmap.get(prefix, "?")) if prefix else (function, "")
 
 
 def _is_extension(element: Any) -> bool:
-    for owner in (element, *element.iterancestors()) if element.prefix and not element.tag.startswith(XSL) else ():
+    if not element.prefix or element.tag.startswith(XSL):
+        return False
+    for owner in (element, *element.iterancestors()):
         name = "extension-element-prefixes" if owner.tag.startswith(XSL) else f"{XSL}extension-element-prefixes"
         if element.prefix in owner.get(name, "").split():
             return True

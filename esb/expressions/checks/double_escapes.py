@@ -19,7 +19,9 @@ ESCAPES: Final = {
 
 def double_escapes(tree: Any, pattern: str) -> Iterator[Problem]:
     """Yields a warning for the first piece of the result that has the pattern."""
-    for piece in _pieces(tree) if pattern else ():
+    if not pattern:
+        return
+    for piece in _pieces(tree):
         if found := re.search(pattern, piece):
             message = f"esb escapes this value itself, so {found[0]} is escaped a second time"
             yield Problem("W951", message, "give the plain value", severity="warning")

@@ -44,8 +44,10 @@ def result_type(operator: str, left: Any, right: Any) -> str | None:
     """Returns the type of `left operator right`, or None when the types do not fit."""
     one = left.type
     other = right.type
-    if (is_new(left) or is_new(right)) and (kind := _type_by_value(operator, left, right)) is not None:
-        return kind
+    if is_new(left) or is_new(right):
+        kind = _type_by_value(operator, left, right)
+        if kind is not None:
+            return kind
     if operator in ("==", "!="):
         return "bool" if _comparable(left, right) or "null_type" in (one, other) else None
     if operator in ("<", "<=", ">", ">="):

@@ -135,7 +135,9 @@ class TimeChecks:
 
 def review_written(tree: Any, zone: tzinfo, format: ConfigFormat, *, as_text: bool) -> Iterator[Finding]:
     """In format 1: the warnings for a value that goes into a message, or with `as_text` into a text."""
-    for node in () if format.applies("time_in_zone") else _results(tree):
+    if format.applies("time_in_zone"):
+        return
+    for node in _results(tree):
         if _is_day(node):
             shown = "in UTC" if as_text and not is_utc(zone) else "at midnight"
             message = f"date() without a time is written as a timestamp {shown}; in format 2 it is a date"
@@ -216,7 +218,8 @@ def _is_day(node: Any) -> bool:
     if not isinstance(node, Call) or node.type != "timestamp":
         return False
     if node.name == "date":
-        return bool(forms := _literal_formats(node)) and not any(form.has_time for _, form in forms)
+        forms = _literal_formats(node)
+        return bool(forms) and not any(form.has_time for _, form in forms)
     has_hours = any(isinstance(part, Constant) and getattr(part.value, "seconds", 0) for part in node.arguments)
     return node.name in ("+", "-", *_ADDING) and not has_hours and any(map(_is_day, node.arguments))
 

@@ -221,7 +221,8 @@ class TypeChecker:
             return check_selector(self, node, self.check(node.operand), {*self._locals, *self._named}, self._variables)
         operand = self.check(node.operand)
         index = self.check(node.index)
-        if is_plural(made := replace(node, operand=operand, index=index)):
+        made = replace(node, operand=operand, index=index)
+        if is_plural(made):
             return replace(made, type="list")
         if operand.type not in ("list", "map", "dyn", "optional_type"):
             self.add_finding(node, "E224", f"{self._describe(node.operand, operand.type)}: it has no items")
@@ -234,7 +235,8 @@ class TypeChecker:
         if node.name in OPERATORS and node.operand is None:
             return self._operator(node)
         known = self._functions.get(node.name)
-        if known is None and (macro := expand_unknown_call(self.text, node)) is not None:
+        macro = expand_unknown_call(self.text, node) if known is None else None
+        if macro is not None:
             return self._macro(macro)
         if known is not None and known.has_key:
             return self._call_with_key(node, known)
@@ -318,7 +320,10 @@ class TypeChecker:
 
     def _check_constant_arguments(self, node: Call) -> None:
         for place, argument in enumerate(node.arguments):
-            if isinstance(argument, Constant) and (check := self._functions[node.name].literal_checks.get(place)):
+            if not isinstance(argument, Constant):
+                continue
+            check = self._functions[node.name].literal_checks.get(place)
+            if check:
                 try:
                     check(argument.value)
                 except ExpressionError as error:
@@ -368,7 +373,8 @@ class TypeChecker:
         """Checks an item of a list, or the value of an entry. `is_optional`: it is written with `?`."""
         made = self.check(node)
         if is_optional:
-            self._require_optional(made := as_optional(made))
+            made = as_optional(made)
+            self._require_optional(made)
         return made
 
     def _optional_places(self, values: tuple[Any, ...], optional: tuple[int, ...]) -> tuple[int, ...]:
@@ -452,8 +458,9 @@ class TypeChecker:
             found = signatures.source_text(arguments[-1], self.text)
             self.add_finding(arguments[-1], "E224", f"{node.name} asks for a map, and {found} is not", "write {k: v}")
         made = replace(node, arguments=(*start, *arguments), type=_LOOP_RESULTS[node.name])
-        for finding in () if node.name in ("transformMap", *FOLDS) else index_findings(made, self._locals):
-            self.add_finding(*finding)
+        if node.name not in ("transformMap", *FOLDS):
+            for finding in index_findings(made, self._locals):
+                self.add_finding(*finding)
         return made
 
 

@@ -305,8 +305,10 @@ class ExpressionCompiler:
     def _value(self, node: Any) -> str:
         if self._blocks >= _MAX_OPERAND_BLOCKS and isinstance(node, (Select, Index, Call)):
             return self._nested_function(node)
-        if isinstance(node, (Select, Index)) and (path := selector_codegen.compile_path(self, node)):
-            return path
+        if isinstance(node, (Select, Index)):
+            path = selector_codegen.compile_path(self, node)
+            if path:
+                return path
         match node:
             case Constant():
                 return self._constant(node.value)

@@ -166,7 +166,8 @@ def _nodes_seeing(node: Any, variable: str) -> Iterator[Any]:
     """The parts of an expression in which the variable is not hidden by another of its name."""
     yield node
     is_hidden = isinstance(node, Macro) and variable in node.variables
-    for part in (node.operand,) if is_hidden else children(node):
+    parts = (node.operand,) if is_hidden else children(node)
+    for part in parts:
         yield from _nodes_seeing(part, variable)
 
 

@@ -69,11 +69,14 @@ def _convert(scope: Any, value: Any, accepted: frozenset[str]) -> Any:
 
 def _from_text(scope: Any, text: str, accepted: frozenset[str]) -> Any:
     """A fraction stays a text for a function that takes texts: `int("2.5")` is refused, and not cut off."""
-    if accepted & _NUMBERS and (number := number_in(scope, text)) is not None:
+    number = number_in(scope, text) if accepted & _NUMBERS else None
+    if number is not None:
         return int(number) if _is_whole(number) else text.strip() if "string" in accepted else number
-    if "bool" in accepted and (truth := truth_in(text)) is not None:
+    truth = truth_in(text) if "bool" in accepted else None
+    if truth is not None:
         return truth
-    if "timestamp" in accepted and "string" not in accepted and (moment := time_in(scope, text)) is not None:
+    moment = time_in(scope, text) if "timestamp" in accepted and "string" not in accepted else None
+    if moment is not None:
         return moment
     return text if accepted & _NUMBERS and hasattr(text, "mark") else text.strip()  # strip() would drop the mark
 

@@ -55,9 +55,11 @@ class CalendarFunctions:
         wanted = _whole(count, "addWorkdays()")
         closed = frozenset[date]() if file is None else self._holidays(file)
         meter.charge(abs(wanted) * 10)
+        step = 1 if wanted > 0 else -1
         for _ in range(abs(wanted)):
-            while (day := days_later(day, 1 if wanted > 0 else -1)).weekday() >= _SATURDAY or day in closed:
-                continue
+            day = days_later(day, step)
+            while day.weekday() >= _SATURDAY or day in closed:
+                day = days_later(day, step)
         return self._moved(value, day)
 
     def days_between(self, first: Any, last: Any) -> int:

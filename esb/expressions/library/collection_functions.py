@@ -95,7 +95,8 @@ def index_in(scope: Any, meter: Meter, value: Any, wanted: Any, start: Any = 0) 
         return value.find(wanted)
     begin = count_argument(start, "indexOf")
     if not isinstance(value, (list, tuple)):
-        if not isinstance(text := operand_text(value), Mapping):
+        text = operand_text(value)
+        if not isinstance(text, Mapping):
             return index_of(text_argument(text, "indexOf"), text_argument(operand_text(wanted), "indexOf", 1), begin)
         value = [value]  # an element that can repeat and came once
     found = _keys_of(scope, meter, [wanted, *value[begin:]])

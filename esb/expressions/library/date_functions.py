@@ -118,7 +118,9 @@ class DateFunctions:
         if found is not None:
             return self.result_time(found)
         zone = read_options([where], "timestamp()", 1)[0] or self.zone
-        if is_compact := isinstance(value, (str, *NUMBERS)) and _COMPACT_TIME.fullmatch(digits := letters_of(value)):
+        digits = letters_of(value) if isinstance(value, (str, *NUMBERS)) else ""
+        is_compact = _COMPACT_TIME.fullmatch(digits) is not None
+        if is_compact:
             value = digits
         if type(value) is not bool and isinstance(value, NUMBERS):
             return self._timestamp_of_number(to_decimal(value), zone, is_int=type(value) is int)
@@ -326,8 +328,10 @@ def read_day_argument(value: Any, function: str, argument: int = 0) -> date:
         except ValueError:
             reason = 'is not a date of the form "%Y-%m-%d"; date(x, "%d.%m.%Y") reads other forms'
             raise UnreadableValue(value, reason) from None
-    if type(value) is not bool and isinstance(value, NUMBERS) and (day := day_of_number(to_decimal(value))):
-        return day
+    if type(value) is not bool and isinstance(value, NUMBERS):
+        day = day_of_number(to_decimal(value))
+        if day:
+            return day
     raise TypeMismatch(function, value, argument=argument)
 
 
@@ -343,8 +347,10 @@ def _text_of(value: Any, function: str) -> str:
     """A compact date such as 20261224 is a number in JSON and in a workbook. A shorter one may have lost a zero."""
     if isinstance(value, str):
         return value
-    if type(value) is not bool and isinstance(value, NUMBERS) and 10**7 <= (number := to_decimal(value)) < 10**20:
-        return f"{number.normalize():f}"
+    if type(value) is not bool and isinstance(value, NUMBERS):
+        number = to_decimal(value)
+        if 10**7 <= number < 10**20:
+            return f"{number.normalize():f}"
     raise TypeMismatch(function, value)
 
 

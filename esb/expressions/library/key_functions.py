@@ -49,8 +49,10 @@ class KeyFunctions:
         error. A code of the map that is written like the value goes first."""
         if type(codes) is not dict and not isinstance(codes, Mapping):
             raise TypeMismatch("translate()", codes, argument=1)
-        if type(value) is not str and is_typed_key(single := element_text(value)):
-            value = sent_key(single, codes, body_scope(scope).typed_from)
+        if type(value) is not str:
+            single = element_text(value)
+            if is_typed_key(single):
+                value = sent_key(single, codes, body_scope(scope).typed_from)
         is_exact = isinstance(value, str) or (type(value) is int and value > 1)  # Python takes 1 for true, 0 for false
         found = codes.get(value, ABSENT) if is_exact else ABSENT
         if found is ABSENT and other is not ABSENT and _lacks_word(codes, value):

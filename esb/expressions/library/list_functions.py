@@ -70,7 +70,8 @@ def _extreme(scope: Any, meter: Meter, values: Sequence[Any], function: str) -> 
         raise ExpressionError(f"{function}() of an empty list", code="M258")
     choose = min if function == "min" else max
     keys = comparable(items, function)
-    if isinstance(items[0], str) and (numbers := numbers_in(set(items), mark_of_scope(scope))):
+    numbers = numbers_in(set(items), mark_of_scope(scope)) if isinstance(items[0], str) else None
+    if numbers:
         by_text = choose(numbers)
         by_number = choose(numbers, key=numbers.__getitem__)
         if numbers[by_text] != numbers[by_number]:

@@ -78,12 +78,15 @@ def tokenize(text: str, start: int = 0, *, placeholder: bool = False) -> list[To
     while place < len(text):
         if placeholder and depth == 0 and text[place] == "}":
             break
-        if found and _takes_field(found[-1], place) and (position := _POSITION.match(text, place)):
+        takes_field = bool(found) and _takes_field(found[-1], place)
+        position = _POSITION.match(text, place) if takes_field else None
+        selector = _selector(text, place) if takes_field and text[place] == "[" else None
+        if position:
             found += _position_tokens(position)
             place = position.end()
-        elif found and text[place] == "[" and _takes_field(found[-1], place) and (token := _selector(text, place)):
-            found.append(token)
-            place = token.end
+        elif selector:
+            found.append(selector)
+            place = selector.end
         elif match := _TOKEN.match(text, place):
             kind = match.lastgroup or ""
             lexeme = match[0]

@@ -194,14 +194,17 @@ class Parser:
     def _binary(self, precedence: int) -> Any:
         start = self._current.start  # not left.start: a bracket around the left side belongs to the node
         left = self._unary()
-        while (found := _PRECEDENCE.get(operator := self._current_operator(), 0)) >= precedence:
+        while True:
+            operator = self._current_operator()
+            found = _PRECEDENCE.get(operator, 0)
+            if found < precedence:
+                return left
             if found < 3:
                 left = self._logic(operator, start, left, found)
                 continue
             self._advance()
             right = self._binary(found + 1)
             left = self.make_node(Call, start, self._previous_end(), name=operator, arguments=(left, right))
-        return left
 
     def _previous_end(self) -> int:
         """The end offset of the last parsed token."""

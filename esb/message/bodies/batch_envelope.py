@@ -34,10 +34,11 @@ class BatchEnvelope(Struct, frozen=True):
             raise ValueError(f"it has {len(gaps)} places for the bodies, and needs one")
         head = text[: gaps[0][0]].encode()
         foot = text[gaps[0][1] :].encode()
+        declared = _ENCODING.match(head)
         try:
             if not is_xml:
                 msgspec.json.decode(head + foot, type=msgspec.Raw)
-            elif (found := _ENCODING.match(head)) and found[1].lower() != b"utf-8":
+            elif declared and declared[1].lower() != b"utf-8":
                 raise ValueError("it is sent in UTF-8, and declares another encoding")
             else:
                 _check_xml(head + foot)

@@ -39,8 +39,9 @@ def bulk_lines(delivery_id: str, body: bytes) -> bytes:
 def bulk_error(delivery_id: str, result: Any) -> DeliveryError | None:
     """The error for an item of the response; None when the platform has done what was asked."""
     item = next(iter(result.values()), None) if isinstance(result, Mapping) else None
-    if not isinstance(item, Mapping) or not isinstance(status := item.get("status"), int):
+    if not isinstance(item, Mapping) or not isinstance(item.get("status"), int):
         return Rejected("its item in the response has no status", code="D641")
+    status = item["status"]
     is_repeat = status == 409 and item.get("_id") == delivery_id
     if is_repeat or ("error" not in item and (200 <= status < 300 or item.get("result") == "not_found")):
         return None

@@ -263,7 +263,8 @@ def _as_unicode(body: bytes) -> str | None:
 
 def _as_text(body: bytes, encoding: str) -> str:
     """The text of a file, which an editor may have saved as Unicode or in the encoding of Windows."""
-    if (text := _as_unicode(body)) is not None and "\0" not in text:
+    text = _as_unicode(body)
+    if text is not None and "\0" not in text:
         return text
     for name in (encoding, "cp1252"):
         with suppress(UnicodeError, LookupError):

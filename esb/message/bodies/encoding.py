@@ -133,8 +133,10 @@ def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False
     stream = iter(filter(None, chunks))
     start = b""
     needed = _WIDE_SAMPLE_BYTES if encoding.startswith(_WIDE_ENCODINGS) else SIGNATURE_BYTES
-    while len(start) < needed and (chunk := next(stream, None)) is not None:
+    for chunk in stream:
         start += chunk
+        if len(start) >= needed:
+            break
     refuse_other_format(start)
     mark = next((mark for mark in _BYTE_ORDER_MARKS if start.startswith(mark)), b"")
     if mark:
@@ -279,7 +281,8 @@ def find_misread_line(text: str, encoding: str, line: int) -> str:
     """The fault of a line that was decoded without an error, but is in another encoding; else ""."""
     if reason := _find_misread_utf8(text, encoding):
         return f"line {line} is utf-8, and {encoding} is declared: {reason}; save the whole file in one encoding"
-    if encoding in _WINDOWS_ENCODINGS and (found := _CONTROL_CHARACTER.search(text)):
+    found = _CONTROL_CHARACTER.search(text) if encoding in _WINDOWS_ENCODINGS else None
+    if found:
         return str(_invisible_letter(found[0].encode(encoding), encoding, line))
     return ""
 

@@ -62,7 +62,8 @@ def _guard(cell: str, quote: str) -> str:
 
 
 def _unguard(cell: str, quote: str) -> str:
-    if (guarded := _GUARDED_DIGITS.fullmatch(cell)) and guarded[1] == quote:
+    guarded = _GUARDED_DIGITS.fullmatch(cell)
+    if guarded and guarded[1] == quote:
         return guarded[2]
     return unguard_cell(cell)
 

@@ -250,9 +250,11 @@ class CsvReader:
             count = len(lines)
             text = lines[0] if count == 1 else "".join(lines)
             lines.clear()
-            if (not text.isascii() or "\0" in text) and (fault := self._find_misread_line(text, self.line - count + 1)):
-                yield CsvRecord([], text, self.line - count + 1, fault, code="M213")
-                continue
+            if not text.isascii() or "\0" in text:
+                fault = self._find_misread_line(text, self.line - count + 1)
+                if fault:
+                    yield CsvRecord([], text, self.line - count + 1, fault, code="M213")
+                    continue
             if dialect.escape and _has_unclear_escapes(text, dialect):
                 fault = f"a cell has {dialect.escape} both single and doubled, which is ambiguous (option escape)"
                 yield CsvRecord([], text, self.line - count + 1, fault)
@@ -334,7 +336,8 @@ class CsvReader:
         for number, line in enumerate(text.split("\n"), start):
             if "\0" in line:
                 return f"a NUL character (line {number})"
-            if line and (fault := self._letters.find_fault(line, number)):
+            fault = self._letters.find_fault(line, number) if line else ""
+            if fault:
                 return fault
         return ""
 
@@ -343,7 +346,10 @@ class CsvReader:
         dialect = self._dialect
         if self.width < 2 or not dialect.quote or dialect.escape or not self._record_lines:
             return None
-        while len(self._lines_again) < LOOKAHEAD_LINES and (line := self._next_line()) is not None:
+        while len(self._lines_again) < LOOKAHEAD_LINES:
+            line = self._next_line()
+            if line is None:
+                break
             self._lines_again.append(line)
         self._lines = chain(_drain(self._lines_again), self._stream)
         after = islice(self._lines_again, LOOKAHEAD_LINES)

@@ -79,7 +79,8 @@ def _split(text: str) -> tuple[Part, ...]:
 def _literal_zone(parts: tuple[Part, ...]) -> tzinfo | None:
     literals = [(before, part.text) for before, part in zip((Part(""), *parts), parts, strict=False) if not part.letter]
     for before, text in literals:
-        if before.letter in _TIMES and (found := _OFFSET_AFTER_TIME.match(text)):
+        found = _OFFSET_AFTER_TIME.match(text) if before.letter in _TIMES else None
+        if found:
             return read_offset(found[1])
     return UTC if any(_NAMED_UTC.search(text) for _, text in literals) else None
 

@@ -45,7 +45,10 @@ def find_fault(text: str, *, is_read: bool) -> Fault | None:
         return Fault(f'the date format "{text:.60}" has no directive with %', _hint_for_pattern(text))
     reasons = list[str]()
     meant = text
-    while len(reasons) < 5 and (found := next(_mistakes(parse_format(meant), is_read), None)) is not None:
+    while len(reasons) < 5:
+        found = next(_mistakes(parse_format(meant), is_read), None)
+        if found is None:
+            break
         reasons.append(found[0])
         meant = found[1]
     if reasons:
@@ -58,7 +61,9 @@ def find_fault(text: str, *, is_read: bool) -> Fault | None:
 def _hint_for_pattern(text: str) -> str:
     """The hint for a pattern of another product. It has a format only if each run of letters has one meaning."""
     meant = _translate(text) if re.search("yy|YY|MM|dd|DD|HH|hh|mm|JJ", text) else ""
-    while (found := next(_misplaced(parse_format(meant)), None)) is not None and found[1] != meant:
+    while found := next(_misplaced(parse_format(meant)), None):
+        if found[1] == meant:
+            break
         meant = found[1]
     if "%p" not in meant:
         meant = meant.replace("%I", "%H").replace("%-I", "%-H")
@@ -94,7 +99,10 @@ def _mistakes(form: ParsedFormat, is_read: bool) -> Iterator[tuple[str, str]]:
     for part in form.parts:
         if not part.letter:
             word = _PATTERN_WORD.search(part.text)
-            if word and (right := _OTHER_PRODUCTS[word[0]])[-1] not in letters:
+            if not word:
+                continue
+            right = _OTHER_PRODUCTS[word[0]]
+            if right[-1] not in letters:
                 yield f"{word[0]} stands for these letters", _with(form, part, part.text.replace(word[0], right, 1))
         elif not _exists(part, is_read):
             reason = "cannot be read" if _exists(part, False) else "is no directive"

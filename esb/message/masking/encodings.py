@@ -143,7 +143,9 @@ def find_encoded(
     if (view := Unescaped(text)).text != text:
         for start, end, value in find_encoded(view.text, find, nesting - 1, in_base64=in_base64):
             yield *view.escaped_span(start, end), value
-    for start, end, content in base64_texts(text) if in_base64 else ():
+    if not in_base64:
+        return
+    for start, end, content in base64_texts(text):
         if hit := next(find_encoded(content, find, min(nesting - 1, 1)), None):
             yield start, end, hit[2]
 
@@ -159,7 +161,8 @@ class Unescaped:
         done = 0
         for found in _ESCAPE.finditer(escaped):
             characters = _unescape(found[0])
-            self._starts.append(length := length + found.start() - done)
+            length += found.start() - done
+            self._starts.append(length)
             self._escapes.append((len(characters), *found.span()))
             pieces += [escaped[done : found.start()], characters]
             length, done = length + len(characters), found.end()

@@ -108,7 +108,8 @@ class KnownValues:
         for start in self._starts(text):
             for length in self._lengths[text[start : start + MIN_VALUE_CHARS]]:
                 end = start + length
-                if end > len(text) or (origin := self._origins.get(text[start:end])) is None:
+                origin = None if end > len(text) else self._origins.get(text[start:end])
+                if origin is None:
                     continue
                 if length >= _MIN_CHARS_IN_WORD or not (
                     text[start - 1 : start].isalnum() or text[end : end + 1].isalnum()
@@ -338,7 +339,8 @@ class Mask:
 def _leaf_texts(value: Any) -> Iterator[str]:
     """All texts in a value; for XML the texts between the tags."""
     if isinstance(value, (Mapping, list, tuple)):
-        for item in value.values() if isinstance(value, Mapping) else value:
+        items = value.values() if isinstance(value, Mapping) else value
+        for item in items:
             yield from _leaf_texts(item)
     elif value is not None and not isinstance(value, bool):
         whole = searchable_text(value) if isinstance(value, bytes) else str(value)

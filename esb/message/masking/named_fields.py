@@ -88,7 +88,10 @@ class NamedFields:
         while found := _PART.search(text, at):
             at = found.end()
             named = _PART_NAME.search(found[2])
-            if named and (name := self._hidden_key(named[1] or named[2] or "")):
+            if not named:
+                continue
+            name = self._hidden_key(named[1] or named[2] or "")
+            if name:
                 end = text.find(f"\n{found[1]}", at)
                 value = text[at : len(text) if end < 0 else end].removesuffix("\r")
                 out += [text[done:at], self._alias(name, value)]

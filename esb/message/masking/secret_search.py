@@ -90,7 +90,8 @@ class SecretSearch:
         seen: set[tuple[int, str]] = set()
         for start, end, secret in find_encoded(text, self._find_plain, in_base64=in_base64):
             # A further round of unescaping finds a secret again, and may join its quote with the one beside it.
-            if seen.isdisjoint(edges := {(start, secret), (end - 1, secret)}):
+            edges = {(start, secret), (end - 1, secret)}
+            if seen.isdisjoint(edges):
                 seen |= edges
                 spans.append((start, end))
         pieces = []

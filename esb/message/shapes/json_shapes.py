@@ -63,11 +63,13 @@ class _JsonShapes:
         return self._shapes.get(key) or self._shapes.setdefault(key, self._build(schema, base, (*above, key)))
 
     def _build(self, schema: Mapping[str, Any], base: str, above: tuple[int, ...]) -> Shape:
-        if isinstance(own_id := schema.get("$id"), str) and not own_id.startswith("#"):
+        own_id = schema.get("$id")
+        if isinstance(own_id, str) and not own_id.startswith("#"):
             base = urljoin(base, own_id).partition("#")[0]
             self._documents.setdefault(base, schema)
         parts = [self.shape_of(part, base, above) for part in schema.get("allOf", ())]
-        if isinstance(reference := schema.get("$ref"), str):
+        reference = schema.get("$ref")
+        if isinstance(reference, str):
             found = self.shape_of(*self._resolve(reference, base), above)
             parts.append(found if reference.startswith("#") else _changed(found, is_lenient=True))
             if self._is_old_draft:  # it ignores the keywords beside a reference
@@ -137,7 +139,8 @@ class _JsonShapes:
         uri = urljoin(base, address) if address else base
         try:
             schema = self._documents.get(uri) or self._documents.setdefault(uri, self._read(uri))
-            if isinstance(own_id := schema.get("$id"), str) and pointer:
+            own_id = schema.get("$id")
+            if isinstance(own_id, str) and pointer:
                 uri = urljoin(uri, own_id).partition("#")[0]
                 self._documents.setdefault(uri, schema)
             schema = resolve_pointer(schema, pointer)

@@ -159,7 +159,9 @@ class _XsdShapes:
 
     def _attributes(self, parent: Node | None, depth: int) -> Iterator[tuple[Node, Node]]:
         """The declaration and the use of each attribute and wildcard. A base type comes first."""
-        for node in () if parent is None or depth > MAX_NESTED_GROUPS else children_of(parent):
+        if parent is None or depth > MAX_NESTED_GROUPS:
+            return
+        for node in children_of(parent):
             match kind_of(node):
                 case "attribute" | "anyAttribute":
                     declaration = self._contents.referred(node, "ref", "attribute") if node.get("ref") else node
@@ -180,7 +182,8 @@ class _XsdShapes:
     def _derived(self) -> Mapping[Node, list[Node]]:
         derived = defaultdict(list)
         for node in self._contents.globals:
-            if kind_of(node) == "complexType" and (derivation := _derivation(node)) is not None:
+            derivation = _derivation(node) if kind_of(node) == "complexType" else None
+            if derivation is not None:
                 for kind in ("complexType", "simpleType"):
                     derived[self._contents.referred(derivation, "base", kind)].append(node)
         return derived

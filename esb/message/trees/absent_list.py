@@ -84,8 +84,10 @@ def check_absent_list(tree: Any, keys: Sequence[str], place: str = "body", *, is
         check_absent_list(tree[keys[0]], keys[1:], path, is_file=is_file)
     elif similar := find_similar_name(keys[0], tree, place.rpartition(".")[2]):
         raise MessageError(f'{path} is missing; did you mean "{similar:.80}"?', code="M283", place=path)
-    elif is_file and (rows := _find_rows(tree, place)):
-        raise MessageError(f"{path} is missing, but the file has rows at {rows:.200}", code="M283", place=path)
+    elif is_file:
+        rows = _find_rows(tree, place)
+        if rows:
+            raise MessageError(f"{path} is missing, but the file has rows at {rows:.200}", code="M283", place=path)
 
 
 def _find_rows(tree: Any, place: str) -> str:

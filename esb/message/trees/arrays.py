@@ -70,7 +70,10 @@ def with_list(owner: Any, spelled: str, *, is_xml: bool) -> Any:
     name = spelled.removesuffix(ALWAYS)
     if is_xml and _is_empty(owner):
         return {ImpliedName(name): []}
-    if type(owner) is not dict or type(value := owner.get(name)) is list:
+    if type(owner) is not dict:
+        return owner
+    value = owner.get(name)
+    if type(value) is list:
         return owner
     if name not in owner:
         return owner if name == spelled else {**owner, name: []}

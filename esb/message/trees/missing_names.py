@@ -12,12 +12,16 @@ from esb.message.values.value_rules import has_no_value
 def find_other_case(owner: Any, name: Any, *, is_removed: bool = False) -> str:
     """The field of `owner` that has a value, and is `name` in another letter case. It is "" too outside of a route, and
     if the running route names both spellings."""
-    if isinstance(owner, dict) and isinstance(name, str) and (watch := WORK.get().watch) is not None:
-        wanted = name.lower()
-        for key in owner:
-            is_same = isinstance(key, str) and key.lower() == wanted
-            if is_same and not has_no_value(owner[key]) and watch.names_only(name, key, is_removed=is_removed):
-                return str(key)
+    if not isinstance(owner, dict) or not isinstance(name, str):
+        return ""
+    watch = WORK.get().watch
+    if watch is None:
+        return ""
+    wanted = name.lower()
+    for key in owner:
+        is_same = isinstance(key, str) and key.lower() == wanted
+        if is_same and not has_no_value(owner[key]) and watch.names_only(name, key, is_removed=is_removed):
+            return str(key)
     return ""
 
 

@@ -85,7 +85,8 @@ class PathChoice(Struct, frozen=True):
         Raises ExpressionError."""
         if (wanted := self.value) is None:
             return True
-        if len(values := self.compared(item, numbered=numbered)) == 1:
+        values = self.compared(item, numbered=numbered)
+        if len(values) == 1:
             return self.negated != (are_equal(values[0], wanted, zone) or _is_equal(values[0], wanted))
         equal = equal_among(values, lambda one: _is_equal(one, wanted) or are_equal(one, wanted, zone))
         return self.negated != bool(list(equal))

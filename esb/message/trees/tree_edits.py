@@ -88,7 +88,10 @@ class TreeEdit(Struct, frozen=True):
         is_missing = key not in tree or tree[key] == []  # `arrays` may have made the list
         if is_missing and self.root == "body" and not self.numbered:
             refuse_other_case(tree, key, self.text, is_removed=True)
-        if key not in tree or (below := self.drop(tree[key], depth + 1)) is tree[key]:
+        if key not in tree:
+            return tree
+        below = self.drop(tree[key], depth + 1)
+        if below is tree[key]:
             return tree
         if self.numbered and is_position(key) and below is not UNSET:  # as the field would be read
             below = (below[0] if type(below) is list and len(below) == 1 else below) or UNSET

@@ -38,16 +38,20 @@ class TreePath(Struct, frozen=True, cache_hash=True):
         steps: list[str | PathChoice] = []
         offset = found.end()
         while offset < len(text):
-            if step := _KEY.match(text, offset):
+            step = _KEY.match(text, offset)
+            if step:
                 steps.append(next(group for group in step.groups() if group is not None))
-            elif choices and (step := CHOICE.match(text, offset)) and (choice := PathChoice.read(step)):
-                steps.append(choice)
-            else:
+                offset = step.end()
+                continue
+            step = CHOICE.match(text, offset) if choices else None
+            choice = PathChoice.read(step) if step else None
+            if not step or not choice:
                 items = ", and items as [0], [*] or [type=ship]" if choices else ""
                 raise ValueError(
                     f'"{text}" is not a path at "{text[offset:]}"; '
                     f"""write names with dots, other names as {roots[0]}.Order['@id']{items}"""
                 )
+            steps.append(choice)
             offset = step.end()
         return cls(text, found[0], ()).with_steps(steps)
 

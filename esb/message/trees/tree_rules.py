@@ -75,16 +75,20 @@ class TreeRules(Struct, frozen=True, kw_only=True):
     def with_value(self, body: Any, path: TreePath, new_value: NewValue) -> Any:
         """The body with new values at a path, in each message that the path is meant for; the same object when nothing
         is set. Raises MessageError."""
-        if self.messages and (edited := self._in_messages(body, path, self.with_value, new_value)) is not None:
-            return edited
+        if self.messages:
+            edited = self._in_messages(body, path, self.with_value, new_value)
+            if edited is not None:
+                return edited
         if self.put is not None:
             return self.put(body, path, new_value)
         return path.change(body, new_value, has_positions=self.numbered, xml=self.xml)
 
     def without(self, body: Any, path: TreePath) -> Any:
         """The body without the values at a path; the same object when it has none. Raises MessageError."""
-        if self.messages and (edited := self._in_messages(body, path, self.without)) is not None:
-            return edited
+        if self.messages:
+            edited = self._in_messages(body, path, self.without)
+            if edited is not None:
+                return edited
         if self.drop is not None:
             return self.drop(body, path)
         return path.drop(body, has_positions=self.numbered, xml=self.xml)

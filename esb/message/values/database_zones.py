@@ -76,16 +76,19 @@ class DatabaseZones(Struct, frozen=True):
             return list(map(self._with_offset, value))
         if isinstance(value, dict):
             return {name: self._with_offset(field) for name, field in value.items()}
-        if type(value) is str and not self.has_time_texts and (span := _RANGE(value)):
+        span = _RANGE(value) if type(value) is str and not self.has_time_texts else None
+        if span:
             ends = (end and self._with_offset(datetime.fromisoformat(end)).isoformat() for end in span.groups("")[1:3])
             with suppress(ValueError):  # a text that only looks like a range of PostgreSQL
                 return span[1] + ",".join(ends) + span[4]
-        if self.has_time_texts and type(value) is str and (found := _TIME_TEXT(value)) and not found[1]:
+        found = _TIME_TEXT(value) if self.has_time_texts and type(value) is str else None
+        if found and not found[1]:
             with suppress(ValueError):
                 value = datetime.fromisoformat(value)
         if not isinstance(value, datetime) or value.tzinfo is not None or value.year in _NO_TIME:
             return value
-        if _is_ambiguous(moment := value.replace(tzinfo=self.database)):
+        moment = value.replace(tzinfo=self.database)
+        if _is_ambiguous(moment):
             meaning = "a time of the hour in which the clocks change gets the offset from before the change"
             note_guess(meaning, "keep such times in a column with a time zone", is_information=True)
         return moment

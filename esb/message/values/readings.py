@@ -104,7 +104,8 @@ def read_number(value: Any) -> int | float | Decimal | None:
 
 
 def _number_with(text: str, mark: str) -> Decimal | None:
-    if (found := _NUMBER[mark].fullmatch(text)) is None or (found["sign"] and found["end"]):
+    found = _NUMBER[mark].fullmatch(text)
+    if found is None or (found["sign"] and found["end"]):
         return None
     whole = "".join(filter(str.isdigit, found["whole"]))
     return Decimal(f"{found['end'] or found['sign']}{whole}.{found['fraction'] or ''}{found['power'] or ''}")
@@ -129,7 +130,10 @@ def read_day(value: Any) -> date | None:
 
 def read_clock(value: Any) -> time | None:
     """The time of day of a text such as `9:30` or `09:30:00Z`."""
-    if isinstance(value, str) and _CLOCK.fullmatch(text := value.strip()):
+    if not isinstance(value, str):
+        return None
+    text = value.strip()
+    if _CLOCK.fullmatch(text):
         with suppress(ValueError):
             return time.fromisoformat(f"0{text}" if text[1] == ":" else text)
     return None
@@ -163,7 +167,8 @@ def resembles_day(text: str, *, in_digits: bool = False) -> bool:
         return False
     if _LIKE_DAY.match(text) or (in_digits and _DAY_IN_DIGITS.fullmatch(text)):
         return True
-    return (found := _WITH_MONTH_NAME.match(text)) is not None and found[1].lower() in _month_names()
+    found = _WITH_MONTH_NAME.match(text)
+    return found is not None and found[1].lower() in _month_names()
 
 
 @cache
@@ -178,11 +183,13 @@ def resembles_time(text: str) -> bool:
 
 def resembles_value(text: str) -> bool:
     """Whether a trimmed text may equal a text with other letters, or have another order than theirs."""
-    if (lower := text.lower()) in _TRUTHS or lower in _LIKE_TRUTH:
+    lower = text.lower()
+    if lower in _TRUTHS or lower in _LIKE_TRUTH:
         return True
     if lower.isalpha():
         return False
-    if (code := _CODE.fullmatch(lower)) and code[1] not in _month_names() and code[1] not in _BEFORE_VALUES:
+    code = _CODE.fullmatch(lower)
+    if code and code[1] not in _month_names() and code[1] not in _BEFORE_VALUES:
         return False
     return (
         resembles_time(text)

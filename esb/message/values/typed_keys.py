@@ -60,7 +60,8 @@ def sent_key(value: Any, rows: Mapping[Any, Any], typed_from: TypedFrom) -> Any:
     if typed_from != "texts" and str(value) in rows:
         return value  # the usual case, which needs no search
     is_truth = type(value) is bool  # Python takes true for 1
-    if not (others := sent_spellings(value, rows)) or (is_truth and any(key is value for key in rows)):
+    others = sent_spellings(value, rows)
+    if not others or (is_truth and any(key is value for key in rows)):
         return value
     own = value if not is_truth and value in rows else key_of(value)
     return value if (key := choose_key(own, others, rows, typed_from)) is own else key

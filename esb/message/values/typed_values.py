@@ -171,7 +171,8 @@ def with_mark_of(source: Any, made: Any) -> Any:
         return [with_mark_of(source, item) for item in made]
     if not isinstance(made, str) or ("," not in made and "." not in made):
         return made
-    if not (mark := getattr(source, "mark", "")) or not _COMMA_OR_THOUSANDS(made):
+    mark = getattr(source, "mark", "")
+    if not mark or not _COMMA_OR_THOUSANDS(made):
         return made
     for old, new in ((",", "."), (".", ",")):
         if old in source and old not in made and made.count(new) > source.count(new):

@@ -49,8 +49,10 @@ def are_equal(left: Any, right: Any, zone: tzinfo = UTC) -> bool:
         return False
     if _ISO_DAY.fullmatch(one) and _ISO_DAY.fullmatch(other):
         return False
-    if are_texts and SchemaText in (kinds := (type(left), type(right))) and DeclaredText not in kinds:
-        return _are_equal_strings(undeclared(left), undeclared(right), zone)
+    if are_texts:
+        kinds = (type(left), type(right))
+        if SchemaText in kinds and DeclaredText not in kinds:
+            return _are_equal_strings(undeclared(left), undeclared(right), zone)
     if isinstance(left, DeclaredText) or isinstance(right, DeclaredText):
         return _equals_declared(*((one, right) if isinstance(left, DeclaredText) else (other, left)), zone)
     if _is_boolean(left) or _is_boolean(right):
@@ -94,7 +96,8 @@ def _are_equal_truths(boolean: Any, other: Any) -> bool:
     if (truth := read_truth(other)) is not None:
         return truth is read_truth(boolean)
     likely = readings.likely_truth(letters_of(other))
-    if likely is None and (number := read_number(other)) is not None:
+    number = read_number(other) if likely is None else None
+    if number is not None:
         return read_truth(number) is read_truth(boolean)
     if likely is read_truth(boolean):
         raise UnclearValue("a string", "true or false", 'compare it with its own word: x == "X"')
@@ -110,9 +113,10 @@ def _are_equal_readings(left: Any, right: Any, zone: tzinfo) -> bool:
                 "a string with a leading zero or plus", "the other number", "write decimal(x) or string(x)"
             )
         return one == other
-    for value, number in ((left, right), (right, left)) if one is not None or other is not None else ():
-        if read_number(value) is None and _may_be_number(letters_of(value), number):
-            raise UnclearValue("a string", "the other number", _AS_NUMBER)
+    if one is not None or other is not None:
+        for value, number in ((left, right), (right, left)):
+            if read_number(value) is None and _may_be_number(letters_of(value), number):
+                raise UnclearValue("a string", "the other number", _AS_NUMBER)
     day = read_day(left)
     other_day = read_day(right)
     if day is not None and other_day is not None:
@@ -124,7 +128,8 @@ def _are_equal_readings(left: Any, right: Any, zone: tzinfo) -> bool:
         return is_equal and not any(isinstance(value, str) and _NANOSECONDS.search(value) for value in (left, right))
     if (day or other_day) and readings.resembles_day(letters_of(right if day else left), in_digits=True):
         raise UnclearValue("a value", "a date", 'read it with its format: date(x, "%d/%m/%Y"), or write string(x)')
-    return (clock := read_clock(left)) is not None and clock == read_clock(right)
+    clock = read_clock(left)
+    return clock is not None and clock == read_clock(right)
 
 
 def _may_be_codes(left: Any, right: Any) -> bool:

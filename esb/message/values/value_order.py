@@ -63,10 +63,12 @@ def order_keys(values: Sequence[Any], zone: tzinfo, operator: str) -> Sequence[A
         return [moment_in(day, zone) for day in days] if any(isinstance(day, datetime) for day in days) else days
     if not are_texts:
         return values
-    if (clocks := _read_all(read_clock, values)) is not None and len({clock.utcoffset() for clock in clocks}) == 1:
+    clocks = _read_all(read_clock, values)
+    if clocks is not None and len({clock.utcoffset() for clock in clocks}) == 1:
         return clocks
     texts = [text.strip() for text in values]
-    if len(different := set(texts)) > 1 and not all(map(readings.is_word, different)):
+    different = set(texts)
+    if len(different) > 1 and not all(map(readings.is_word, different)):
         # With a comma or an unclear mark, 1.250 is not the number that its letters show.
         marked = {text.strip() for text in values if decimal_mark_of(text) in (",", "?") and text.strip()[-4:-3] == "."}
         _check_letters(different, set(filter(_MAY_BE_CODE.fullmatch, different - marked)), operator)

@@ -43,8 +43,10 @@ def has_no_value(value: Any) -> bool:
     if isinstance(value, str):
         return not value.strip()
     if type(value) is dict:
-        if TEXT_KEY in value and TEXT_KEY in (value := _without_layout(value)):
-            return element_text(value) is not value and has_no_value(value[TEXT_KEY])
+        if TEXT_KEY in value:
+            value = _without_layout(value)
+            if TEXT_KEY in value:
+                return element_text(value) is not value and has_no_value(value[TEXT_KEY])
         first = next(iter(value), "@xml")
         if type(first) is ImpliedName:
             return all(item == [] for item in value.values())
@@ -151,15 +153,18 @@ def with_keys(tree: Any, decimal_mark: str = "", is_typed: bool = False) -> Any:
         return {str(name): key for name, item in tree.items() if (key := with_keys(item, decimal_mark, is_typed))}
     if isinstance(tree, (list, tuple)):
         return [with_keys(item, decimal_mark, is_typed) or "" for item in tree]
-    if is_typed and isinstance(tree, DeclaredText) and (letters := tree.strip()):
-        return f"'{letters}"
+    if is_typed and isinstance(tree, DeclaredText):
+        letters = tree.strip()
+        if letters:
+            return f"'{letters}"
     return key_of(plain_text(tree), decimal_mark)
 
 
 def _key_of_text(text: str, decimal_mark: str) -> str:
     if text.isdigit() or text[:1].isalpha():
         return TRUTH_KEYS.get(text, text)
-    if len(text) > 10 and (moment := as_day_or_time(text)) is not None and not _NANOSECONDS.search(text):
+    moment = as_day_or_time(text) if len(text) > 10 else None
+    if moment is not None and not _NANOSECONDS.search(text):
         if not isinstance(moment, datetime):
             return moment.isoformat()
         return _key_of_moment(moment) if moment.tzinfo else text

@@ -27,7 +27,10 @@ def refuse_misread_numbers(tree: Any, place: str = "body", texts: Collection[str
     """Raises EncodeError for a string such as 1.250 from a file with a decimal comma, which a receiver with a decimal
     point takes for a fraction. Its digits alone would be wrong for a code. The fields in `texts` are codes.
     Such a string from a file with an unclear mark makes a notice."""
-    if has_made_thousands() and (path := _find_thousands(tree, texts)) is not None:
+    if not has_made_thousands():
+        return
+    path = _find_thousands(tree, texts)
+    if path is not None:
         raise misread_number(place + path)
 
 
@@ -51,9 +54,13 @@ def _find_thousands(tree: Any, texts: Collection[str]) -> str | None:
         if mark == "?":
             note_guess("a string such as 1.250 is passed on as a fraction, but can be 1250", _DECLARE, is_notice=True)
         return "" if mark == "," else None
-    for key, value in tree.items() if is_map else enumerate(tree):
+    entries = tree.items() if is_map else enumerate(tree)
+    for key, value in entries:
         if type(value) in _WITHOUT_MARK or (isinstance(value, str) and value.count(".") != 1):
             continue
-        if key not in texts and (path := _find_thousands(value, texts)) is not None:
+        if key in texts:
+            continue
+        path = _find_thousands(value, texts)
+        if path is not None:
             return f".{key}{path}" if is_map else f"[{key}]{path}"
     return None

@@ -156,7 +156,8 @@ class Renamer:
     def _is_unplaced(self, at: int, given: str) -> bool:
         """Whether an element has no namespace, or only the default one around it, in which no schema declares it."""
         name, rest = start_tag(self._document, at).groups()
-        node = self._contents.find("element", tag := f"{{{given}}}{name.decode()}")
+        tag = f"{{{given}}}{name.decode()}"
+        node = self._contents.find("element", tag)
         is_declared = node is not None and declared_tag(node) in (tag, name.decode())
         return not given or (self._is_new and not (b":" in name or b"xmlns=" in rest or is_declared))
 

@@ -81,10 +81,12 @@ class SchemaContents:
 
     def content_of(self, node: Node | None) -> Content | None:
         """The content of an element or a complex type; None when it has no complex type."""
-        if node is not None and node not in self._contents and (definition := self._type_of(node)) is not None:
-            elements: dict[str, tuple[Node, Node]] = {}
-            particle = Particle.group("sequence", list(self._particles(definition, elements, 0)))
-            self._contents[node] = Content(particle, elements)
+        if node is not None and node not in self._contents:
+            definition = self._type_of(node)
+            if definition is not None:
+                elements: dict[str, tuple[Node, Node]] = {}
+                particle = Particle.group("sequence", list(self._particles(definition, elements, 0)))
+                self._contents[node] = Content(particle, elements)
         return self._contents.get(node)
 
     def _type_of(self, node: Node) -> Node | None:
@@ -107,7 +109,9 @@ class SchemaContents:
         return None if tag.startswith(_XS) else self.find(kind, tag, besides=[*node.iterancestors()] * is_redefined)
 
     def _particles(self, parent: Node | None, elements: dict[str, tuple[Node, Node]], depth: int) -> Iterator[Particle]:
-        for node in () if parent is None or depth > MAX_NESTED_GROUPS else children_of(parent):
+        if parent is None or depth > MAX_NESTED_GROUPS:
+            return
+        for node in children_of(parent):
             least, most = _occurrences(node)
             match kind_of(node) if most else "":
                 case "element":

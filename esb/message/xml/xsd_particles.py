@@ -131,7 +131,10 @@ def _rounds(sequence: Particle, children: list[Child]) -> list[list[Child]]:
     columns = _by_name(children)
     room = dict(sequence.names)
     for part in sequence.parts:
-        if part.is_one_element and len(names := [name for name in part.names if name in columns]) > 1:
+        if not part.is_one_element:
+            continue
+        names = [name for name in part.names if name in columns]
+        if len(names) > 1:
             columns[names[0]] = sorted((child for name in names for child in columns.pop(name)), key=lambda c: c[1])
     count = max(ceil(len(column) / room[name]) for name, column in columns.items())
     if count <= 1:

@@ -62,7 +62,8 @@ class ClaimRules(Struct, frozen=True, kw_only=True):
         kinds = {str(kind).lower().removeprefix("application/").removesuffix("+jwt") for kind in named}
         is_access = bool(kinds & _ACCESS_KINDS or claims.keys() & _SCOPE_CLAIMS)
         is_id = bool(kinds & _ID_KINDS or (claims.keys() & _SIGN_IN_CLAIMS and not is_access))
-        is_logout = isinstance(events := claims.get("events"), dict) and _LOGOUT_EVENT in events
+        events = claims.get("events")
+        is_logout = isinstance(events, dict) and _LOGOUT_EVENT in events
         if kinds & _OTHER_KINDS or is_logout or (is_id and not self.id_tokens):
             raise Unauthorized("the token is no access token")
 

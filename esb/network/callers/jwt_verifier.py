@@ -123,7 +123,9 @@ def _signing_keys(published: list[Any]) -> Iterator[Key]:
 
     for fields in published:
         if isinstance(fields, dict) and fields.get("kty") in ("RSA", "EC", "OKP") and _is_for_signatures(fields):
-            public = {name: text for name in _PUBLIC_FIELDS if isinstance(text := fields.get(name), str) and text}
+            public = {
+                name: fields[name] for name in _PUBLIC_FIELDS if fields.get(name) and isinstance(fields[name], str)
+            }
             key = None
             with suppress(JoseError, SecurityWarning, ValueError, LookupError), warnings.catch_warnings():
                 warnings.simplefilter("error", SecurityWarning)

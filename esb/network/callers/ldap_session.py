@@ -50,7 +50,7 @@ class Entry(Struct, frozen=True):
 
     def name(self, attributes: Sequence[str]) -> str:
         """The same name however the person has typed it. Raises Unavailable."""
-        names = next((self.values[key] for name in attributes if self.values.get(key := name.lower())), [""])
+        names = next((self.values[key] for key in map(str.lower, attributes) if self.values.get(key)), [""])
         if not is_caller_id(min(names)):
             raise Unavailable(f"an entry has no name in {' or '.join(attributes)}; caller_claim names the attribute")
         return min(names).lower()

@@ -154,7 +154,8 @@ class OpenIdClient:
         if response.status in _NO_USERINFO:
             endpoint.succeed()
             return {}
-        if response.status == 200 and _SIGNED.fullmatch(text := response.body.strip()):
+        text = response.body.strip()
+        if response.status == 200 and _SIGNED.fullmatch(text):
             claims = await self._read_signed(provider, endpoint, text.decode())
         else:
             claims = endpoint.read(response)

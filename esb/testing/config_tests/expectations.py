@@ -253,7 +253,10 @@ class DeliveryReader:
         it. `{ file = ... }` is a field if the body has that field with that value."""
         fields, content = split_content(wanted.encode() if isinstance(wanted, str) else wanted)
         services = self._services
-        if fields == body or not (differences := list(_compare_part(fields, decode_body(services, body, media)))):
+        if fields == body:
+            return []
+        differences = list(_compare_part(fields, decode_body(services, body, media)))
+        if not differences:
             return []
         format = find_result_format(services.config, services.codec, self._route, target, body, media)
         if isinstance(fields, bytes):

@@ -98,7 +98,8 @@ def find_refused_variants(
         return Variants("Variants need a route that reads XML or JSON.")
     names = (read.effect.shape, *(step.effect.contract for step in leading if step.effect.is_check))
     folder = ContractFolder(config.contracts_folder, compiled=config.compiled_schemas)
-    contract = next((one for name in names if name and (one := folder.get(name)).shape.known), None)
+    contracts = (folder.get(name) for name in names if name)
+    contract = next((one for one in contracts if one.shape.known), None)
     if contract is None:
         step = f'{{ read = "{read.step.format}", shape = "NAME@1" }}'
         summary = f"A shape would give variants of the samples: {step}, with the sender's schema in contracts/."
@@ -160,7 +161,8 @@ class _Varier:
                 sample = self._open(body)
                 for change in [change for change in sample.changes(path) if change[:2] == (path, words)]:
                     change.apply()
-                if self._faults(variant := sample.encode()) <= faults:
+                variant = sample.encode()
+                if self._faults(variant) <= faults:
                     self._done.add((path, words))
                     self.invalid.discard((path, words))
                     yield f"{'.'.join(path) or 'the body'} {words}", variant

@@ -55,7 +55,8 @@ class XmlSample:
 
     def _changes(self, element: Any, shape: Shape, above: Keys, along: Keys) -> Iterator[Change]:
         for key in element.attrib:
-            if (field := shape.field(f"@{local_name(key)}")) is not None and not field.least:
+            field = shape.field(f"@{local_name(key)}")
+            if field is not None and not field.least:
                 yield Change((*above, field.name), "is absent", partial(element.attrib.pop, key))
         children = group_by(element.iterchildren("{*}*"), lambda child: local_name(child.tag))
         chosen = {name for choice in shape.choices() if all(choice) for branch in choice for name in branch}
@@ -69,8 +70,9 @@ class XmlSample:
                 yield Change(path, "comes twice", partial(_double, same[: int(min(len(same), field.most - len(same)))]))
             if field.shape.nullable:
                 yield Change(path, "is nil", partial(_make_nil, same[0]))
-            for child in same if not along or path == along[: len(path)] else ():
-                yield from self._changes(child, field.shape, path, along)
+            if not along or path == along[: len(path)]:
+                for child in same:
+                    yield from self._changes(child, field.shape, path, along)
         for own, other in _pairs_of_branches(shape.content):
             old = [name for name in children if name in map(local_name, own.names)]
             new = [field for name in _fewest_names(other) if (field := shape.field(name)) is not None]
@@ -95,8 +97,9 @@ class XmlSample:
             element.set(
                 etree.QName(own.namespace or None, own.name[1:]), _as_text(_example_value(own.shape, self._texts))
             )
-        for name in _fewest_names(shape.content) if shape.content and depth < _MAX_DEPTH else ():
-            element.extend(self._example(child, depth + 1) for child in [shape.field(name)] if child is not None)
+        if shape.content and depth < _MAX_DEPTH:
+            for name in _fewest_names(shape.content):
+                element.extend(self._example(child, depth + 1) for child in [shape.field(name)] if child is not None)
         return element
 
 
@@ -162,13 +165,14 @@ class JsonSample:
                 yield Change(path, "has each item twice", partial(put, value * 2))
             for at in range(len(value)):
                 yield from self._changes(value, at, shape, path, along)
-        for name in value if isinstance(value, dict) else ():
-            field = shape.field(name)
-            if field is not None and not field.least:
-                yield Change((*path, name), "is absent", partial(value.pop, name))
-            if field is not None and field.shape.nullable and field.shape.known and value[name] is not None:
-                yield Change((*path, name), "is null", partial(value.__setitem__, name, None))
-            yield from self._changes(value, name, field.shape, (*path, name), along) if field is not None else ()
+        if isinstance(value, dict):
+            for name in value:
+                field = shape.field(name)
+                if field is not None and not field.least:
+                    yield Change((*path, name), "is absent", partial(value.pop, name))
+                if field is not None and field.shape.nullable and field.shape.known and value[name] is not None:
+                    yield Change((*path, name), "is null", partial(value.__setitem__, name, None))
+                yield from self._changes(value, name, field.shape, (*path, name), along) if field is not None else ()
         for number, branch in enumerate(shape.branches, 1):
             if (other := self._in_branch(value, shape, branch)) != value:
                 yield Change(path, f"takes branch {number} of its choice", partial(put, other))

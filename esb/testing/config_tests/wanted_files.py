@@ -35,7 +35,8 @@ def with_wanted_files(config: Config, spec: T) -> T:
             target: [_with_content(item, folder) for item in (wanted if isinstance(wanted, list) else [wanted])]
             for target, wanted in expect["bodies"].items()
         }
-    if isinstance(reply := expect.get("reply"), Mapping) and "body" in reply:
+    reply = expect.get("reply")
+    if isinstance(reply, Mapping) and "body" in reply:
         expect["reply"] = {**reply, "body": _with_content(reply["body"], folder)}
     return replace(spec, expect=expect)
 
@@ -60,7 +61,10 @@ def split_content(wanted: Any) -> tuple[Any, bytes | None]:
 
 
 def _with_content(wanted: Any, folder: Path) -> Any:
+    if not names_file(wanted):
+        return wanted
+    file = folder / wanted["file"]
     # Path.is_file raises for a long name, which may be the value of a field.
-    if not names_file(wanted) or not os.path.isfile(file := folder / wanted["file"]):  # noqa: PTH113
+    if not os.path.isfile(file):  # noqa: PTH113
         return wanted
     return {**wanted, _CONTENT_KEY: base64.b64encode(file.read_bytes()).decode()}

@@ -143,9 +143,11 @@ def check_function(name: str, registry: Registry, report: Report) -> None:
             raise Violation(problems.findings[0].message) from problems
     with report.rule("the same arguments give the same result"):
         reason = "it cannot be called"
-        for argument in ARGUMENTS if count is not None else ():
+        if count is None:
+            raise NotTried(reason)
+        for argument in ARGUMENTS:
             try:
-                first, second = (function(*[argument] * (count or 0)) for _ in range(2))
+                first, second = (function(*[argument] * count) for _ in range(2))
             except Exception as error:
                 reason = f"it takes none of the check's arguments: {describe(error)}"
                 continue

@@ -62,7 +62,8 @@ class Example:
         secrets.update({name: f"file:secrets/{name}" for name in made})
         files = {f"secrets/{name}": sample.secret for name in made} | dict(sample.files)
         for name, content in {**files, "routes.toml": tomlkit.dumps(self.document)}.items():
-            if not (path := folder / name).exists():
+            path = folder / name
+            if not path.exists():
                 path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_bytes(content.encode() if isinstance(content, str) else content)
         file = folder / "routes.toml"
@@ -99,7 +100,8 @@ def _parse(kind: str, example: str) -> dict[str, Any]:
 
 def _complete(kind: str, document: dict[str, Any]) -> dict[str, Any]:
     """Adds the parts that the example omits: a route around the component, an owner, and a free port for HTTP."""
-    if (own := document.pop(READ_BACK, False)) is not False and not isinstance(own, dict):
+    own = document.pop(READ_BACK, False)
+    if own is not False and not isinstance(own, dict):
         raise ConfigError(f"{READ_BACK} must be a table with options of the source, or false")
     if kind == "target" and "target" not in document:
         sections = {key: document.pop(key) for key in ("secrets", "auth") if isinstance(document.get(key), dict)}
@@ -123,7 +125,8 @@ def _options_of(component: Component[Any], document: dict[str, Any]) -> Iterator
         return
     for route in document["route"].values():
         given = route.get("from" if component.kind == "source" else "do", [])
-        for options in given if isinstance(given, list) else [given]:
+        listed = given if isinstance(given, list) else [given]
+        for options in listed:
             keys = map(options.get, FORMAT_STEPS) if component.kind == "codec" else options
             if component.name in keys:
                 yield options

@@ -51,7 +51,8 @@ class Observer(logging.Handler):
             modules = len(sys.modules)
             begun = _own_seconds()
             run(handle)
-            if (held := _own_seconds() - begun) > NOTABLE_HOLD_S and len(sys.modules) == modules:  # imports happen once
+            held = _own_seconds() - begun
+            if held > NOTABLE_HOLD_S and len(sys.modules) == modules:  # imports happen once
                 self.holds.append(held)
             return None
 

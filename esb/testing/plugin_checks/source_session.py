@@ -213,7 +213,8 @@ class Session:
         """Waits until the message of the peer has reached `accept`."""
         offers = self.accept.offers
         await self.expect(lambda: len(offers) > before or sending.done(), "the message does not reach accept")
-        if len(offers) == before and (verdict := self.verdict(sending)) and self.acknowledges:
+        verdict = self.verdict(sending) if len(offers) == before else None
+        if verdict and self.acknowledges:
             problem = "lost: it is acknowledged" if verdict == "yes" else f'the peer hears "{verdict}"'
             raise Violation(self._with_failure(f"{problem}, but the message has not reached accept"))
         await self.expect(lambda: len(offers) > before, "the message does not reach accept")
@@ -243,7 +244,8 @@ def _check_source_fields(config: Config, component: Component[Any], given: set[s
         spec for route in config.routes.values() for spec in route.sources if spec.component.name == component.name
     )
     declared = {name.partition(".")[0] for spec in sources for name in fields_of_source(spec)}
-    if ANY_FIELD not in declared and (others := sorted(given - declared)):
+    others = sorted(given - declared)
+    if ANY_FIELD not in declared and others:
         raise Violation(f"it gives source.{others[0]}, which its source_fields does not name")
 
 

@@ -255,7 +255,8 @@ async def _try_repeat(trial: Trial) -> None:
         if error := await session.deliver(delivery, seconds):
             raise NotTried(f"the first attempt ends as {type(error).__name__}")
         repeat = replace(delivery, attempt=2, maybe_sent=True, exchange=Exchange())
-        if isinstance(error := await session.deliver(repeat, seconds), Rejected):
+        error = await session.deliver(repeat, seconds)
+        if isinstance(error, Rejected):
             raise Violation(_spell(error))
 
 

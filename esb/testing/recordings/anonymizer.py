@@ -149,7 +149,8 @@ def _map_leaves(tree: Any, change: Callable[[Path, Any], Any], path: Path = ()) 
     """A copy with changed leaves. Each of `segments` is a list of its name and its elements, which count from 1."""
     if isinstance(tree, Mapping):
         return {key: _map_leaves(item, change, (*path, str(key))) for key, item in tree.items()}
-    if path[-1:] == ("segments",) and isinstance(tree, list) and tree and isinstance(name := tree[0], str):
+    if path[-1:] == ("segments",) and isinstance(tree, list) and tree and isinstance(tree[0], str):
+        name = tree[0]
         return [name, *(_map_leaves(item, change, (*path, name, str(at))) for at, item in enumerate(tree[1:], 1))]
     if isinstance(tree, Sequence) and not isinstance(tree, (str, bytes)):
         return [_map_leaves(item, change, path) for item in tree]

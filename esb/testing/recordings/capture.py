@@ -197,10 +197,12 @@ class Replacer:
     def _readings(self, body: bytes, *, is_answer: bool) -> Iterator[tuple[Codec, Decoded]]:
         """The body decoded by each format that finds fields in it, beginning with the format that its first bytes
         suggest."""
+        if not body:
+            return
         start = body.removeprefix(b"\xef\xbb\xbf").lstrip()[:3]
         name = _FORMAT_OF_START.get(start) or _FORMAT_OF_START.get(start[:1])
         evident = [self._services.codec(name, {})] if name and self._services.registry.get("codec", name) else []
-        for codec in [*evident, *(() if is_answer else self._configured)] if body else ():
+        for codec in [*evident, *(() if is_answer else self._configured)]:
             with suppress(DecodeError):
                 decoded = codec.decode(body)
                 if isinstance(decoded.tree, (dict, list)) and decoded.tree not in ({"rows": []}, []):

@@ -347,7 +347,10 @@ class BodyFlow:
         shaped = (step for step in with_inner_steps(self._route.do) if step.effect.shape)
         reads = (step for step in shaped if _arrays_of(step) not in ("shape", [], ()))
         read = next((step for step in reads if TreeRules.of(str(step.main_value)).xml), None)
-        if read is None or (known := body.fields or self._fields.fields_of_contract(str(read.effect.shape))) is None:
+        if read is None:
+            return
+        known = body.fields or self._fields.fields_of_contract(str(read.effect.shape))
+        if known is None:
             return
         whole = first_list(known.shape, self._listed) if TreeRules.of(body.format).xml else ""
         for place, name in [((*write.place, "write"), whole), *self._copied_lists.get(known.origin, ())]:
@@ -365,7 +368,9 @@ class BodyFlow:
         return Reading(TreeRules.of(body.format), is_declared, not has_parts)
 
     def _check_added_rows(self, text: str, place: Place, body: BodyState, *, template: bool) -> None:
-        for program in self._expressions.parse_all(text, template) if body.added_rows else ():
+        if not body.added_rows:
+            return
+        for program in self._expressions.parse_all(text, template):
             found = missing_in_rows(program.tree, body.added_rows)
             self._advise(place, (advice._replace(offset=None) for advice in found) if template else found)
 
@@ -393,16 +398,21 @@ class BodyFlow:
         if effect.contract is not None and rules.resolve is not None:
             for path in self._fields.paths_of_contract(effect.contract):
                 self._advise((*step.place, step.component.name), unreachable(path, rules, None))
-        for text, place in expressions_in(step) if rules.joined_text is not None else ():
-            if (target := body_path(str(place[-1]))) is not None:
-                self._check_joined(text, place, rules.resolved(target)[0].keys, rules)
+        if rules.joined_text is not None:
+            for text, place in expressions_in(step):
+                if (target := body_path(str(place[-1]))) is not None:
+                    self._check_joined(text, place, rules.resolved(target)[0].keys, rules)
         if effect.body == "written" and known is not None and known.origin.startswith("map "):
             self._check_map_texts(known.origin.removeprefix("map "), (), TreeRules.of(str(step.main_value)))
 
     def _check_map_texts(self, name: str, above: tuple[str, ...], rules: TreeRules) -> None:
         """Checks the fields of a map, and of the maps that it uses, for texts with separators."""
         spec = self._config.maps.get(name) if rules.joined_text is not None and len(above) < _MAX_MAP_DEPTH else None
-        for entry in () if spec is None else (entry for entry in spec.entries if entry.role == "field"):
+        if spec is None:
+            return
+        for entry in spec.entries:
+            if entry.role != "field":
+                continue
             keys = (*above, *entry.path)
             value = entry.value
             if isinstance(value, Each):
@@ -425,7 +435,8 @@ class BodyFlow:
     def _check_on_bytes(self, step: StepSpec, where: Place, *, written: bool) -> None:
         """Reports a step that needs fields of a body that is bytes, received or written."""
         effect = step.effect
-        if (option := effect.needs_fields_for) and not written:
+        option = effect.needs_fields_for
+        if option and not written:
             self._report_unread((*step.place, option), f"{option} needs the fields of the body")
         if effect.needs_tree or (written and self._checks_tree(step)):
             self._report_unread(where, f"{step.component.name} needs the fields of the body", written=written)
@@ -504,12 +515,14 @@ class BodyFlow:
         self._check_added_rows(text, place, body, template=template)
         rules = TreeRules.of(body.format)
         self._check_meanings(text, place, body, template=template)
-        if place[0] != "map" and (shaped := self._shaped(body)) is not None:
+        shaped = self._shaped(body) if place[0] != "map" else None
+        if shaped is not None:
             for program in self._expressions.parse_all(text, template):
                 found = shaped.advise(program.tree, {}, is_text=template)
                 self._advise(place, (advice._replace(offset=None) for advice in found) if template else found)
-        for program in self._expressions.parse_all(text, template) if rules.resolve is not None else ():
-            self._advise(place, named_fields(program.tree, rules))
+        if rules.resolve is not None:
+            for program in self._expressions.parse_all(text, template):
+                self._advise(place, named_fields(program.tree, rules))
         if not template and rules.joined_text is not None:
             for program in self._expressions.parse_all(text, False):
                 self._advise(place, compared_texts(program.tree, rules))

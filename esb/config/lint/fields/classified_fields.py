@@ -99,10 +99,12 @@ class Classified(Struct, frozen=True):
     def in_map(self, name: str, maps: Mapping[str, MapSpec], depth: int = 0) -> Labels:
         """The labels within the result of a map. It is left out of `maps` for its inner maps, since it may use
         itself."""
+        if name not in maps:
+            return {}
         others = {key: spec for key, spec in maps.items() if key != name}
         state = self
         found = dict[Keys, str]()
-        for entry in maps[name].entries if name in maps else ():
+        for entry in maps[name].entries:
             value = entry.value
             inner = state.in_expression(value.text) if isinstance(value, Computed) else {}
             inner = state.in_each(value, others, depth + 1) if isinstance(value, Each) else inner

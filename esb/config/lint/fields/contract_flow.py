@@ -84,9 +84,11 @@ class ContractFlow:
         if target is not None:
             return "" if goes_on else target.accepts or "", f"target {target.name}", target.owner
         following = self._config.routes.get(to.route or "")
-        for step in () if following is None else following.do:
-            goes_on = following is not None and (step.bad or following.bad).kind == "note"
-            if step.effect.is_check and step.condition is None and following is not None and not goes_on:
+        if following is None:
+            return "", "", ""
+        for step in following.do:
+            goes_on = (step.bad or following.bad).kind == "note"
+            if step.effect.is_check and step.condition is None and not goes_on:
                 return str(step.effect.contract), f"route {following.name}", following.owner
             if step.effect.body not in ("unwrapped", "read"):
                 break

@@ -38,8 +38,11 @@ def unreachable(path: TreePath, rules: TreeRules, body: KnownFields | None) -> I
     if fault:
         message, _, hint = fault.partition("; ")
         yield Advice("W750", f"{path.text} reaches nothing: {message}", hint)
-    for depth, key in enumerate(() if fault else path.keys):
-        if body is None or not body.has_names(shape := body.shape.at(path.keys[:depth]), key):
+    if fault or body is None:
+        return
+    for depth, key in enumerate(path.keys):
+        shape = body.shape.at(path.keys[:depth])
+        if not body.has_names(shape, key):
             return
         near = None if shape.field(key) or rules.numbered else closest_name(key, shape.fields())
         if near or (shape.lacks(key) and key.isalnum()):
@@ -63,7 +66,8 @@ def joined_texts(tree: Any, keys: Keys, rules: TreeRules) -> Iterator[Advice]:
     for node, place in _results(tree, keys):
         function = node.name if isinstance(node, Call) else ""
         text = getattr(node.arguments[-1] if function and node.arguments else node, "value", None)
-        if type(text) is str and (hint := rules.joined_text(place, function, text)):
+        hint = rules.joined_text(place, function, text) if type(text) is str else None
+        if hint:
             message = (
                 f"{'.'.join(place)} gets one string, whose separators are written as escapes, and not its components"
             )
@@ -98,6 +102,7 @@ def compared_texts(tree: Any, rules: TreeRules) -> Iterator[Advice]:
         if isinstance(field, Select) and isinstance(field.operand, Select):
             for node, keys in _results(other, (field.operand.field, field.field)):
                 text = node.value if isinstance(node, Constant) else None
-                if type(text) is str and (hint := rules.joined_text(keys, "==", text)):
+                hint = rules.joined_text(keys, "==", text) if type(text) is str else None
+                if hint:
                     message = f"{'.'.join(keys)} has its parts by number, and is never equal to this string"
                     yield Advice("W751", message, hint, node.start)

@@ -83,7 +83,8 @@ def is_outside_codes(value: Any, shape: Shape) -> bool:
 def _spelling(value: Any) -> Any:
     text = str(value).lower() if isinstance(value, bool) else " ".join(str(value).split())
     try:
-        return number if (number := Decimal(text)).is_finite() else text
+        number = Decimal(text)
+        return number if number.is_finite() else text
     except InvalidOperation:
         return text
 

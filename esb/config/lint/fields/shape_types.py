@@ -36,7 +36,8 @@ class ShapedBody(Struct, frozen=True):
             yield _lost_zeros(tree)
         for node, variables in nodes_of(tree, known):
             sides = [(side, self._shape_of(side, variables)) for side in node.arguments] if type(node) is Call else []
-            if sides and node.name in ("==", "!=") and (amount := _unequal_amount(sides)) is not None:
+            amount = _unequal_amount(sides) if sides and node.name in ("==", "!=") else None
+            if amount is not None:
                 message = f"the shape declares {spelling(amount)} as a string, so 6.00 and 6.0000 differ"
                 hint = f"write decimal({spelling(amount)}), or string({spelling(amount)}) for a code"
                 yield Advice("W443", message, hint, node.start)

@@ -31,9 +31,10 @@ def reads_of_step(
     collector.add_step(step)
     if members.add_reads is not None:
         members.add_reads(collector)
-    for text in () if members.fields_read is None else members.fields_read():
-        with suppress(ValueError):
-            collector.use_value(frozenset({Origin(TreePath.parse(text, ("body",)).keys)}))
+    if members.fields_read is not None:
+        for text in members.fields_read():
+            with suppress(ValueError):
+                collector.use_value(frozenset({Origin(TreePath.parse(text, ("body",)).keys)}))
     return collector.reads
 
 
@@ -101,7 +102,9 @@ class StepReads(ReadCollector):
             self.use_value(variables.get("item", COMPUTED))
             return
         spec = self._config.maps.get(name)
-        for entry in () if spec is None else spec.entries:
+        if spec is None:
+            return
+        for entry in spec.entries:
             value = entry.value
             found = COMPUTED
             kind = "dyn"

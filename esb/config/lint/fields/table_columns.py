@@ -34,7 +34,8 @@ def rows_after(step: StepSpec, rows: Sequence[AddedRow], config: Config) -> tupl
     for path in map(_keys_of, effect.sets):
         rows = [_with_field(row, path) for row in rows if row.path[: len(path)] != path]
     table, columns = table_of(step, config)
-    if columns and len(effect.sets) == 1 and (path := _keys_of(effect.sets[0])):
+    path = _keys_of(effect.sets[0]) if columns and len(effect.sets) == 1 else ()
+    if path:
         miss = getattr(step.options, "default", None) or step.option("miss")
         rows = [*rows, AddedRow(path, table, (*columns, *(miss if isinstance(miss, Mapping) else ())))]
     return tuple(rows)
@@ -44,7 +45,8 @@ def table_of(step: StepSpec, config: Config) -> tuple[str, Keys]:
     """The name and the columns of the table that a step reads."""
     if (lookup := config.lookups.get(step.effect.lookup or "")) is not None:
         return f"lookup {lookup.name}", lookup.columns
-    if (decision := config.decisions.get(step.effect.decision or "")) is not None and decision.rules:
+    decision = config.decisions.get(step.effect.decision or "")
+    if decision is not None and decision.rules:
         return f"decision table {decision.name}", tuple(decision.rules[0].gives)
     return "", ()
 
@@ -76,7 +78,8 @@ def missing_in_calls(tree: Any, config: Config) -> Iterator[Advice]:
     for node in walk(tree):
         match node:
             case Select(operand=Call(name="lookup", arguments=(Constant(value=str(name)), *_)) as call):
-                if (lookup := config.lookups.get(name)) is not None and lookup.columns:
+                lookup = config.lookups.get(name)
+                if lookup is not None and lookup.columns:
                     yield from _check(node.field, f"lookup {name}", lookup.columns, call.end + 1)
 
 

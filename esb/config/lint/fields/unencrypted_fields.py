@@ -88,7 +88,8 @@ class UnencryptedFields:
         """Follows a message to a target, or to `route:NAME`."""
         if (route := requested_route(name)) is not None:
             return self._follow_route(self._config.routes.get(route), state, way.through)
-        if (target := self._config.targets.get(name)) is None or f"target {name}" in way.through:
+        target = self._config.targets.get(name)
+        if target is None or f"target {name}" in way.through:
             return None
         state = self._after_steps(target.do, state, replace(way, through=(*way.through, f"target {name}")))
         for part in self._config.find_targets(with_linked_targets([name], self._config.targets)):
@@ -126,7 +127,9 @@ class UnencryptedFields:
             for request in step.request_maps:
                 sent = {**sent, **state.in_map(request, self._config.maps)}
             state = state.with_values(("body",), sent)
-        for name in () if step.effect.masks_copies else (*step.callees, *step.target_names):
+        if step.effect.masks_copies:
+            return
+        for name in (*step.callees, *step.target_names):
             self._send(name, step.place, state, way)
 
     def _after_step(self, step: StepSpec, state: Classified) -> Classified:
@@ -174,8 +177,10 @@ class UnencryptedFields:
         return found
 
     def _classes_of(self, contract: Contract, state: Classified) -> Iterator[tuple[Keys, str]]:
+        if not contract.secret:
+            return
         if contract.kind == "toml":
-            for line in read_field_list(contract.files[0], None).lines if contract.secret else ():
+            for line in read_field_list(contract.files[0], None).lines:
                 if line.field.spec.data_class is not None and line.path.keys:
                     yield state.keys_of_path(line.path), line.field.spec.data_class
             return

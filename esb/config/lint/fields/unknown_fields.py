@@ -52,7 +52,8 @@ def doubts_about_reads(collector: ReadCollector, body: KnownFields) -> Iterator[
     """The names that the body cannot have or that probably mean another field, and the codes that it cannot have."""
     yield from _unknown_names(collector.reads, body)
     for path, value, place in collector.comparisons:
-        if is_outside_codes(value, shape := body.shape.at(path)):
+        shape = body.shape.at(path)
+        if is_outside_codes(value, shape):
             text = f"according to {body.origin} {field_path(path)} is never {format_json(value):.80}"
             yield Doubt(place, "W366", text, list_codes(shape))
 
@@ -64,12 +65,16 @@ def _unknown_names(reads: Sequence[Read], body: KnownFields) -> Iterator[Doubt]:
     lists = {path for read in reads if read.use == "list" for path in read.paths}
     for read in reads:
         found = [_first_gap(path, body) for path in sorted(read.paths) if ANY_KEY not in path]
-        for path, owner in () if None in found else filter(None, found):
+        if None in found:
+            continue
+        for path, owner in filter(None, found):
             gaps.setdefault(path, (read.place, owner))
     for path, (place, owner) in gaps.items():
         meant = next((name for name in owner.fields() if is_misspelling(path[-1], name)), "")
-        if path in lists and not meant and (fields := use.item_fields(path)):
-            meant = next((name for name, one in owner.fields().items() if fields <= one.shape.fields().keys()), "")
+        if path in lists and not meant:
+            fields = use.item_fields(path)
+            if fields:
+                meant = next((name for name, one in owner.fields().items() if fields <= one.shape.fields().keys()), "")
         is_expected = path not in lists and use.is_guarded(path) and not body.origin.startswith("shape ")
         if meant or (owner.lacks(path[-1]) and not is_expected):
             result = ", so a loop over it has no items" if path in lists else ""
@@ -257,8 +262,9 @@ class FieldAccessChecker:
 
 def _mismatched_comparisons(tree: Any, body: KnownFields, *, inner: bool = True) -> Iterator[Call]:
     """The comparisons whose sides never match in this body. Each side has its type."""
-    for part in children(tree) if inner else ():
-        yield from _mismatched_comparisons(part, body)
+    if inner:
+        for part in children(tree):
+            yield from _mismatched_comparisons(part, body)
     match tree:
         case Call(name="in", arguments=(item, ListLiteral(items=(first, *rest)))):
             if all(other.type == first.type for other in rest):
@@ -271,4 +277,5 @@ def _mismatched_comparisons(tree: Any, body: KnownFields, *, inner: bool = True)
 
 def _with_known_type(side: Any, body: KnownFields) -> Any:
     keys = path_of(side, {}) if side.type == "dyn" else None
-    return replace(side, type=found) if keys and (found := body.type_at(keys)) else side
+    found = body.type_at(keys) if keys else None
+    return replace(side, type=found) if found else side

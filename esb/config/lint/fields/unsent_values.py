@@ -99,8 +99,10 @@ class UnsentValues:
             if isinstance(content, RequestTemplate):
                 beside = [value for other, value in options if other[: len(path) - 1] == path[:-1]]
                 self._check_content(content, step.option_place(path), [name for name in step.callees if name in beside])
-            elif path == ("page",) and (field := _BODY_FIELD.match(str(content))):
-                self._report(step.option_place(path), [field[1]], _join(map(self._use_by_callee, step.callees)))
+            elif path == ("page",):
+                field = _BODY_FIELD.match(str(content))
+                if field:
+                    self._report(step.option_place(path), [field[1]], _join(map(self._use_by_callee, step.callees)))
 
     def _check_content(self, content: Template, place: Place, callees: Sequence[str]) -> None:
         use = _join(map(self._use_by_callee, callees))

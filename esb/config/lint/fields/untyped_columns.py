@@ -116,9 +116,11 @@ def _check_lookups(
     """A text such as 10.20 of a lookup is written as a number, also if it is a code."""
     if "own numbers" not in write.codec_traits or write.options.codec_options.get("decimal") == ".":
         return
+    if write.options.text_columns:
+        return
     names = {name.removeprefix(_LOOKUP) for name in _copies_of(earlier, expressions) if name.startswith(_LOOKUP)}
     names.update(str(item.subject.effect.lookup) for item in earlier if isinstance(item.subject, StepSpec))
-    for name in sorted(names & config.lookups.keys()) if not write.options.text_columns else ():
+    for name in sorted(names & config.lookups.keys()):
         cells = (cell for row in config.lookups[name].rows.values() for _, cell in leaves({"": row}))
         if cell := next((cell for cell in cells if type(cell) is str and _FRACTION(cell)), None):
             message = f'lookup "{name}": {cell} has no type, and {write.main_value} writes it as a number'

@@ -55,16 +55,20 @@ def check_variables(config: Config, diagnostics: Diagnostics, expressions: Expre
 
 def unset_in_step(config: Config, step: StepSpec, programs: Sequence[Program]) -> Iterator[OptionError]:
     """The errors for unset variables in expressions that are known only when their step is opened."""
-    for _, reading in route_readings(config) if any(_ROOT in program.text for program in programs) else ():
+    if not any(_ROOT in program.text for program in programs):
+        return
+    for _, reading in route_readings(config):
         if isinstance(reading.subject, StepSpec) and reading.place == step.place:
             for problem in (error.problems[0] for error in _unset(programs, reading.known)):
                 yield OptionError("", problem.message, problem.hint, code=problem.code)
 
 
 def _unset(programs: Sequence[Program], known: Names) -> Iterator[OptionError]:
+    if _ANY in known:
+        return
     paths = [path for program in programs for path in fields_read(program.tree, _ROOT) if not path.guarded]
     guarded = {path.keys[0] for program in programs for path in fields_read(program.tree, _ROOT) if path.guarded}
-    for name in () if _ANY in known else sorted({path.keys[0] for path in paths} - guarded - known):
+    for name in sorted({path.keys[0] for path in paths} - guarded - known):
         similar = suggest_name(name, sorted(known)) if known else ""
         hint = (
             similar if similar.startswith("did you mean") else f'set it before: {{ set = {{ "local.{name}" = ... }} }}'

@@ -55,7 +55,8 @@ class ResultShapes:
         named = {entry.path[0]: entry.value for entry in entries if entry.role == "let"}
         for entry in (entry for entry in entries if entry.role == "field"):
             value = self.of_value(entry.value)
-            if isinstance(entry.value, Computed) and (given := named.get(entry.value.text.strip())) is not None:
+            given = named.get(entry.value.text.strip()) if isinstance(entry.value, Computed) else None
+            if given is not None:
                 value = replace(self.of_value(given), is_lenient=True)
             shape = with_field(shape, entry.path, value, least=int(not self._may_be_left_out(entry.value)))
         for entry in sorted((entry for entry in entries if entry.role == "copy"), key=lambda entry: -len(entry.path)):
@@ -283,7 +284,9 @@ class _Comparison:
                 yield Difference(self._origin, (*above, name), "absent", "is missing", is_certain, hint)
             elif name in fields and not fields[name].least and given.closed and is_there:
                 yield Difference(self._origin, (*above, name), "absent", "may be missing", False)
-        for branches in wanted.open_choices(fields) if is_whole else ():
+        if not is_whole:
+            return
+        for branches in wanted.open_choices(fields):
             named = list(dict.fromkeys(map(" with ".join, branches)))
             text = " or ".join(named[:_MAX_NAMED_BRANCHES] + ["..."] * (len(named) > _MAX_NAMED_BRANCHES))
             yield Difference(self._origin, above, "absent", f"needs {text}", False)

@@ -43,7 +43,8 @@ def _escaped_places(config: Config, components: Sequence[ComponentSpec]) -> Iter
         unwritten: list[Place] = []
         for step in with_inner_steps(steps):
             yield from ((place, r"^toJson\(\)") for place in _sent_as_json(step, config))
-            if step.effect.body == "written" and (escapes := formats.get(step.place)):
+            escapes = formats.get(step.place)
+            if escapes and step.effect.body == "written":
                 yield from ((place, escapes(str(place[-1]))) for place in unwritten)
             if step.effect.body in ("written", "mapped"):
                 unwritten = []

@@ -24,7 +24,10 @@ def check_idle_braces(spec: ComponentSpec, diagnostics: Diagnostics) -> None:
     inner = () if component.inner is None else component.inner(spec.options)
     exempt = {"codec_options", *component.own_braces, *component.texts_in_format_1}
     for path, text in leaves(spec.options, all_fields=True):
-        if type(text) is not str or path[0] in exempt or not (found := _PLACEHOLDER.search(text)):
+        if type(text) is not str or path[0] in exempt:
+            continue
+        found = _PLACEHOLDER.search(text)
+        if not found:
             continue
         place = spec.option_place(path)
         keys = place[len(spec.place) :]

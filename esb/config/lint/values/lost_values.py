@@ -37,7 +37,8 @@ def _findings(program: Program, node: Any, *, is_rounded: bool = False) -> Itera
                 hint = f"write {exact}, or floor({exact}) for an integer"
                 yield Finding(node.start, node.end - node.start, "W441", message, hint, "warning")
         case Macro(name="default", operand=Call() as calculation):
-            if len(fields := list(dict.fromkeys(_operand_fields(calculation, program.text)))) > 1:
+            fields = list(dict.fromkeys(_operand_fields(calculation, program.text)))
+            if len(fields) > 1:
                 message = f"default() replaces the whole result when one of {', '.join(fields)} has no value"
                 hint = f"put it around one field, as in default({fields[-1]}, ...), or test with has()"
                 yield Finding(node.start, node.end - node.start, "W442", message, hint, "warning")
@@ -65,7 +66,9 @@ def _operand_fields(node: Any, text: str) -> Iterator[str]:
         for argument in node.arguments:
             yield from _operand_fields(argument, text)
     elif isinstance(node, (Select, Index, Name)) and node.type == "dyn" and node.rules is not None:
-        yield from () if (field := source_text(node, text)).startswith("var.") else (field,)
+        field = source_text(node, text)
+        if not field.startswith("var."):
+            yield field
 
 
 def _shifted_items(program: Program, path: Any) -> Finding:

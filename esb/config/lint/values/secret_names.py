@@ -44,8 +44,9 @@ class SecretNames:
             for name, text in self._map_files(spec):
                 self._check_plain(text, (*spec.place, spec.component.name), file=name)
         for item in context.expressions:
-            for text in self._literals(item.text) if item.is_template else ():
-                self._check_plain(text, item.place)
+            if item.is_template:
+                for text in self._literals(item.text):
+                    self._check_plain(text, item.place)
         for place, _, program in self._expressions.checked:
             self._check_plain(program.text, place)
         for written in (entry.value for spec in config.maps.values() for entry in spec.entries):
@@ -66,7 +67,8 @@ class SecretNames:
                 place[:n] in components for n in range(len(spec.place) + 1, len(place))
             ):
                 continue
-            for text in self._literals(value) if isinstance(value, Template) else [value]:
+            literals = self._literals(value) if isinstance(value, Template) else [value]
+            for text in literals:
                 if takes_secrets(component, ".".join(map(str, path))):
                     self._check_sent(text, place)
                 else:  # the code of another author may read a secret by a plain text
@@ -79,7 +81,9 @@ class SecretNames:
     def _map_files(self, spec: ComponentSpec) -> Iterator[tuple[str, str]]:
         """The name and the text of each template or stylesheet of a step."""
         reach = spec.component.reach if spec.component.kind == "step" and self._config.secrets else None
-        for name in () if reach is None else reach(spec.options).reads:
+        if reach is None:
+            return
+        for name in reach(spec.options).reads:
             if name is not None and "maps" in PurePath(name).parts:
                 with suppress(OSError, ValueError):  # the step reports it when it is opened
                     yield name, (self._diagnostics.source_map.folder(spec.place) / name).read_text("utf-8")
@@ -104,7 +108,9 @@ class SecretNames:
                 self._diagnostics.check_defined(name, self._config.secrets, place, "secret", "E213")
 
     def _check_plain(self, text: str, place: Place, *, is_sure: bool = True, file: str = "") -> None:
-        for name, is_braced in self._references(text) if "secret:" in text else ():
+        if "secret:" not in text:
+            return
+        for name, is_braced in self._references(text):
             is_key = name.startswith(SIGNING_PREFIX) and "hmac(" in text
             is_meant = name in self._config.secrets or text in (f"secret:{name}", f"{{secret:{name}}}")
             if (is_meant or is_braced) and not is_key:

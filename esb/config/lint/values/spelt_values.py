@@ -43,7 +43,9 @@ def check_spelt_values(config: Config, diagnostics: Diagnostics, expressions: Ex
             gets_own_days.add(reading.place)
         if not isinstance(reading.subject, str):
             of_step = seen.get((route.name, reading.place), BodyState("unknown"))
-        elif (body := seen.get((route.name, reading.place))) is not None or reading.place[0] == "map":
+            continue
+        body = seen.get((route.name, reading.place))
+        if body is not None or reading.place[0] == "map":
             bodies[reading.place].append(body or of_step)
     for place, begin, program in expressions.checked:
         found = [*doubts_about(program, config, bodies.get(place, ()))]
@@ -148,8 +150,10 @@ class Operators:
     def _may_be_whole(self, node: Any) -> bool:
         if isinstance(node, Call) and node.name in ("+", "-", "*", "/", "-_"):
             return all(map(self._may_be_whole, node.arguments))
-        if isinstance(node, Call) and node.name == "sum" and isinstance(items := node.arguments[0], Macro):
-            return items.name != "map" or self._may_be_whole(items.arguments[-1])
+        if isinstance(node, Call) and node.name == "sum":
+            items = node.arguments[0]
+            if isinstance(items, Macro):
+                return items.name != "map" or self._may_be_whole(items.arguments[-1])
         return self._known_type(node) in ("dyn", "int", "uint", "") and not (self._has_texts and node.type == "dyn")
 
     def _check_order(self, node: Call) -> Iterator[Advice]:

@@ -90,7 +90,8 @@ def _loop_advice(node: Macro, names: Names, variables: Iterable[str], *, is_elem
 def _parts_used_as_lists(node: Any) -> Iterator[Any]:
     if isinstance(node, Index) or (isinstance(node, Macro) and node.name in LOOP_FORMS):
         yield node.operand
-    elif isinstance(node, Call) and (function := SHIPPED_FUNCTIONS.get(node.name)) is not None:
+    elif isinstance(node, Call) and node.name in SHIPPED_FUNCTIONS:
+        function = SHIPPED_FUNCTIONS[node.name]
         count = len(node.arguments)
         yield from (part for place, part in enumerate(node.arguments) if function.wants_list(place, count))
 
@@ -115,7 +116,8 @@ def expressions_of_map(
             continue
         place, tree = parsed[0]
         yield place, tree, known
-        if isinstance(entry.value, Each) and (inner := maps.pop(entry.value.map, None)) is not None:
+        if isinstance(entry.value, Each) and entry.value.map in maps:
+            inner = maps.pop(entry.value.map)
             of_item = {**known, "item": item_origin(tree, known), "outer": known.get("item", ("body",))}
             yield from ((*key, of_item) for key in parsed[1:])
             yield from expressions_of_map(inner.entries, maps, parse, of_item)

@@ -63,7 +63,8 @@ def read_caller_check(kind: str, content: Mapping[str, Any], place: Place, diagn
             diagnostics.add((*place, key), "E112", f'{prefix}"{key}" has the wrong type', f"write {key} = {example}")
         else:
             fields[_FIELDS.get(key, key)] = (value,) if isinstance(value, str) else value
-    if fields.get("ca") and (folder := diagnostics.source_map.relative_folder(place)):
+    folder = diagnostics.source_map.relative_folder(place) if fields.get("ca") else None
+    if folder:
         fields["ca"] = str(folder / fields["ca"])
     check = CallerCheck(**fields)
     for key, fault, hint in _find_faults(kind, content, check):
@@ -89,7 +90,8 @@ def with_plugin(spec: AuthSpec, registry: Registry, diagnostics: Diagnostics) ->
 def _find_faults(kind: str, content: Mapping[str, Any], check: CallerCheck) -> Iterator[tuple[str, str, str]]:
     """The key, the fault and the hint of each."""
     for key in sorted(CALLER_KEYS[kind] - {"scopes", "options"}):
-        if (value := content.get(key)) in ("", [], {}) or (isinstance(value, list) and "" in value):
+        value = content.get(key)
+        if value in ("", [], {}) or (isinstance(value, list) and "" in value):
             yield key, f'"{key}" is empty', "give it a value"
     if kind in ("jwks", "introspection", "oidc") and content[kind] and not _is_address(kind, str(content[kind])):
         yield kind, f"{kind} is no URL", f'write {kind} = "https://..."'
@@ -105,8 +107,9 @@ def _find_faults(kind: str, content: Mapping[str, Any], check: CallerCheck) -> I
             yield kind, f'"{name}" is no name of a certificate', hint
     if kind == "certificates" and len(set(map(comparable_name, check.callers.values()))) < len(check.callers):
         yield kind, "two callers have the same certificate", "keep one of them"
-    for caller in check.scopes.keys() - check.callers.keys() if check.callers else ():
-        yield "scopes", f'"{caller}" has scopes, but is not among the {kind}', "correct the name"
+    if check.callers:
+        for caller in check.scopes.keys() - check.callers.keys():
+            yield "scopes", f'"{caller}" has scopes, but is not among the {kind}', "correct the name"
 
 
 def _find_directory_faults(content: Mapping[str, Any], check: CallerCheck) -> Iterator[tuple[str, str, str]]:

@@ -44,11 +44,13 @@ def with_request(
 ) -> AuthSpec:
     """The login with its `call` or `token_request`. Reports their faults."""
     faults: list[Fault] = []
-    if spec.kind == "login" and (call := _convert(content, LoginCall, spec.place, diagnostics)) is not None:
+    call = _convert(content, LoginCall, spec.place, diagnostics) if spec.kind == "login" else None
+    if call is not None:
         spec = replace(spec, call=call)
         faults = [*_faults_of_call(spec, call), *_faults_of_headers(headers=call.headers, send=call.send)]
         _check_expressions(call, spec.place, diagnostics)
-    elif spec.kind == "oauth2" and (request := _convert(content, TokenRequest, spec.place, diagnostics)) is not None:
+    request = _convert(content, TokenRequest, spec.place, diagnostics) if spec.kind == "oauth2" else None
+    if request is not None:
         spec = replace(spec, token_request=request)
         faults = [*_faults_of_token_request(spec, request), *_faults_of_headers(headers=request.headers)]
         _check_expressions(LoginCall(refused=request.refused), spec.place, diagnostics)

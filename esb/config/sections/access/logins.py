@@ -108,7 +108,9 @@ def _check_login(
         elif key in REQUEST_KEYS.get(kind, ()) and not (key == "private_key" and isinstance(item, str)):
             continue
         elif key in STRUCTURED_KEYS:
-            for name, text in item.items() if isinstance(item, Mapping) else ():
+            if not isinstance(item, Mapping):
+                continue
+            for name, text in item.items():
                 if isinstance(text, str) and (key == "users" or text.startswith("secret:")):
                     check_reference(text, secrets, (*place, key, name), diagnostics)
         elif not isinstance(item, str) and not (key == "basic" and item is True):

@@ -106,7 +106,8 @@ def check_listed_names(config: Config, listed: Iterable[tuple[Place, str]], diag
     """Warns of names in `editors` and `approvers` that may stand for another person than was meant, or for nobody."""
     warned = set()
     for place, name in listed:
-        if (spec := config.auth.get(name.rpartition("@")[2])) is None or name in config.users:
+        spec = config.auth.get(name.rpartition("@")[2])
+        if spec is None or name in config.users:
             continue
         if spec.kind == "oidc" and spec.check.caller_claim is None and spec.name not in warned:
             warned.add(spec.name)

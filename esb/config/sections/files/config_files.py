@@ -90,7 +90,8 @@ class ConfigFiles:
                 problems += error.problems
             else:
                 self._merge_file(merged, self._without_main_only(content, source), source)
-        for path in sorted(self._file.parent.glob(TEST_FILES)) if include_tests else ():
+        test_files = sorted(self._file.parent.glob(TEST_FILES)) if include_tests else ()
+        for path in test_files:
             try:
                 source = TomlFile(str(path), path.parent, self._read(path))
                 self._merge_file(merged, self._tests_only(syntax.parse(source.text, source.name), source), source)

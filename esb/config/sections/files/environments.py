@@ -68,8 +68,8 @@ class Overlay(Struct, frozen=True):
         known = merged.get(key, {})
         if not isinstance(value, dict) or not isinstance(known, dict):
             return value
-        for name in ("plugins", "library") if key == "bus" else ():
-            if name in value:
+        for name in ("plugins", "library"):
+            if key == "bus" and name in value:
                 message = f"[bus] {name} cannot be changed by an environment"
                 self._report((key, name), message, "write it in the main configuration")
         if key not in _FIXED_NAMES:

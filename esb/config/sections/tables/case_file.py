@@ -232,7 +232,10 @@ def _has_case_columns(context: ParseContext, file: CsvFile, options: CaseFileOpt
         return False
     known = (*options.when, *CASE_COLUMNS) if options.when else COLUMNS
     for column in file.columns:
-        if column not in known and (hint := file.delimiter_hint or _advise_column(column, known)):
+        if column in known:
+            continue
+        hint = file.delimiter_hint or _advise_column(column, known)
+        if hint:
             message = f'{message_prefix(place)}{file.name} has an unknown column "{column}"'
             context.diagnostics.add((*place, "table"), "E353", message, hint)
             return False

@@ -152,7 +152,9 @@ class CsvFile:
         if data is None or (max_rows is None and data.count(b"\n") > MAX_LINES):
             message = f"the file has more than {MAX_LINES:,} lines or {MAX_BYTES // 1_000_000} MB"
             self.report_fault(CsvRecord([], "", 1), 0, "E351", message, "ask a target for such data, with enrich")
-        elif (read := table_reader(path.suffix)) is not None and data.startswith(b"PK"):
+            return
+        read = table_reader(path.suffix)
+        if read is not None and data.startswith(b"PK"):
             self._read_workbook(read(data, form.sheet, form.range, MAX_BYTES, max_rows, wanted))
         else:
             refuse_other_format(data)
@@ -213,7 +215,8 @@ class CsvFile:
         # Everything is decoded before the first problem is reported: wrong bytes make all others meaningless.
         text = b"".join(as_declared([data], "utf-8"))
         chunks = (text[at : at + _CHUNK_BYTES] for at in range(0, len(text), _CHUNK_BYTES))
-        for record in CsvReader(chunks, self._dialect) if self._max_rows else list(CsvReader([text], self._dialect)):
+        records = CsvReader(chunks, self._dialect) if self._max_rows else list(CsvReader([text], self._dialect))
+        for record in records:
             if len(self.rows) == self._max_rows or (self._max_rows and self._error_count):
                 break
             if record.fault:

@@ -144,7 +144,10 @@ def read_lookup(
     file = read_csv_file(
         folder, options.csv, options, (*place, "csv"), diagnostics, mark=options.decimal, wanted=options.named_columns
     )
-    if file is None or (lookup := _build_lookup(file, name, options, diagnostics)) is None:
+    if file is None:
+        return None
+    lookup = _build_lookup(file, name, options, diagnostics)
+    if lookup is None:
         return None
     results = [options.value] if options.value else [column for column in file.columns if column not in keys]
     warn_about_cells(file, results, is_only_result=len(results) == 1)
@@ -193,6 +196,7 @@ def _check_source(options: LookupOptions, place: Place, diagnostics: Diagnostics
     """Whether the options say clearly where the rows come from. Reports any error."""
     message = ""
     hint = 'write csv = "FILE", or sql = "SELECT ..." with its url'
+    tls = options.tls
     if bool(options.csv) == bool(options.sql):
         message = "a lookup needs either csv or sql"
     elif options.sql and not options.url.startswith((SQLITE_PREFIX, *POSTGRES_PREFIXES, "secret:")):
@@ -207,10 +211,10 @@ def _check_source(options: LookupOptions, place: Place, diagnostics: Diagnostics
     elif options.csv and (options.url or options.password or options.every or options.time_zone):
         message = "url, password, every and time_zone need sql"
         hint = "leave them out"
-    elif options.tls and (options.csv or options.url.startswith(SQLITE_PREFIX)):
+    elif tls and (options.csv or options.url.startswith(SQLITE_PREFIX)):
         message = "tls is for PostgreSQL"
         hint = "leave it out"
-    elif (tls := options.tls) and (tls.server_name or tls.client_ca or bool(tls.cert) != bool(tls.key)):
+    elif tls and (tls.server_name or tls.client_ca or bool(tls.cert) != bool(tls.key)):
         message = "tls takes ca, and cert with key"
         hint = "write both or neither, and no server_name or client_ca"
     elif options.time_zone is not None and options.time_zone not in available_timezones():
@@ -229,7 +233,9 @@ def _check_source(options: LookupOptions, place: Place, diagnostics: Diagnostics
 def check_lookup_secrets(given: Mapping[str, Any], secrets: Mapping[str, str], diagnostics: Diagnostics) -> None:
     """Reports references of lookups to secrets that are not declared."""
     for name, value in given.items():
-        for key in ("url", "password") if isinstance(value, Mapping) else ():
+        if not isinstance(value, Mapping):
+            continue
+        for key in ("url", "password"):
             if str(value.get(key, "")).startswith("secret:"):
                 check_reference(value[key], secrets, ("lookup", name, key), diagnostics)
 

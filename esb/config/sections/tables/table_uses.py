@@ -41,7 +41,8 @@ def find_table_uses(config: Config) -> Iterator[TableUse]:
             yield TableUse("routing", cases["table"], ("route", name, "cases"), cases)
         elif cases:
             yield TableUse("routing", "", ("route", name, "cases"))
-        for source in sources if isinstance(sources, list) else [sources]:
+        listed = sources if isinstance(sources, list) else [sources]
+        for source in listed:
             yield from _holidays(source, ("route", name, "from"))
     for name, options in values.get("decision", {}).items():
         yield TableUse("decision", options["csv"], ("decision", name), options)
@@ -57,13 +58,17 @@ def find_table_uses(config: Config) -> Iterator[TableUse]:
 
 def _workdays(config: Config) -> Iterator[TableUse]:
     """The files that `addWorkdays` names in the expressions of the configuration."""
-    for place, text in leaves(config.raw_values) if config.holiday_files else ():
+    if not config.holiday_files:
+        return
+    for place, text in leaves(config.raw_values):
         if isinstance(text, str) and FUNCTION in text and place[0] != "test":
             yield from (TableUse("holidays", file, place) for file in config.holiday_files if is_named(file, text))
 
 
 def _holidays(section: Mapping[str, Any], place: Place) -> Iterator[TableUse]:
-    if "window" in section and (named := section.get("except")):
+    if "window" not in section:
+        return
+    if named := section.get("except"):
         options = named if isinstance(named, Mapping) else {"table": named}
         yield TableUse("holidays", options["table"], (*place, "except"), options)
 
