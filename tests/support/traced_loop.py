@@ -11,3 +11,4 @@ def keep_plans_on_loop(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("esb.plugin.loop_budget.LoopBudget.watch", lambda budget, thread: None)
     patch.setattr("esb.plugin.watchdog.STALL_S", math.inf)
     patch.setattr("esb.engine.ingress.plan_runner.BUDGET_S", math.inf)  # each pause adds calls
+    patch.setattr("esb.engine.routing.placement.COSTLY_S", math.inf)  # tracing makes a plan seem worth the pool

@@ -206,7 +206,9 @@ class Rabbit:
         self._call("rabbit_policy:delete", "/", name)
 
     def delete_queues(self) -> None:
-        self.evaluate(f"[{_DELETE} || Q <- rabbit_amqqueue:list()]")
+        """Deletes all queues. The exclusive queue of a closing connection may end by itself meanwhile."""
+        has_ended = "exit:{Why, _} when Why == normal; Why == noproc"
+        self.evaluate(f"[try {_DELETE} catch {has_ended} -> gone end || Q <- rabbit_amqqueue:list()]")
 
     @contextmanager
     def limiting_messages(self, size: int) -> Iterator[None]:
