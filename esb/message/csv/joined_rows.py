@@ -122,7 +122,8 @@ class DeliveryRows(Struct, frozen=True, array_like=True):
 
 def has_joined_rows(values: Mapping[str, str]) -> bool:
     """Whether the delivery with these values has a joined body."""
-    return (rows := DeliveryRows.of(values)) is not None and rows.layout is not None
+    rows = DeliveryRows.of(values)
+    return rows is not None and rows.layout is not None
 
 
 def count_joined(values: Mapping[str, str]) -> int:
