@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from esb.config.rules import Rules
     from esb.engine.bus import Bus
     from esb.engine.register.matching import Register
-    from esb.engine.reload import Change, ChangeSteps
+    from esb.engine.reload import ChangeSteps, PreparedChange
     from esb.engine.slots import Setup
 
 P = ParamSpec("P")
@@ -56,7 +56,7 @@ def esb_open(bus: Bus) -> AbstractAsyncContextManager[None] | None:
 
 
 @_spec
-def esb_change(bus: Bus, change: Change) -> ChangeSteps | None:
+def esb_change(bus: Bus, change: PreparedChange) -> ChangeSteps | None:
     """Returns the steps that prepare or refuse another configuration, and those that install it."""
 
 

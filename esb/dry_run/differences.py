@@ -49,7 +49,7 @@ class Destination(Struct, frozen=True):
         return f"{be} {_STATE_WORDS.get(self.state, self.state)}" + f" ({self.why})" * bool(self.why)
 
 
-class Difference(Struct, frozen=True):
+class PlanDifference(Struct, frozen=True):
     """One difference of a message. `what` is the same text for all messages that differ in the same way. `effect` ends
     a sentence that begins with "3 messages would". `fields` have other content."""
 
@@ -107,7 +107,9 @@ class PlanComparison:
         self._field_names = FieldNames(after, before.config)
         self._changed_templates = _find_changed_templates(before.config, after.config)
 
-    def compare(self, before: ReplanResult, after: ReplanResult) -> tuple[list[Difference], dict[str, TargetChange]]:
+    def compare(
+        self, before: ReplanResult, after: ReplanResult
+    ) -> tuple[list[PlanDifference], dict[str, TargetChange]]:
         """All differences, the gravest first, and the deliveries of each target."""
         if before.unread or after.unread:  # both plans are of the same bytes
             before, after = (replace(side, body=before.body or after.body) for side in (before, after))
@@ -137,13 +139,13 @@ class PlanComparison:
             found.append(_moved("otherwise", _destination(after, self._names), _destination(before, self._names)))
         if not found and all(ends) and _keys(before) != _keys(after):
             found.append(
-                Difference("otherwise", "an inner key", "differ in the idempotency key of a part or a later route")
+                PlanDifference("otherwise", "an inner key", "differ in the idempotency key of a part or a later route")
             )
         return found, targets
 
     def _compare_outputs(
         self, before: ReplanResult, after: ReplanResult, ends: _Ends, failures: set[DifferenceKind]
-    ) -> Iterator[Difference]:
+    ) -> Iterator[PlanDifference]:
         """Requests and replies. One more or fewer is not named where a failure, or its end, explains that."""
         old = _outputs(before)
         new = _outputs(after)
@@ -153,7 +155,7 @@ class PlanComparison:
             change = ends.limit(_match(old[kind, name], new[kind, name]))
             for count, cause, word in ((change.added, "passes", "also"), (change.removed, "fails", "no longer")):
                 if count and cause not in failures:
-                    yield Difference("elsewhere", f"{word} {noun}", f"{word} {verb}")
+                    yield PlanDifference("elsewhere", f"{word} {noun}", f"{word} {verb}")
             yield from self._compare_content(noun, verb, change)
             labels = {**_METADATA, "values": "the status or the addressee"} if kind == "reply" else _METADATA
             others = [labels[field] for pair in change.pairs for field in _changed_metadata(*pair)]
@@ -167,7 +169,7 @@ class PlanComparison:
             built = {} if kind == "reply" else self._compare_requests(name, f"of {noun}", change)
             yield from ({item.what: item for item in found} | built).values()
 
-    def _compare_requests(self, target: str, where: str, change: TargetChange) -> dict[str, Difference]:
+    def _compare_requests(self, target: str, where: str, change: TargetChange) -> dict[str, PlanDifference]:
         """The first request that the target itself builds differently, by the `what` of its difference."""
         option = self._changed_templates.get(target)
         if self._new_requests.find(target) is None:
@@ -181,17 +183,19 @@ class PlanComparison:
             if found is not None:
                 what = f"the {option or 'content'} {where}"
                 return {
-                    what: Difference("otherwise", what, f"differ in {what}", partial(found.describe, self._read_tree))
+                    what: PlanDifference(
+                        "otherwise", what, f"differ in {what}", partial(found.describe, self._read_tree)
+                    )
                 }
         return {}
 
-    def _compare_content(self, what: str, verb: str, change: TargetChange) -> Iterator[Difference]:
+    def _compare_content(self, what: str, verb: str, change: TargetChange) -> Iterator[PlanDifference]:
         if not (pairs := change.changed):
             return
         bodies = [(old.body, new.body, (old.delivery.media, new.delivery.media)) for old, new in pairs]
         fields = dict.fromkeys(name for item in bodies for name in self._field_names.list_changed(*item))
         details = partial(describe_changes, *bodies[0], self._read_tree)
-        yield Difference("body", what, f"{verb} with different content", details, tuple(fields))
+        yield PlanDifference("body", what, f"{verb} with different content", details, tuple(fields))
 
     def _compare_metadata(self, target: str, change: TargetChange) -> Iterator[str]:
         shown = self._names.shown("target", target)
@@ -225,14 +229,14 @@ _OUTPUT_WORDS: Final[Mapping[OutputKind, tuple[str, str]]] = {
 """The noun and the verb for each output apart from events, which count as deliveries."""
 
 
-def _differ_in(what: str, addressed: TargetChange | None) -> Difference:
+def _differ_in(what: str, addressed: TargetChange | None) -> PlanDifference:
     """A difference apart from the content. It shows the first changed address of the `addressed` deliveries."""
     if addressed:
         for pair in addressed.pairs:
             old, new = (planned_values(side.delivery.values) for side in pair)
             if old != new:
-                return Difference("otherwise", what, f"differ in {what}", partial(describe_placeholders, old, new))
-    return Difference("otherwise", what, f"differ in {what}")
+                return PlanDifference("otherwise", what, f"differ in {what}", partial(describe_placeholders, old, new))
+    return PlanDifference("otherwise", what, f"differ in {what}")
 
 
 def _changed_metadata(old: Sent, new: Sent) -> list[str]:
@@ -310,7 +314,7 @@ def _by_nothing(sent: Sent) -> object:
     return None
 
 
-def _compare_failures(before: ReplanResult, after: ReplanResult, names: Names) -> Iterator[Difference]:
+def _compare_failures(before: ReplanResult, after: ReplanResult, names: Names) -> Iterator[PlanDifference]:
     """Plans of equally many messages are compared place by place: one part may fail where another no longer does."""
     plans = list(before.with_inner()), list(after.with_inner())
     by_place = len(plans[0]) == len(plans[1])
@@ -320,11 +324,11 @@ def _compare_failures(before: ReplanResult, after: ReplanResult, names: Names) -
     )
     fresh = Counter(key for key, _ in new) - Counter(key for key, _ in old)
     for end, item in {_end_of(item): item for key, item in reversed(new) if key in fresh}.items():
-        yield Difference("fails", str(end), f"fail and {end.describe()}", partial(_describe_failure, item))
+        yield PlanDifference("fails", str(end), f"fail and {end.describe()}", partial(_describe_failure, item))
     if mended := Counter(key[0] for key, _ in old) - Counter(key[0] for key, _ in new):
         now = _destination(after, names)
         was = next(_end_of(item) for key, item in old if key[0] in mended)
-        yield Difference("passes", f"{now}, was {was}", f"no longer fail, and {now.describe()}")
+        yield PlanDifference("passes", f"{now}, was {was}", f"no longer fail, and {now.describe()}")
 
 
 def _failed(result: ReplanResult) -> bool:
@@ -342,7 +346,7 @@ def _compare_targets(
     known: set[DifferenceKind],
     ends: _Ends,
     names: Names,
-) -> Iterator[Difference]:
+) -> Iterator[PlanDifference]:
     """The targets that get more or fewer deliveries, apart from those that a `known` failure or its end explains."""
     more = [name for name, item in targets.items() if item.added and "passes" not in known]
     fewer = [name for name, item in targets.items() if item.removed and "fails" not in known]
@@ -352,12 +356,12 @@ def _compare_targets(
     elif (gained or lost) and all(ends) and not known and not any(item.pairs for item in targets.values()):
         yield _moved("elsewhere", _destination(after, names), _destination(before, names))
     elif gained:
-        yield Difference("elsewhere", f"also to {gained}", f"also go to {gained}")
+        yield PlanDifference("elsewhere", f"also to {gained}", f"also go to {gained}")
     elif lost:
-        yield Difference("elsewhere", f"no longer to {lost}", f"no longer go to {lost}")
+        yield PlanDifference("elsewhere", f"no longer to {lost}", f"no longer go to {lost}")
     for word, some in (("more", more), ("fewer", fewer)):
         for name in (name for name in some if targets[name].pairs):
-            yield Difference("elsewhere", f"{word} deliveries to {name}", f"make {word} deliveries to {name}")
+            yield PlanDifference("elsewhere", f"{word} deliveries to {name}", f"make {word} deliveries to {name}")
 
 
 def _sent_by_target(result: ReplanResult) -> defaultdict[str, list[Sent]]:
@@ -381,13 +385,13 @@ def _end_states(result: ReplanResult) -> list[tuple[str, str]]:
     return [(item.state, item.reason) for item in result.with_inner() if not (item.deliveries or _is_event(item))]
 
 
-def _moved(kind: DifferenceKind, after: Destination, before: Destination) -> Difference:
+def _moved(kind: DifferenceKind, after: Destination, before: Destination) -> PlanDifference:
     effect = f"{after.describe()} instead of {before.describe('going', 'being')}"
     if kind == "elsewhere" and after.targets and before.targets:
         effect = f"go {after}, not {before}"
     elif after.targets and after == before:
         effect = f"take another way {after}"
-    return Difference(kind, f"{after}, was {before}", effect)
+    return PlanDifference(kind, f"{after}, was {before}", effect)
 
 
 def _destination(result: ReplanResult, names: Names) -> Destination:

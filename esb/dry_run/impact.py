@@ -19,7 +19,7 @@ from esb.config.model import Config, Place
 from esb.config.pseudonyms import build_mask, with_secret_variables
 from esb.config.route_graph import RouteGraph
 from esb.dry_run.changed_fields import MAX_FIELDS
-from esb.dry_run.differences import Difference, DifferenceKind, PlanComparison, TargetChange
+from esb.dry_run.differences import DifferenceKind, PlanComparison, PlanDifference, TargetChange
 from esb.dry_run.replan import Replanner, ReplanResult, open_replanner
 from esb.dry_run.seen_messages import SeenMessages
 from esb.dry_run.subscribers import count_failures, describe_failures, describe_subscribers, find_changed_topics
@@ -69,7 +69,7 @@ class DifferenceGroup(Struct):
     examples: tuple[str, ...] = ()
     details: tuple[str, ...] = ()
     effect: str = ""
-    """As in `Difference`. Empty in the results that an earlier release has saved for a canary."""
+    """As in `PlanDifference`. Empty in the results that an earlier release has saved for a canary."""
     fields: tuple[str, ...] = ()
 
 
@@ -207,7 +207,7 @@ class ImpactComparison:
 
     def _follow_events(
         self, before: ReplanResult, after: ReplanResult, changes: Mapping[str, TargetChange]
-    ) -> Iterable[Difference]:
+    ) -> Iterable[PlanDifference]:
         """Notes the topics whose events change, and returns the new failures of their subscribers."""
         topics = find_changed_topics(changes)
         self.reached |= topics
@@ -239,7 +239,7 @@ class ImpactComparison:
         total.added += change.added
         total.removed += change.removed
 
-    def _count(self, row: OpenMessage, uid: str, shift: Difference, seen: SeenMessages) -> None:
+    def _count(self, row: OpenMessage, uid: str, shift: PlanDifference, seen: SeenMessages) -> None:
         key = (row.route, shift.kind, shift.what)
         group = self._groups.get(key)
         if group is None:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
-from esb.dry_run.differences import FAILED_STATES, Destination, Difference, TargetChange
+from esb.dry_run.differences import FAILED_STATES, Destination, PlanDifference, TargetChange
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.purpose import previewing
 from esb.engine.staged.topic_subscriptions import event_fields
@@ -58,11 +58,11 @@ def count_failures(replanner: Replanner, published: ReplanResult) -> Failures:
     return failures
 
 
-def describe_failures(failures: Failures) -> Iterator[Difference]:
+def describe_failures(failures: Failures) -> Iterator[PlanDifference]:
     """One difference for each failure. It shows no values: the reader may have no right to see that route."""
     for route, end in failures:
         where = f"in route {route} behind a topic"
-        yield Difference("fails", f"{end} {where}", f"fail {where} and {end.describe()}")
+        yield PlanDifference("fails", f"{end} {where}", f"fail {where} and {end.describe()}")
 
 
 def _plan_subscribers(replanner: Replanner, published: ReplanResult, passed: Collection[str]) -> Iterator[ReplanResult]:

@@ -38,7 +38,7 @@ from esb.plugin.secret_readers import fetch_secrets
 log = logging.getLogger("esb.config")
 
 
-class Change(Struct, frozen=True):
+class PreparedChange(Struct, frozen=True):
     """A configuration that is compiled, and may replace the running one."""
 
     config: Config
@@ -94,7 +94,7 @@ async def switch_config(
     commit: Callable[[], Awaitable[None]] | None = None,
 ) -> asyncio.Task[None]:
     """Replaces the configuration. Raises ConfigError with all problems, or StoreError; then nothing has changed.
-    `moved` says where the deliveries of removed targets go; without it they are parked. `Change` explains
+    `moved` says where the deliveries of removed targets go; without it they are parked. `PreparedChange` explains
     `is_from_files`. `commit` is awaited as the last step that can fail; it records that this configuration runs.
     `origin` is the hash of the configuration that a rollback goes to.
 
@@ -143,7 +143,9 @@ async def build_config(
         await asyncio.to_thread(services.environment.prepare)
         problems += await asyncio.to_thread(check_component_files, config, services.context)
         problems += await asyncio.to_thread(find_unlisted_hosts, config, registry, services.context)
-        steps = call_hook(esb_change, bus=bus, change=Change(config, registry, services, planners, is_from_files))
+        steps = call_hook(
+            esb_change, bus=bus, change=PreparedChange(config, registry, services, planners, is_from_files)
+        )
         for step in steps:
             await step.prepare()
     except ConfigError as error:

@@ -17,7 +17,7 @@ from esb.admin.endpoints.endpoint import Parameter
 from esb.admin.messages.step_view import ExplanationJson
 from esb.admin.monitoring.health import read_health
 from esb.admin.monitoring.recent_log import LEVELS
-from esb.config.tools.diff import Change
+from esb.config.tools.diff import PartChange
 from esb.dry_run.explain import Explanation
 from esb.dry_run.impact import DifferenceGroup, Impact
 
@@ -79,7 +79,7 @@ def test_the_request_for_the_log_offers_every_level() -> None:
 @pytest.mark.parametrize(
     ("response", "struct", "added"),
     [
-        (ChangeJson, Change, set()),
+        (ChangeJson, PartChange, set()),
         (DifferenceGroupJson, DifferenceGroup, set()),
         (ImpactJson, Impact, set()),
         (OrphanedJson, OrphanedDeliveries, set()),

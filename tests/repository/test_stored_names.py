@@ -6,7 +6,7 @@ import pytest
 from msgspec import Struct
 from msgspec.structs import fields
 
-from esb.config.tools.diff import Change
+from esb.config.tools.diff import PartChange
 from esb.dry_run.explain import Explanation
 from esb.dry_run.impact import Impact
 from esb.features.canary.evidence import TrialRecord
@@ -19,7 +19,7 @@ from esb.features.cluster.nodes.member_list import Member
         (Member, {"machine_id": "crew", "config_hash": "table", "last_seen_at": "heard"}),
         (TrialRecord, {"timings": "looks", "others": "heard"}),
         (Impact, {"examined": "looked"}),
-        (Change, {"text": "said"}),
+        (PartChange, {"text": "said"}),
         (Explanation, {"config_hash": "table"}),
     ],
 )

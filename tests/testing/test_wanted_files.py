@@ -12,7 +12,7 @@ from msgspec import UNSET
 from support.small_configs import registry, written
 
 from esb.config.loader import load
-from esb.message.bodies.comparison import Difference, DocumentFormat, compare_documents, compare_trees
+from esb.message.bodies.comparison import ContentDifference, DocumentFormat, compare_documents, compare_trees
 from esb.testing.config_tests import Result, run_tests
 
 ROWS = '{"rows": [{"id": 7, "name": "Müller"}, {"id": 8, "name": "Roe"}]}'
@@ -268,8 +268,8 @@ async def test_a_long_list_of_differences_ends_with_their_number(tmp_path):
 
 def test_a_difference_has_its_path_and_both_values():
     assert compare_trees({"a": [{"b": 1}]}, {"a": [{"c": 1}]}) == [
-        Difference(("a", 0, "b"), 1, UNSET),
-        Difference(("a", 0, "c"), UNSET, 1),
+        ContentDifference(("a", 0, "b"), 1, UNSET),
+        ContentDifference(("a", 0, "c"), UNSET, 1),
     ]
     (binary,) = compare_documents(b"\0\xff", b"\0\xfe\x81", DocumentFormat())
     assert str(binary) == "the whole: expected 2 bytes of binary data, it was 3 bytes of binary data"

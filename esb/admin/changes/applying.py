@@ -53,7 +53,7 @@ from esb.dry_run.impact import impact_on
 from esb.engine.bus import Bus
 from esb.engine.process_memory import building_config
 from esb.engine.reload import build_config, merge_moved_targets, switch_config
-from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, Change, Plan, read_history
+from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, Plan, RecordedChange, read_history
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError, Problem
@@ -374,7 +374,7 @@ async def _compare_with_disk(bus: Bus, config: Config) -> str:
     return "" if found.hash == config.hash else ROLLED_BACK
 
 
-def _previous_config(made: Sequence[Change], running: str) -> str | None:
+def _previous_config(made: Sequence[RecordedChange], running: str) -> str | None:
     """The configuration that ran before this one was applied. Rollbacks are skipped, so that two rollbacks in a row go
     back two versions. A change of lookup rows alone is no version of its own."""
     for item in made:

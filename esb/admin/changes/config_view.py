@@ -29,7 +29,7 @@ from esb.config.route_graph import RouteGraph
 from esb.config.rules import find_rules
 from esb.config.sections.topics import retention_by_name
 from esb.config.tools import describe
-from esb.config.tools.diff import Change, compare_configs, compare_files
+from esb.config.tools.diff import PartChange, compare_configs, compare_files
 from esb.config.tools.effective_toml import format_config
 from esb.config.tools.effective_values import Node, Value, effective_config, list_sections
 from esb.config.tools.leftovers import describe_leftovers
@@ -221,7 +221,7 @@ async def _compare(bus: Bus, wanted: str, definition: bytes) -> RollbackChanges:
     earlier = config_versions.with_open_admin(bus.config, earlier)
     files = compare_files(decode_companion_files(running or definition), decode_companion_files(definition))
     changes = await asyncio.to_thread(compare_configs, bus.config, earlier)
-    changes += [Change("leftover", "", line, "in place") for line in describe_leftovers(bus.config, earlier)]
+    changes += [PartChange("leftover", "", line, "in place") for line in describe_leftovers(bus.config, earlier)]
     return {
         "table": wanted,
         "running": bus.config.hash,

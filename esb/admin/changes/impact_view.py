@@ -11,7 +11,7 @@ from esb.redaction import hide_quoted
 
 
 class ChangeJson(TypedDict):
-    """A `Change` of the configuration in a response."""
+    """A `PartChange` of the configuration in a response."""
 
     kind: str
     name: str

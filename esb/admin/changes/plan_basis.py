@@ -15,7 +15,7 @@ from esb.config.locations import last_good_files, restore_config
 from esb.config.model import Config
 from esb.config.with_plugins import load_config_plugins, load_definition, load_last_good
 from esb.engine.register.naming import bind_offline
-from esb.engine.store.config_changes import Change, read_history
+from esb.engine.store.config_changes import RecordedChange, read_history
 from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
@@ -83,7 +83,7 @@ def _load_from_other_file(wanted: Config) -> tuple[Config, Registry]:
 def load_previous_config(wanted: Config, registry: Registry) -> Config | None:
     """The configuration that the stores of a stopped bus ran last, without its companion files. None if it is the
     wanted one, or cannot be loaded."""
-    changes: list[Change] = []
+    changes: list[RecordedChange] = []
     for store in find_stores(wanted.data_folder).values():
         with suppress(StoreError):  # the start reports it
             changes += query_store(store, read_history, 1)

@@ -20,7 +20,7 @@ from esb.admin.held.release_preview import StoredRequests, preview_release, read
 from esb.admin.messages.message_words import describe_release
 from esb.admin.messages.past_configs import ConfigUnavailable
 from esb.admin.repair.commands import DEAD_REPLAY, REPLAY, UPDATE, Command
-from esb.admin.repair.comparison import Compared, Difference, Rules, compare, list_other_marks
+from esb.admin.repair.comparison import Compared, DeliveryDifference, Rules, compare, list_other_marks
 from esb.admin.repair.families import Family, FamilyReader, Member, Sent, divide_head, has_body
 from esb.admin.repair.inputs import Inputs, Origins
 from esb.admin.repair.kinds import Cause
@@ -93,7 +93,7 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
     """Of a delivered one: the findings that its output sends. They hold bodies, so keep them only for a batch."""
 
     @property
-    def rows(self) -> Sequence[Difference]:
+    def rows(self) -> Sequence[DeliveryDifference]:
         return self.repeat.differences if self.repeat else ()
 
     @property
@@ -204,7 +204,9 @@ def _stored_trial(item: StoredItem, sent: Sent, rules: Rules | None, mask: Mask)
     trial = _new_trial(item.letter, mask, "changes" if details else "same", details)
     if item.family and sent.state == "delivered":
         owner = _find_owner(item.family, old)
-        same = Difference(kind="same", member=owner, routes=tuple(_list_routes(item)), target=old.target, sent=sent)
+        same = DeliveryDifference(
+            kind="same", member=owner, routes=tuple(_list_routes(item)), target=old.target, sent=sent
+        )
         trial = replace(trial, repeat=Compared(item.family, [same]))
     stored = NewDelivery(target="", values=planned_values(old.values), headers=old.headers, media=old.media)
     return replace(trial, outputs=(output_of(stored, body),), is_as_stored=True)
@@ -292,7 +294,7 @@ def _try_delivery(item: StoredItem, sent: Sent, family: Family, rules: Rules) ->
 
 
 def _paired_trial(
-    trial: DeliveryTrial, sent: Sent, own: Sequence[Difference], compared: Compared, command: Command
+    trial: DeliveryTrial, sent: Sent, own: Sequence[DeliveryDifference], compared: Compared, command: Command
 ) -> DeliveryTrial:
     """The trial of a delivery that stays at its target."""
     found = compared.differences
@@ -323,7 +325,11 @@ def _paired_trial(
 
 
 def _moved_trial(
-    trial: DeliveryTrial, sent: Sent, own: Sequence[Difference], found: Sequence[Difference], config: Config
+    trial: DeliveryTrial,
+    sent: Sent,
+    own: Sequence[DeliveryDifference],
+    found: Sequence[DeliveryDifference],
+    config: Config,
 ) -> DeliveryTrial:
     """The trial of a delivery whose message now goes to other targets, or to none. Other routes are not entered."""
     missing = _list_missing(found, sent)
@@ -352,7 +358,7 @@ def _moved_trial(
     )
 
 
-def _compare_delivery(family: Family, sent: StoredDelivery, rules: Rules) -> list[Difference]:
+def _compare_delivery(family: Family, sent: StoredDelivery, rules: Rules) -> list[DeliveryDifference]:
     """The differences of the message or the rows of a delivery. Raises BodyDamaged and OSError.
 
     Where earlier steps cannot run again, only the later ones do, with the stored input.
@@ -372,7 +378,7 @@ def _has_stored(sides: Pairing, sent: StoredDelivery) -> bool:
     return any(stored.last.is_round_of(sent) for stored in sides.stored)
 
 
-def _compare_rows(family: Family, sent: StoredDelivery, rules: Rules) -> list[Difference]:
+def _compare_rows(family: Family, sent: StoredDelivery, rules: Rules) -> list[DeliveryDifference]:
     heads = divide_head(family)
     rows = DeliveryRows.of(sent.values)
     if rows and len(heads) > 1:
@@ -388,7 +394,7 @@ def _find_owner(family: Family, sent: StoredDelivery) -> Member:
     return next((one for one in family.head.with_children() if one.message.row == sent.message), family.head)
 
 
-def _list_own(found: Sequence[Difference], sent: StoredDelivery) -> list[Difference]:
+def _list_own(found: Sequence[DeliveryDifference], sent: StoredDelivery) -> list[DeliveryDifference]:
     """The finding of a delivery, or one for each of its rows. A round that has not arrived has only its own rows."""
     rounds = [(item, item.sent) for item in found if item.sent and item.sent.is_round_of(sent)]
     rounds = [(item, last) for item, last in rounds if item.cause is not Cause.WRONG_ADDRESS]
@@ -396,7 +402,7 @@ def _list_own(found: Sequence[Difference], sent: StoredDelivery) -> list[Differe
     return unsent or [item for item, _ in rounds]
 
 
-def _list_missing(found: Sequence[Difference], sent: Sent) -> list[Wanted]:
+def _list_missing(found: Sequence[DeliveryDifference], sent: Sent) -> list[Wanted]:
     """The wanted deliveries without a stored one. A row that has left its part knows the other targets of that part."""
     rows = DeliveryRows.of(sent.delivery.values)
     reached = rows.others if rows else ()
@@ -407,7 +413,7 @@ class _RowsApart(Exception):
     """The rows of a delivery cannot be replaced as a whole."""
 
 
-def _check_together(rows: Sequence[Difference], wanted: Sequence[Sequence[Wanted]]) -> None:
+def _check_together(rows: Sequence[DeliveryDifference], wanted: Sequence[Sequence[Wanted]]) -> None:
     """Raises _RowsApart unless the wanted deliveries of all rows are alike."""
     ways = [[(one.target, one.delivery.values, one.delivery.headers) for one in own] for own in wanted]
     for row, way in zip(rows, ways, strict=True):
@@ -416,7 +422,7 @@ def _check_together(rows: Sequence[Difference], wanted: Sequence[Sequence[Wanted
             raise _RowsApart(f"{name} no longer goes with the other rows of its part: use --process-again")
 
 
-def _check_move(sent: Sent, row: Difference, added: Sequence[Wanted], config: Config) -> None:
+def _check_move(sent: Sent, row: DeliveryDifference, added: Sequence[Wanted], config: Config) -> None:
     """Raises _RowsApart if rows cannot move from their target to the `added` ones."""
     rows = DeliveryRows.of(sent.delivery.values)
     targets = {one.target for one in row.sides.wanted} if row.sides else set()

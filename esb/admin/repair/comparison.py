@@ -27,7 +27,7 @@ from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.component import ListKey
 
 
-class Difference(Struct, frozen=True, kw_only=True):
+class DeliveryDifference(Struct, frozen=True, kw_only=True):
     """One finding, with the delivery that is stored and the one that is `wanted`."""
 
     kind: Kind
@@ -61,10 +61,10 @@ class Difference(Struct, frozen=True, kw_only=True):
     def note(self) -> str:
         return self.cause.value.format(*self.names) if self.cause else ""
 
-    def because(self, cause: Cause, *names: str, kind: Kind | None = None) -> Difference:
+    def because(self, cause: Cause, *names: str, kind: Kind | None = None) -> DeliveryDifference:
         return replace(self, kind=kind or self.kind, cause=cause, names=names)
 
-    def left_out(self, cause: Cause | None, *names: str) -> Difference:
+    def left_out(self, cause: Cause | None, *names: str) -> DeliveryDifference:
         """The finding with this obstacle, if there is one."""
         return self.because(cause, *names, kind="left_out") if cause else self
 
@@ -87,7 +87,7 @@ class Difference(Struct, frozen=True, kw_only=True):
 
 class Compared(Struct, frozen=True):
     family: Family
-    differences: Sequence[Difference]
+    differences: Sequence[DeliveryDifference]
 
     @property
     def is_ready(self) -> bool:
@@ -105,7 +105,7 @@ class Rules(Struct, frozen=True, kw_only=True):
     now: float = 0.0
 
 
-def compare(family: Family, rules: Rules, heads: Sequence[Member] | None = None) -> list[Difference]:
+def compare(family: Family, rules: Rules, heads: Sequence[Member] | None = None) -> list[DeliveryDifference]:
     """Says what each delivery of a family should be now, without any effect. Raises BodyDamaged and OSError.
 
     `heads` limits a part to some of the rows that `divide_head` gives.
@@ -127,12 +127,12 @@ class _Comparison:
         stored = [item for item in self._sides.stored if not item.last.is_withdrawn]
         self._pairs, self._unwanted, self._missing = _match(stored, self._sides.wanted, rules.inputs.replanner)
 
-    def list_differences(self) -> list[Difference]:
+    def list_differences(self) -> list[DeliveryDifference]:
         missing = [self._judge_missing(wanted) for wanted in self._missing]
         found = [*chain.from_iterable(self._judge_pair(*pair) for pair in self._pairs), *missing]
         found += self._list_wrong()
         for member, routes, reason in self._sides.left_out:
-            gap = Difference(kind="left_out", member=member, routes=routes, failure=reason.failure)
+            gap = DeliveryDifference(kind="left_out", member=member, routes=routes, failure=reason.failure)
             found.append(gap.because(reason.cause, *reason.names))
         if found and self._rules.before is not None:
             found = self._keep_effects(
@@ -149,9 +149,9 @@ class _Comparison:
     def _find_obstacle(self, facts: Iterable[Cause]) -> Cause | None:
         return next((fact for fact in facts if fact not in self._rules.command.ignores), None)
 
-    def _judge_pair(self, stored: Stored, wanted: Wanted) -> Iterator[Difference]:
+    def _judge_pair(self, stored: Stored, wanted: Wanted) -> Iterator[DeliveryDifference]:
         last = stored.last
-        found = Difference(
+        found = DeliveryDifference(
             kind="different", member=stored.member, routes=wanted.routes, target=stored.target, sent=last, wanted=wanted
         )
         if self._differs(last, wanted):
@@ -209,12 +209,12 @@ class _Comparison:
         if wanted.delivery.expires is not None and wanted.delivery.expires <= self._rules.now:
             yield Cause.EXPIRED
 
-    def _judge_missing(self, wanted: Wanted) -> Difference:
-        found = Difference(kind="missing", member=wanted.member, routes=wanted.routes, target=wanted.target)
+    def _judge_missing(self, wanted: Wanted) -> DeliveryDifference:
+        found = DeliveryDifference(kind="missing", member=wanted.member, routes=wanted.routes, target=wanted.target)
         found = replace(found, wanted=wanted).left_out(self._find_obstacle(self._list_planned_facts(wanted)))
         return self._check_repeat(found, wanted) if found.is_sent else found
 
-    def _check_repeat(self, found: Difference, wanted: Wanted) -> Difference:
+    def _check_repeat(self, found: DeliveryDifference, wanted: Wanted) -> DeliveryDifference:
         """Leaves out a missing delivery that may repeat something."""
         sides = self._sides
         reach = wanted.start.reach if wanted.start else frozenset()
@@ -235,7 +235,7 @@ class _Comparison:
             return self._sides.list_writes(member)
         return self._sides.reach_of(member.message.route)
 
-    def _check_start(self, item: Difference, selected: Sequence[Difference]) -> Difference:
+    def _check_start(self, item: DeliveryDifference, selected: Sequence[DeliveryDifference]) -> DeliveryDifference:
         """The bus plans a message for all its targets, so none of them may be left out."""
         start = item.wanted.start if item.wanted else None
         if item.kind != "missing" or start is None or not start.is_planned_later:
@@ -246,13 +246,15 @@ class _Comparison:
             return item.left_out(Cause.OTHER_TARGETS)
         return item
 
-    def _list_wrong(self) -> Iterator[Difference]:
+    def _list_wrong(self) -> Iterator[DeliveryDifference]:
         allowed = self._rules.selection.routes
         main = [wanted for wanted in self._sides.wanted if not wanted.is_copy]
         names = {one.target if allowed is None or one.routes[-1] in allowed else "another route" for one in main}
         right = ", ".join(sorted(names)) or "no target"
         for item in self._unwanted:
-            found = Difference(kind="wrong", member=item.member, routes=item.routes, target=item.target, sent=item.last)
+            found = DeliveryDifference(
+                kind="wrong", member=item.member, routes=item.routes, target=item.target, sent=item.last
+            )
             if any(sent.state == "delivered" for sent in item.rounds):
                 yield found.because(Cause.MOVED, right)
             elif item.last.is_unsent:
@@ -262,9 +264,9 @@ class _Comparison:
         for member, routes in self._sides.wrong_ways:
             route = member.message.route
             way = route if route.startswith(TOPIC_PREFIX) else f"route:{route}"
-            yield Difference(kind="wrong", member=member, routes=routes, target=way).because(Cause.MOVED, right)
+            yield DeliveryDifference(kind="wrong", member=member, routes=routes, target=way).because(Cause.MOVED, right)
 
-    def _keep_effects(self, found: Sequence[Difference], before: Pairing) -> list[Difference]:
+    def _keep_effects(self, found: Sequence[DeliveryDifference], before: Pairing) -> list[DeliveryDifference]:
         """The findings that one change explains. A message may also differ because of other changes."""
         if not (before.is_planned or self._sides.is_planned):
             return list(found)
@@ -275,7 +277,7 @@ class _Comparison:
         earlier = {(item.target, item.delivery.nr): item for item in before.wanted}
         return [item for item in found if self._is_effect(item, earlier)]
 
-    def _is_effect(self, item: Difference, earlier: Mapping[tuple[str, int], Wanted]) -> bool:
+    def _is_effect(self, item: DeliveryDifference, earlier: Mapping[tuple[str, int], Wanted]) -> bool:
         wanted = item.wanted
         old = None if wanted is None else earlier.get((wanted.target, wanted.delivery.nr))
         if wanted is None or old is None:
@@ -289,7 +291,7 @@ class _Comparison:
         return has_old_value(went, was, now)
 
 
-def is_selected(item: Difference, selection: Selection) -> bool:
+def is_selected(item: DeliveryDifference, selection: Selection) -> bool:
     """Whether a finding is in the selected route or behind it, and within the routes of the caller."""
     own = [route for route in (item.member.message.route, *item.routes[-1:]) if not route.startswith(TOPIC_PREFIX)]
     return (
@@ -299,7 +301,7 @@ def is_selected(item: Difference, selection: Selection) -> bool:
     )
 
 
-def _withdraw(item: Difference) -> Difference:
+def _withdraw(item: DeliveryDifference) -> DeliveryDifference:
     """Ends a delivery that has not reached its wrong target. Only a message that gets another one may lose it."""
     if item.kind == "wrong" and item.sent and item.sent.is_unsent and not item.sent.delivery.round:
         return replace(item, kind="withdrawn")
@@ -381,7 +383,7 @@ def _changed_paths(old: Any, new: Any) -> set[str]:
     return {path for path, _, _ in changed_values(old, new)}
 
 
-def _list_row_facts(item: Difference) -> Iterator[Cause]:
+def _list_row_facts(item: DeliveryDifference) -> Iterator[Cause]:
     """The facts that speak against a finding of a row while it is in its part."""
     if not item.is_sent or item.wanted is None:
         return

@@ -40,7 +40,7 @@ MAX_ORIGINS: Final = 16
 
 
 class LeftOut(Exception):
-    """A message cannot be compared. The attributes are those of a `Difference`."""
+    """A message cannot be compared. The attributes are those of a `DeliveryDifference`."""
 
     def __init__(self, cause: Cause, *names: str, failure: str = "") -> None:
         self.cause = cause

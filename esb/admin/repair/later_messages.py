@@ -14,7 +14,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.admin.repair.commands import Command
-from esb.admin.repair.comparison import Compared, Difference
+from esb.admin.repair.comparison import Compared, DeliveryDifference
 from esb.admin.repair.families import Family
 from esb.admin.repair.key_order import Key, KeyOrder
 from esb.admin.repair.kinds import Cause
@@ -60,7 +60,7 @@ class LaterMessages:
         family = compared.family
         return Compared(family, [self._judge_value(db, family, item) for item in compared.differences])
 
-    def _judge_value(self, db: sqlite3.Connection, family: Family, item: Difference) -> Difference:
+    def _judge_value(self, db: sqlite3.Connection, family: Family, item: DeliveryDifference) -> DeliveryDifference:
         guard = self.guard
         if guard is None or not _goes_last(item):
             return item
@@ -88,7 +88,7 @@ class LaterMessages:
         skipped = [new for old, new in zip(compared.differences, marked, strict=True) if old.kind != new.kind]
         return Compared(compared.family, _skip_dependents(marked, skipped, compared.family) if skipped else marked)
 
-    def _judge_order(self, db: sqlite3.Connection, family: Family, item: Difference) -> Difference:
+    def _judge_order(self, db: sqlite3.Connection, family: Family, item: DeliveryDifference) -> DeliveryDifference:
         if not _goes_last(item) or item.cause is Cause.MAYBE_OUTDATED:
             return item
         keys = _list_business_keys(family, item)
@@ -114,17 +114,17 @@ class LaterMessages:
                 values.update(key.value for key in _list_business_keys(compared.family, item))
         return values
 
-    def _holds(self, item: Difference) -> bool:
+    def _holds(self, item: DeliveryDifference) -> bool:
         return self.guard is not None and any(map(self._config.is_strict, item.routes))
 
-    def _list_unguarded(self, item: Difference) -> list[str]:
+    def _list_unguarded(self, item: DeliveryDifference) -> list[str]:
         start = item.wanted.start if item.wanted else None
         reach = start.reach if start and item.target not in self._config.targets else {item.target}
         return sorted(reach - self._guarded)
 
     def _find_later(
-        self, db: sqlite3.Connection, item: Difference, keys: Sequence[Key], target: str
-    ) -> Difference | None:
+        self, db: sqlite3.Connection, item: DeliveryDifference, keys: Sequence[Key], target: str
+    ) -> DeliveryDifference | None:
         """Returns the finding with its cause, if a later message at this target has one of these keys, or may have."""
         age = age_reader(db)(item.member.message.row)
         doubted = item.because(Cause.MAYBE_OVERTAKEN, keys[0].label, target)
@@ -149,28 +149,30 @@ class LaterMessages:
         return None
 
 
-def _list_business_keys(family: Family, item: Difference) -> list[Key]:
+def _list_business_keys(family: Family, item: DeliveryDifference) -> list[Key]:
     row = item.member.message.row
     head = [] if row == family.head.message.row else [family.head]  # a part has the keys of all its rows
     members = (item.member, *head, *family.origins)
     return [Key(value, name) for member in members for value, name, _ in keyed_rows(member.keys, row) if value]
 
 
-def _order_key_of(item: Difference) -> str | None:
+def _order_key_of(item: DeliveryDifference) -> str | None:
     if item.wanted:
         return item.wanted.line_key
     return item.sent.delivery.order_key if item.sent else None
 
 
-def _goes_last(item: Difference) -> bool:
+def _goes_last(item: DeliveryDifference) -> bool:
     """Whether it would be sent behind all others. A waiting delivery keeps its position."""
     return (item.is_sent or item.kind == "same") and not (item.sent and item.sent.state == "due")
 
 
-def _skip_dependents(found: Sequence[Difference], skipped: Sequence[Difference], family: Family) -> list[Difference]:
+def _skip_dependents(
+    found: Sequence[DeliveryDifference], skipped: Sequence[DeliveryDifference], family: Family
+) -> list[DeliveryDifference]:
     """The bus plans a message for all its targets. And only a message that gets another delivery may lose one."""
 
-    def row_of(item: Difference) -> int | None:
+    def row_of(item: DeliveryDifference) -> int | None:
         return family.head_of(item.member).message.part
 
     names = {item.wanted.start: item.names for item in skipped if item.wanted}
@@ -185,7 +187,9 @@ def _skip_dependents(found: Sequence[Difference], skipped: Sequence[Difference],
     return [replace(it, kind="wrong") if it.kind == "withdrawn" and row_of(it) in unsent else it for it in checked]
 
 
-def _find_newer_than(db: sqlite3.Connection, guard: NewerValues, family: Family, item: Difference) -> Outdated | None:
+def _find_newer_than(
+    db: sqlite3.Connection, guard: NewerValues, family: Family, item: DeliveryDifference
+) -> Outdated | None:
     if item.kind == "same" and item.sent and item.sent.position is None:
         return next(iter(guard.find(db, [item.sent.delivery.row]).values()), None)
     wanted = item.wanted

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from esb.admin.repair.comparison import Difference, list_other_marks
+from esb.admin.repair.comparison import DeliveryDifference, list_other_marks
 from esb.admin.repair.families import RESPONSE_KEYS, Family, Member, Sent, find_last
 from esb.admin.repair.pairing import Start, Wanted
 from esb.config.model import Config
@@ -24,7 +24,7 @@ SINGLE_ROUNDS = 1000
 Repair = Add | PlanAgain | Replay | Update | Withdraw
 
 
-def list_repairs(family: Family, found: Sequence[Difference], config: Config) -> list[Repair]:
+def list_repairs(family: Family, found: Sequence[DeliveryDifference], config: Config) -> list[Repair]:
     """Raises BodyDamaged and OSError."""
     found = [item for item in found if item.is_sent or item.kind == "withdrawn"]
     repairs: list[Repair] = []
@@ -127,14 +127,14 @@ def _with_only(record: NewMessage, wanted: Mapping[str, Sequence[Wanted]], confi
     return replace(record, deliveries=deliveries, made_messages=made_messages, answer=None)
 
 
-def _repair_part(head: Member, found: Sequence[Difference], config: Config) -> Iterator[Repair]:
+def _repair_part(head: Member, found: Sequence[DeliveryDifference], config: Config) -> Iterator[Repair]:
     """Keeps the rows together where they go alike, and gives each other row a message."""
     rounds = group_by(head.sent, lambda sent: (sent.delivery.target, sent.delivery.nr))
     for name, group in group_by(found, _delivery_name).items():
         last = find_last(rounds[name]) if name in rounds else None
         bodies: dict[int, bytes] = {}
         withdrawn: list[int] = []
-        alone: list[tuple[Difference, NewDelivery]] = []
+        alone: list[tuple[DeliveryDifference, NewDelivery]] = []
         for item in group:
             if item.wanted is None:
                 withdrawn.append(item.position)
@@ -156,7 +156,7 @@ def _fits_round(sent: Sent, wanted: Wanted, last: Sent) -> bool:
     return sent.state == last.state and not list_other_marks(last.delivery, wanted.delivery)
 
 
-def _delivery_name(item: Difference) -> tuple[str, int]:
+def _delivery_name(item: DeliveryDifference) -> tuple[str, int]:
     side = item.sent or item.wanted
     assert side is not None
     return side.delivery.target, side.delivery.nr
@@ -202,7 +202,7 @@ def _join_missing(head: Member, deliveries: Sequence[NewDelivery], config: Confi
     )
 
 
-def _make_single_row(item: Difference, delivery: NewDelivery) -> NewMessage:
+def _make_single_row(item: DeliveryDifference, delivery: NewDelivery) -> NewMessage:
     """A message for one row that goes without its part. The target gets an id that it has not seen."""
     assert item.wanted is not None
     row = item.member.message

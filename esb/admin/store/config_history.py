@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from esb.config.model import Config
 from esb.config.names.renames import find_renames
-from esb.engine.store.config_changes import LOOKUP_CHANGE, MOVED_TARGETS, Change, Plan, read_history
+from esb.engine.store.config_changes import LOOKUP_CHANGE, MOVED_TARGETS, Plan, RecordedChange, read_history
 from esb.engine.store.journal_chain import OperatorAction, append_record, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
@@ -96,7 +96,7 @@ def read_signers(db: sqlite3.Connection, before: str, after: str) -> dict[str, s
     return found
 
 
-def find_config(changes: Sequence[Change], name: str) -> str | None:
+def find_config(changes: Sequence[RecordedChange], name: str) -> str | None:
     """The newest configuration in a history whose hash begins with `name`."""
     hashes = (found for item in changes for found in (item.plan.after, item.plan.before))
     return next((found for found in hashes if found and found.startswith(name)), None)

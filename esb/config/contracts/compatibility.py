@@ -19,7 +19,7 @@ SchemaReader = Callable[[Any], ExpandedSchema]
 """Expands a schema by inserting its references."""
 
 
-class Change(Struct, frozen=True, eq=False):
+class StricterRule(Struct, frozen=True, eq=False):
     """A stricter rule for a value, or for its field at `path`. It is not certain if it must be compared by hand."""
 
     message: str
@@ -77,7 +77,7 @@ _COMPARED: Final = frozenset(
 _ANYTHING: Final[ExpandedSchema] = {}
 
 
-def compare_value(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Change | Inner]:
+def compare_value(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[StricterRule | Inner]:
     """Compares all but the fields."""
     yield from _compare_values(old, new)
     yield from _compare_limits(old, new)
@@ -87,7 +87,7 @@ def compare_value(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Change |
         yield Inner((), old.get("items", _ANYTHING), new["items"])
 
 
-def compare_fields(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Change | Inner]:
+def compare_fields(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[StricterRule | Inner]:
     """Compares the fields of two maps. A field that the old schema does not name counts as never sent."""
     if _can_be_map(old) and _can_be_map(new):
         yield from _compare_keywords(old, new, ["choice"])
@@ -95,27 +95,27 @@ def compare_fields(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Change 
     new_fields = new.get("properties", {})
     for name in new.get("required", ()):
         if name not in old.get("required", ()):
-            yield Change("must be there", path=(name,))
+            yield StricterRule("must be there", path=(name,))
     closed = new.get("additionalProperties") is False
     for name, schema in old_fields.items():
         if name in new_fields:
             yield Inner((name,), schema, new_fields[name], name in old.get("imported roots", ()))
         elif closed:
-            yield Change("is not allowed", path=(name,))
+            yield StricterRule("is not allowed", path=(name,))
     if closed and old.get("additionalProperties") is not False and _can_be_map(old):
-        yield Change("may have no other fields")
+        yield StricterRule("may have no other fields")
     yield from _compare_order(old, new)
     if "xsi types" not in new:
         return
     for name, schema in old.get("xsi types", {}).items():
         other = new["xsi types"].get(name)
-        yield Change(f"cannot have the xsi:type {name}") if other is None else Inner((), schema, other)
+        yield StricterRule(f"cannot have the xsi:type {name}") if other is None else Inner((), schema, other)
 
 
-def _compare_keywords(old: ExpandedSchema, new: ExpandedSchema, keys: Sequence[str]) -> Iterator[Change]:
+def _compare_keywords(old: ExpandedSchema, new: ExpandedSchema, keys: Sequence[str]) -> Iterator[StricterRule]:
     for key in keys:
         if old.get(key) != new.get(key):
-            yield Change(f"{key} has changed, which cannot be compared", is_certain=False)
+            yield StricterRule(f"{key} has changed, which cannot be compared", is_certain=False)
 
 
 def _can_be_map(schema: ExpandedSchema) -> bool:
@@ -164,21 +164,21 @@ def share_a_type(old: ExpandedSchema, new: ExpandedSchema) -> bool:
     return not _types(old).isdisjoint(_types(new))
 
 
-def _compare_values(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Change]:
+def _compare_values(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[StricterRule]:
     """Compares the types and the lists of allowed values."""
     old_types = _types(old)
     new_types = _types(new)
     if old_types - new_types:
-        yield Change(f"is {_describe_value(new)}, not {_describe_value(old)}")
+        yield StricterRule(f"is {_describe_value(new)}, not {_describe_value(old)}")
         return
     allowed = allowed_values(new)
     old_allowed = allowed_values(old)
     if allowed is not None:
         missing = [str(value) for value in old_allowed or () if value not in allowed]
         if old_allowed is None:
-            yield Change(f"is one of {', '.join(map(str, allowed))}")
+            yield StricterRule(f"is one of {', '.join(map(str, allowed))}")
         elif missing:
-            yield Change(f"is no longer {', '.join(missing)}")
+            yield StricterRule(f"is no longer {', '.join(missing)}")
 
 
 def allowed_values(schema: ExpandedSchema) -> Sequence[Any] | None:
@@ -191,16 +191,16 @@ def _describe_limit(message: str, limit: Any) -> str:
     return message.format(new=limit)
 
 
-def _compare_limits(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Change]:
+def _compare_limits(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[StricterRule]:
     """Compares limits. The listed values of an old schema are not checked against the new limits, so that the result is
     uncertain then."""
     is_enumerated = allowed_values(old) is not None and allowed_values(new) is None
     for key, (is_stricter, message) in _LIMITS.items():
         if key in new and (key not in old or _is_tighter(is_stricter, old[key], new[key])):
-            yield Change(_describe_limit(message, new[key]), is_certain=not is_enumerated)
+            yield StricterRule(_describe_limit(message, new[key]), is_certain=not is_enumerated)
     step = new.get("multipleOf")
     if step is not None and ("multipleOf" not in old or old["multipleOf"] % step != 0):
-        yield Change(f"is a multiple of {step}", is_certain=not is_enumerated)
+        yield StricterRule(f"is a multiple of {step}", is_certain=not is_enumerated)
 
 
 def _is_tighter(is_stricter: Callable[[Any, Any], bool], old: Any, new: Any) -> bool:
@@ -211,20 +211,20 @@ def _is_tighter(is_stricter: Callable[[Any, Any], bool], old: Any, new: Any) -> 
         return True
 
 
-def _compare_patterns(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Change]:
+def _compare_patterns(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[StricterRule]:
     """Compares patterns, namespaces and rules, which are either the same or different, never stricter."""
-    yield from (Change(f"matches {pattern}") for pattern in _patterns(new) if pattern not in _patterns(old))
+    yield from (StricterRule(f"matches {pattern}") for pattern in _patterns(new) if pattern not in _patterns(old))
     if old.get("nillable") and new.get("nillable") is False:
-        yield Change("cannot be nil")
+        yield StricterRule("cannot be nil")
     if "own namespace" in old:
         name = new.get("own namespace", old["own namespace"])
         if old["own namespace"] != name:
             yield _other_namespace(old["own namespace"], name)
     if old.get("namespace") != new.get("namespace"):
-        yield Change(f"is in the namespace {new.get('namespace') or 'of no name'}")
+        yield StricterRule(f"is in the namespace {new.get('namespace') or 'of no name'}")
     for name, rule in new.get("rules", {}).items():
         if old.get("rules", {}).get(name) != rule:
-            yield Change(f"has the rule: {name}")
+            yield StricterRule(f"has the rule: {name}")
 
 
 def _patterns(schema: ExpandedSchema) -> tuple[Any, ...]:
@@ -234,17 +234,19 @@ def _patterns(schema: ExpandedSchema) -> tuple[Any, ...]:
 
 
 @cache
-def _other_namespace(old: str | None, new: str | None) -> Change:
+def _other_namespace(old: str | None, new: str | None) -> StricterRule:
     """It is one change for all fields. It is not certain, because an included file may inherit its namespace."""
-    return Change(f"is in the namespace {'of the root' if new is None else new or 'of no name'}", is_certain=False)
+    return StricterRule(
+        f"is in the namespace {'of the root' if new is None else new or 'of no name'}", is_certain=False
+    )
 
 
-def _compare_order(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Change]:
+def _compare_order(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[StricterRule]:
     """Compares the order of XML elements."""
     before = [name for name in old.get("sequence", ()) if name in new.get("sequence", ())]
     after = [name for name in new.get("sequence", ()) if name in before]
     if before != after:
-        yield Change(f"has its fields in another order: {', '.join(after)}")
+        yield StricterRule(f"has its fields in another order: {', '.join(after)}")
 
 
 _TYPE_NAMES: Final = {

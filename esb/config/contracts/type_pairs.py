@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.config.contracts import compatibility
-from esb.config.contracts.compatibility import Change, Inner, Path, SchemaReader
+from esb.config.contracts.compatibility import Inner, Path, SchemaReader, StricterRule
 from esb.config.contracts.contract import field_path
 from esb.config.contracts.schema_expander import IGNORED_KEYWORDS, ExpandedSchema
 
@@ -46,7 +46,7 @@ class _Link(Struct, frozen=True):
     is_imported: bool = False
 
 
-_Steps = Sequence[Change | _Link]
+_Steps = Sequence[StricterRule | _Link]
 
 
 class _Pair:
@@ -67,7 +67,7 @@ class _Pair:
 
 
 def _count_breaks(steps: _Steps) -> int:
-    return sum(1 if isinstance(step, Change) else step.pair.breaks for step in steps)
+    return sum(1 if isinstance(step, StricterRule) else step.pair.breaks for step in steps)
 
 
 def find_restrictions(before: SchemaReader, after: SchemaReader, old: Any, new: Any) -> list[Incompatibility]:
@@ -110,7 +110,7 @@ def _count_again(root: _Pair) -> bool:
     return is_open
 
 
-def _find_places(root: _Pair) -> Mapping[Change, Sequence[tuple[tuple[int, ...], Path, str]]]:
+def _find_places(root: _Pair) -> Mapping[StricterRule, Sequence[tuple[tuple[int, ...], Path, str]]]:
     """The nearest places of each change, with their positions in the schema."""
     places = defaultdict(list)
     visits: Counter[_Pair] = Counter()
@@ -119,7 +119,7 @@ def _find_places(root: _Pair) -> Mapping[Change, Sequence[tuple[tuple[int, ...],
         distance, position, pair, path, case = heappop(waiting)
         visits[pair] += 1
         for at, step in enumerate(pair.steps()):
-            if isinstance(step, Change):
+            if isinstance(step, StricterRule):
                 places[step].append(((*position, at), path, case))
             elif step.pair.breaks and visits[pair] <= MAX_PLACES + 1:
                 further = distance + (_FAR if step.is_imported else 1)
@@ -170,9 +170,9 @@ class _Pairs:
         fields = self._once(key, lambda: [[self._linked(compatibility.compare_fields(old, new))]])
         return [*self._linked(compatibility.compare_value(old, new)), _Link((), fields, case)]
 
-    def _linked(self, results: Iterator[Change | Inner]) -> _Steps:
+    def _linked(self, results: Iterator[StricterRule | Inner]) -> _Steps:
         return [
-            one if isinstance(one, Change) else _Link(one.path, self.of(one.old, one.new), "", one.is_imported)
+            one if isinstance(one, StricterRule) else _Link(one.path, self.of(one.old, one.new), "", one.is_imported)
             for one in results
         ]
 

@@ -33,7 +33,7 @@ MAX_LOOKUP_ROWS: Final = 10
 """Changed rows of a lookup that are listed; the others are counted."""
 
 
-class Change(Struct, frozen=True):
+class PartChange(Struct, frozen=True):
     """One change of a route, target, map or other part. `kind` and `name` identify the part, `text` describes the
     change."""
 
@@ -43,7 +43,7 @@ class Change(Struct, frozen=True):
     how: Effect
 
 
-class Difference(Struct, frozen=True):
+class ChangedFact(Struct, frozen=True):
     """One fact that has changed, and its path."""
 
     path: tuple[str, ...]
@@ -52,9 +52,9 @@ class Difference(Struct, frozen=True):
 
 def compare_facts(
     before: Mapping[str, Fact], after: Mapping[str, Fact], path: tuple[str, ...] = ()
-) -> list[Difference]:
+) -> list[ChangedFact]:
     """The facts that differ, in the order of the new ones."""
-    changed: list[Difference] = []
+    changed: list[ChangedFact] = []
     for name in [*after, *(name for name in before if name not in after)]:
         old = before.get(name)
         new = after.get(name)
@@ -66,15 +66,15 @@ def compare_facts(
         elif name == "cases" and isinstance(old, tuple) and isinstance(new, tuple):
             changed += _compare_order(old, new, fact_path)
         else:
-            changed.append(Difference(fact_path, _describe_change(old, new)))
+            changed.append(ChangedFact(fact_path, _describe_change(old, new)))
     return changed
 
 
-def _compare_order(old: Sequence[str], new: Sequence[str], path: tuple[str, ...]) -> list[Difference]:
+def _compare_order(old: Sequence[str], new: Sequence[str], path: tuple[str, ...]) -> list[ChangedFact]:
     """A change in the order of the cases. Added and removed cases are reported by themselves."""
     if [name for name in old if name in new] == [name for name in new if name in old]:
         return []
-    return [Difference(path, f"checked in the order {', '.join(new)}; was {', '.join(old)}")]
+    return [ChangedFact(path, f"checked in the order {', '.join(new)}; was {', '.join(old)}")]
 
 
 def _describe_change(old: Fact | None, new: Fact | None) -> str:
@@ -108,7 +108,7 @@ def _format_fact(fact: Fact | None) -> str:
     return "not set" if text in ("", "none") else text
 
 
-def compare_configs(before: Config, after: Config) -> list[Change]:
+def compare_configs(before: Config, after: Config) -> list[PartChange]:
     """All changes between two configurations, under the later names. Secrets are never shown."""
     renames = {kind: find_renames(kind, before, after) for kind in get_args(PartKind)}
     before = with_later_names(before, after)
@@ -124,20 +124,20 @@ def compare_configs(before: Config, after: Config) -> list[Change]:
     ]
 
 
-def _compare_connections(before: Config, after: Config, mask: Mask) -> Iterator[Change]:
+def _compare_connections(before: Config, after: Config, mask: Mask) -> Iterator[PartChange]:
     """Only another address counts, because a move to a connection is no change. Its uses show the effect."""
     for name, new in after.connections.items():
         old_facts, new_facts = (
             {"address": _describe_address(item.address)} for item in (before.connections.get(name, new), new)
         )
         for difference in compare_facts(old_facts, new_facts):
-            yield Change("connection", name, _format_difference(difference, mask), "in place")
+            yield PartChange("connection", name, _format_difference(difference, mask), "in place")
 
 
-def _compare_pool_sizes(before: Config, after: Config, mask: Mask) -> Iterator[Change]:
+def _compare_pool_sizes(before: Config, after: Config, mask: Mask) -> Iterator[PartChange]:
     for name in {**before.connections, **after.connections}:
         for difference in compare_facts(_pool_facts(before, name), _pool_facts(after, name)):
-            yield Change("connection", name, _format_difference(difference, mask), "in place")
+            yield PartChange("connection", name, _format_difference(difference, mask), "in place")
 
 
 def _pool_facts(config: Config, name: str) -> dict[str, str]:
@@ -165,13 +165,13 @@ def _list_lookups(config: Config) -> dict[str, tuple[Mapping[str, Fact], Lookup 
     return {name: (item, config.lookups.get(name)) for name, item in found.items()}
 
 
-def _compare_class_limits(before: Config, after: Config, mask: Mask) -> Iterator[Change]:
+def _compare_class_limits(before: Config, after: Config, mask: Mask) -> Iterator[PartChange]:
     """The limits of a route or topic also change with a contract, or with a route in front of it."""
     for name in sorted({*before.class_limits, *after.class_limits}):
         old, new = (_describe_limits(config.class_limits.get(name, ())) for config in (before, after))
         kind = "topic" if name.startswith(TOPIC_PREFIX) else "route"
         for difference in compare_facts(old, new, ("retain_by_class",)):
-            yield Change(kind, name.removeprefix(TOPIC_PREFIX), _format_difference(difference, mask), "in place")
+            yield PartChange(kind, name.removeprefix(TOPIC_PREFIX), _format_difference(difference, mask), "in place")
 
 
 def _describe_limits(limits: Sequence[ClassRetention]) -> dict[str, Fact]:
@@ -183,28 +183,28 @@ def _describe_limits(limits: Sequence[ClassRetention]) -> dict[str, Fact]:
     }
 
 
-def compare_files(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> list[Change]:
+def compare_files(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> list[PartChange]:
     """The changes of the files beside the configuration, by their content."""
     changes = []
     for name in sorted({*before, *after}):
         if before.get(name) != after.get(name):
             text = "is new" if name not in before else "is removed" if name not in after else "has changed"
-            changes.append(Change("file", name, text, "in place"))
+            changes.append(PartChange("file", name, text, "in place"))
     return changes
 
 
-def _compare_rows(before: Lookup, after: Lookup) -> Iterator[Difference]:
+def _compare_rows(before: Lookup, after: Lookup) -> Iterator[ChangedFact]:
     """The new and removed rows of a lookup by their keys, and the changes in the first `MAX_LOOKUP_ROWS` other rows."""
     old = before.rows
     new = after.rows
     for state, keys in (("new", new.keys() - old.keys()), ("removed", old.keys() - new.keys())):
         if keys:
-            yield Difference(("rows",), f"{len(keys)} {state}: {_format_fact(tuple(sorted(map(', '.join, keys))))}")
+            yield ChangedFact(("rows",), f"{len(keys)} {state}: {_format_fact(tuple(sorted(map(', '.join, keys))))}")
     changed = [key for key in new if key in old and old[key] != new[key]]
     for key in changed[:MAX_LOOKUP_ROWS]:
         yield from compare_facts(_describe_row(old[key]), _describe_row(new[key]), (", ".join(key),))
     if len(changed) > MAX_LOOKUP_ROWS:
-        yield Difference(("rows",), f"{len(changed) - MAX_LOOKUP_ROWS} more rows have changed")
+        yield ChangedFact(("rows",), f"{len(changed) - MAX_LOOKUP_ROWS} more rows have changed")
 
 
 def _describe_row(row: Any) -> dict[str, Fact]:
@@ -216,7 +216,7 @@ def _describe_decision(item: Decision) -> dict[str, Fact]:
     return {"match": item.match, **item.when, "rows": tuple(rule.text for rule in item.rules)}
 
 
-def _compare_sources(before: RouteSpec, after: RouteSpec) -> Iterator[Difference]:
+def _compare_sources(before: RouteSpec, after: RouteSpec) -> Iterator[ChangedFact]:
     """A removed source is named by its old place, and each other one by its new place."""
     old = facts.describe_sources(before)
     new = facts.describe_sources(after)
@@ -227,7 +227,7 @@ def _compare_sources(before: RouteSpec, after: RouteSpec) -> Iterator[Difference
     staying = [origins[place] for place in new if place in origins]
     yield from compare_facts({place: old[place] for place in old if place not in staying}, {})
     if staying != [place for place in old if place in staying]:
-        yield Difference(("sources",), f"now in the order {', '.join(staying)}")
+        yield ChangedFact(("sources",), f"now in the order {', '.join(staying)}")
 
 
 def _find_origins(old: Mapping[str, Mapping[str, Fact]], new: Mapping[str, Mapping[str, Fact]]) -> dict[str, str]:
@@ -247,13 +247,17 @@ def _address_of(source: Mapping[str, Fact]) -> tuple[str, Fact]:
     return next(iter(source.items()))
 
 
-def _compare_kind(kind: str, before: Config, after: Config, mask: Mask, renames: Mapping[str, str]) -> Iterator[Change]:
+def _compare_kind(
+    kind: str, before: Config, after: Config, mask: Mask, renames: Mapping[str, str]
+) -> Iterator[PartChange]:
     parts_of, facts_of = _KINDS[kind]
     old = parts_of(before)
     new = parts_of(after)
     for name in [*new, *(name for name in old if name not in new)]:
         if name not in old or name not in new:
-            yield Change(kind, name, "is new" if name in new else "is removed", _effect(kind, name, (), before, after))
+            yield PartChange(
+                kind, name, "is new" if name in new else "is removed", _effect(kind, name, (), before, after)
+            )
         elif old[name] != new[name]:
             changed = compare_facts(facts_of(old[name]), facts_of(new[name]))
             if kind == "route":
@@ -262,9 +266,9 @@ def _compare_kind(kind: str, before: Config, after: Config, mask: Mask, renames:
                 changed += _compare_rows(before.lookups[name], after.lookups[name])
             if name in renames:
                 others = [item for item in changed if item.path != ("was",)]
-                changed = [Difference((), f"is renamed from {renames[name]}"), *others]
-            for difference in changed or [Difference((), _HIDDEN)]:
-                yield Change(
+                changed = [ChangedFact((), f"is renamed from {renames[name]}"), *others]
+            for difference in changed or [ChangedFact((), _HIDDEN)]:
+                yield PartChange(
                     kind,
                     name,
                     _format_difference(difference, mask),
@@ -272,7 +276,7 @@ def _compare_kind(kind: str, before: Config, after: Config, mask: Mask, renames:
                 )
 
 
-def _format_difference(item: Difference, mask: Mask) -> str:
+def _format_difference(item: ChangedFact, mask: Mask) -> str:
     if item.path and mask.hides(item.path[-1]):
         return f"{': '.join(item.path)}: {_HIDDEN}"
     separator = " " if item.text.startswith("is ") else ": "

@@ -127,7 +127,7 @@ class Plan(Struct, frozen=True):
         return plan_hash(self.before, self.after, self.moved)
 
 
-class Change(Struct, frozen=True, kw_only=True):
+class RecordedChange(Struct, frozen=True, kw_only=True):
     """A change that was made. `what` is "start", "apply", "rollback", "reload", "lookup" where only rows of a lookup
     database differ, "promote", or "break-glass" for an apply without the signatures that it needed."""
 
@@ -143,10 +143,10 @@ _READ = """SELECT a.at, a.actor, a.what, a.why, d.body FROM plan_action a JOIN d
 WHERE a.what != 'approve' AND a.at <= ? ORDER BY a.id DESC LIMIT ?"""
 
 
-def read_history(db: sqlite3.Connection, limit: int = 100, until: float = inf) -> list[Change]:
+def read_history(db: sqlite3.Connection, limit: int = 100, until: float = inf) -> list[RecordedChange]:
     """The changes up to a time, the newest first."""
     return [
-        Change(at=at, actor=actor, what=what, why=why, plan=msgspec.msgpack.decode(body, type=Plan))
+        RecordedChange(at=at, actor=actor, what=what, why=why, plan=msgspec.msgpack.decode(body, type=Plan))
         for at, actor, what, why, body in db.execute(_READ, (until, limit))
     ]
 

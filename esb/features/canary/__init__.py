@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
     from esb.admin.monitoring.status_part import StatusPart
     from esb.engine.bus import Bus
-    from esb.engine.reload import Change, ChangeSteps
+    from esb.engine.reload import ChangeSteps, PreparedChange
     from esb.engine.slots import Setup
 
 
@@ -39,7 +39,7 @@ def esb_open(bus: Bus) -> None:
 
 
 @hook
-def esb_change(bus: Bus, change: Change) -> ChangeSteps:
+def esb_change(bus: Bus, change: PreparedChange) -> ChangeSteps:
     from esb.features.canary.control import change_steps
 
     return change_steps(bus, change)

@@ -29,7 +29,7 @@ from esb.config.tools.hot_reload_rules import find_restart_problems, same_source
 from esb.dry_run.replan import Replanner
 from esb.engine.bus import Bus
 from esb.engine.peers import Disconnected, Notice, Peers
-from esb.engine.reload import Change, ChangeSteps
+from esb.engine.reload import ChangeSteps, PreparedChange
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
 from esb.engine.store.config_changes import Plan, read_history, save_definition
@@ -269,7 +269,7 @@ class CanaryTrials(Trials):
             await self._bus.store.write(write)
 
 
-def change_steps(bus: Bus, change: Change) -> ChangeSteps:
+def change_steps(bus: Bus, change: PreparedChange) -> ChangeSteps:
     """Each change ends the trial. A configuration from the files starts the one that it names."""
     trial: CanaryTrial | None = None
 

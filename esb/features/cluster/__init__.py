@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from esb.engine.delivery.lane_context import LaneSource
     from esb.engine.delivery.sender import Sender
     from esb.engine.register.matching import Register
-    from esb.engine.reload import Change, ChangeSteps
+    from esb.engine.reload import ChangeSteps, PreparedChange
     from esb.engine.slots import Setup
 
 
@@ -62,7 +62,7 @@ def esb_open(bus: Bus) -> AbstractAsyncContextManager[None] | None:
 
 
 @hook
-def esb_change(bus: Bus, change: Change) -> ChangeSteps | None:
+def esb_change(bus: Bus, change: PreparedChange) -> ChangeSteps | None:
     if not bus.cluster.node.is_clustered:
         return None
     from esb.engine.reload import ChangeSteps

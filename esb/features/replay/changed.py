@@ -73,7 +73,7 @@ class ChangedList(TypedDict):
     deliveries: OldestFirst[ChangedDelivery]
 
 
-class Change(Struct, frozen=True):
+class ChangeScope(Struct, frozen=True):
     """Limits the search to the effect of one change: the planners before it, and the routes that it may affect."""
 
     before: Replanner
@@ -82,7 +82,7 @@ class Change(Struct, frozen=True):
     """Processing again only counts the messages that were accepted before this time."""
 
 
-async def _select(control: ControlBus, request: Mapping[str, Any], change: Change | None) -> Sequence[int]:
+async def _select(control: ControlBus, request: Mapping[str, Any], change: ChangeScope | None) -> Sequence[int]:
     selection = parse_selection(request)
     if change is not None:
         selection = replace(selection, routes=tuple(change.routes))
@@ -97,7 +97,7 @@ async def _select(control: ControlBus, request: Mapping[str, Any], change: Chang
 
 
 async def _try_rows(
-    control: ControlBus, request: Mapping[str, Any], change: Change | None, rows: Sequence[int]
+    control: ControlBus, request: Mapping[str, Any], change: ChangeScope | None, rows: Sequence[int]
 ) -> AsyncIterator[tuple[StoredItem, DeliveryTrial]]:
     """The trials of `--changed`, the oldest first."""
     bus = control.require_bus()
@@ -113,7 +113,7 @@ async def _try_rows(
             yield pair
 
 
-def _is_unknown(item: StoredItem, trial: DeliveryTrial, running: str, change: Change | None) -> bool:
+def _is_unknown(item: StoredItem, trial: DeliveryTrial, running: str, change: ChangeScope | None) -> bool:
     """Whether a delivery may have an old value, though its trial shows none."""
     if trial.verdict != "same":
         return trial.verdict == "untried"
@@ -144,7 +144,7 @@ async def _describe(
     }
 
 
-async def find_changed(control: ControlBus, request: ListingChanged, change: Change | None) -> ChangedList:
+async def find_changed(control: ControlBus, request: ListingChanged, change: ChangeScope | None) -> ChangedList:
     """Nothing is changed."""
     config = control.config
     limit = parse_limit(request, 100)
@@ -180,7 +180,7 @@ async def find_changed(control: ControlBus, request: ListingChanged, change: Cha
     }
 
 
-async def resend_found(control: ControlBus, request: ResendChanged, change: Change | None) -> ReplayStarted:
+async def resend_found(control: ControlBus, request: ResendChanged, change: ChangeScope | None) -> ReplayStarted:
     """Starts the replay of the deliveries that `find_changed` lists."""
     tried = _try_rows(control, request, change, await _select(control, request, change))
     ids = [trial.id async for _, trial in tried if trial.is_sent]

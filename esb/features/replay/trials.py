@@ -12,7 +12,7 @@ from esb.admin.held.dead_letter_commands import MAX_ROWS
 from esb.admin.held.failed_deliveries import DeliveryTrial
 from esb.admin.held.outdated_items import MAX_NAMED, read_outdated
 from esb.admin.repair.commands import CHANGED, KEEPING_EDITS, command_of
-from esb.admin.repair.comparison import Difference
+from esb.admin.repair.comparison import DeliveryDifference
 from esb.admin.repair.kinds import Cause
 from esb.admin.repair.later_messages import LaterMessages
 from esb.admin.request_parsing import BadRequest, parse_kind, parse_selection
@@ -187,7 +187,7 @@ class Remarks:
         return warnings
 
 
-def _describe_mark(row: Difference) -> str:
+def _describe_mark(row: DeliveryDifference) -> str:
     if row.is_overtaken:
         return f"arrives out of order: {row.note}"
     if row.cause in (Cause.OVERTAKEN, Cause.MAYBE_OVERTAKEN):

@@ -20,7 +20,7 @@ from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.shadow import queries
 from esb.features.shadow.comparison import compared_targets
-from esb.features.shadow.queries import EQUAL, NOT_COMPARED, Difference
+from esb.features.shadow.queries import EQUAL, NOT_COMPARED, ResponseDifference
 
 
 class ComparedRequest(Withholding, total=False):
@@ -63,7 +63,7 @@ async def list_comparisons(control: ControlBus, request: ComparedRequest) -> Com
     }
 
 
-def _target_json(name: str, differences: Iterable[Difference], redactor: Redactor) -> Comparison:
+def _target_json(name: str, differences: Iterable[ResponseDifference], redactor: Redactor) -> Comparison:
     others = [item for item in differences if item.what not in (EQUAL, NOT_COMPARED)]
     counts = {item.what: item.n for item in differences}
     return {
@@ -86,7 +86,7 @@ def _target_json(name: str, differences: Iterable[Difference], redactor: Redacto
     }
 
 
-def _example_message(found: Iterable[Difference]) -> str:
+def _example_message(found: Iterable[ResponseDifference]) -> str:
     return next(item.message for item in found if item.what not in (EQUAL, NOT_COMPARED))
 
 

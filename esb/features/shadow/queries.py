@@ -48,7 +48,7 @@ class AnswerPair(Struct, frozen=True):
     new: bytes
 
 
-class Difference(Struct, frozen=True):
+class ResponseDifference(Struct, frozen=True):
     """A kind of difference: how often it occurred, with the last one as an example and its message. Times are seconds
     since the epoch."""
 
@@ -108,9 +108,9 @@ def trim_waiting(transaction: Transaction) -> None:
             transaction.db.execute(_COUNT, (target, NOT_COMPARED, missed, transaction.now, transaction.now, "", ""))
 
 
-def read_differences(db: sqlite3.Connection) -> list[Difference]:
+def read_differences(db: sqlite3.Connection) -> list[ResponseDifference]:
     """All differences, by target, the most frequent first."""
-    return [Difference(*row) for row in db.execute(_DIFFERENCES)]
+    return [ResponseDifference(*row) for row in db.execute(_DIFFERENCES)]
 
 
 def read_totals(db: sqlite3.Connection) -> dict[str, dict[str, int]]:

@@ -12,7 +12,7 @@ from esb.errors import ConfigError
 from esb.features.drafts.draft import actor_of
 from esb.features.replay.again.handlers import find_differences, start_again
 from esb.features.replay.again.report import AgainPreview
-from esb.features.replay.changed import Change, ChangedList, find_changed, resend_found
+from esb.features.replay.changed import ChangedList, ChangeScope, find_changed, resend_found
 from esb.features.replay.handlers import ReplayStarted
 from esb.features.tables.aftermath import OLD_ROWS_UNFIT, dependent_routes, open_for_action
 from esb.features.tables.changes import TableConflict
@@ -27,14 +27,16 @@ from esb.features.tables.views import read_history
 
 
 @asynccontextmanager
-async def _open_change(control: ControlBus, table: Table, change: str, since: float = 0.0) -> AsyncIterator[Change]:
+async def _open_change(
+    control: ControlBus, table: Table, change: str, since: float = 0.0
+) -> AsyncIterator[ChangeScope]:
     content, _ = await read_contents(control, table, change)
     async with AsyncExitStack() as stack:
         try:
             before, _ = await stack.enter_async_context(open_version(control.require_bus(), table, content))
         except ConfigError:
             raise TableConflict(OLD_ROWS_UNFIT) from None
-        yield Change(before, dependent_routes(table), since)
+        yield ChangeScope(before, dependent_routes(table), since)
 
 
 async def _find_start(

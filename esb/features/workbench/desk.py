@@ -62,7 +62,7 @@ class FileText(Struct, frozen=True):
     stand_ins: Sequence[StandIn] = ()
 
 
-class Change(Struct, frozen=True):
+class FileEdit(Struct, frozen=True):
     """`text` takes the place of `base` in the `file`. `files` are its tables and tests."""
 
     route: str
@@ -172,7 +172,7 @@ class Desk:
             return {"failing": [], "problem": str(error)}
         return run
 
-    async def prepare_change(self, request: SaveRequest) -> Change:
+    async def prepare_change(self, request: SaveRequest) -> FileEdit:
         """Raises DraftOutdated when a file has changed since it was opened, ConfigError and BadRequest."""
         texts = await self._read_texts()
         file = request["file"]
@@ -189,7 +189,7 @@ class Desk:
         if self._is_in_bus and tests and text == texts[file].shown:
             text = _name_tests(text, route, tests)
         files = {f"{LOOKUPS_FOLDER}/{name}": rows.encode() for name, rows in tables.items()}
-        return Change(route, file, texts[file].on_disk, text, files | tests)
+        return FileEdit(route, file, texts[file].on_disk, text, files | tests)
 
     def _check_tables(self, request: SaveRequest, names: Iterable[str]) -> None:
         """Only a table that was opened, and is unchanged since, may be replaced. Raises DraftOutdated."""

@@ -44,7 +44,7 @@ from esb.features.new_map.project import NEW_PROJECT
 from esb.features.page.rendering import STATIC_PATH, render, url
 from esb.features.page.site import serve_static
 from esb.features.page.visit import Notice, Refused, Visit
-from esb.features.workbench.desk import Change, Desk, FileText
+from esb.features.workbench.desk import Desk, FileEdit, FileText
 from esb.features.workbench.endpoints import WORKBENCH_ENDPOINTS
 from esb.features.workbench.excerpt import split_sections
 from esb.features.workbench.pages import HOME, show_workbench
@@ -105,7 +105,7 @@ class FolderWork:
             "versions": {name: version_of(content) for name, content in written.items()},
         }
 
-    def _write(self, change: Change) -> None:
+    def _write(self, change: FileEdit) -> None:
         folder = self._file.parent
         edited = {name: rows for name, rows in select_lookups(change.files).items() if (folder / name).is_file()}
         new = {name: content for name, content in change.files.items() if name not in edited}

@@ -14,7 +14,7 @@ from esb.hooks import hook
 if TYPE_CHECKING:
     from esb.cli.cli_part import CliPart, DoctorChecks, WorkerCommands
     from esb.engine.bus import Bus
-    from esb.engine.reload import Change, ChangeSteps
+    from esb.engine.reload import ChangeSteps, PreparedChange
     from esb.engine.slots import Setup
 
 NEEDS = ("cluster", "canary")
@@ -43,7 +43,7 @@ def esb_open(bus: Bus) -> None:
 
 
 @hook
-def esb_change(bus: Bus, change: Change) -> ChangeSteps | None:
+def esb_change(bus: Bus, change: PreparedChange) -> ChangeSteps | None:
     if bus.cluster.workers.own_folder is None:
         return None
     from esb.features.workers.worker import change_owners

@@ -43,7 +43,7 @@ _ENCODING_OF_MARK: Final = {
 }
 
 
-class Difference(Struct, frozen=True):
+class ContentDifference(Struct, frozen=True):
     """One place at which a result is not as wanted. `wanted` is `msgspec.UNSET` for a value that only the result has,
     and `got` for one that it lacks. In a text of several lines the path ends with the line: `"line 3"`.
 
@@ -79,7 +79,7 @@ class DocumentFormat(Struct, frozen=True):
     is_json: bool = False
 
 
-def compare_documents(wanted: bytes, got: bytes, format: DocumentFormat) -> list[Difference]:
+def compare_documents(wanted: bytes, got: bytes, format: DocumentFormat) -> list[ContentDifference]:
     """All differences, in the order of the wanted document. Raises MessageError when a document is not in the format;
     its text says which one."""
     if wanted == got:
@@ -115,7 +115,7 @@ def decode_text(body: bytes, format: DocumentFormat) -> str:
     return _as_text(body, _declared_encoding(body) or format.encoding)
 
 
-def compare_trees(wanted: Any, got: Any, format: str = "") -> list[Difference]:
+def compare_trees(wanted: Any, got: Any, format: str = "") -> list[ContentDifference]:
     """All differences between two trees of the format with this name; "" is the result of a map."""
     rules = TreeRules.of(format)
     found = list(_compare(wanted, got, (), rules))
@@ -157,7 +157,7 @@ def _format_key(key: str | int) -> str:
     return f".{key}" if _PLAIN_NAME.fullmatch(key.replace(" ", "")) else f"[{format_value(key)}]"
 
 
-def _compare(wanted: Any, got: Any, path: Keys, rules: TreeRules) -> Iterator[Difference]:
+def _compare(wanted: Any, got: Any, path: Keys, rules: TreeRules) -> Iterator[ContentDifference]:
     if (rules.xml or rules.numbered) and wanted is not UNSET and got is not UNSET:
         wanted, got = _shaped_like(wanted, got, rules), _shaped_like(got, wanted, rules)
     if isinstance(wanted, OrderedFields) and isinstance(got, OrderedFields) and wanted.order != got.order:
@@ -171,15 +171,15 @@ def _compare(wanted: Any, got: Any, path: Keys, rules: TreeRules) -> Iterator[Di
     elif isinstance(wanted, str) and isinstance(got, str) and not rules.typed and _LINE_END.search(wanted + got):
         yield from _compare_lines(wanted, got, path)
     elif not _is_same_value(wanted, got):
-        yield Difference(path, wanted, got)
+        yield ContentDifference(path, wanted, got)
 
 
-def _compare_order(wanted: Sequence[str], got: Sequence[str], path: Keys) -> Iterator[Difference]:
+def _compare_order(wanted: Sequence[str], got: Sequence[str], path: Keys) -> Iterator[ContentDifference]:
     """The first field that comes too late, among those that both sides have."""
     for late, early in zip(_number_common(wanted, got), _number_common(got, wanted), strict=True):
         if late != early:
             one, other = (f"{name}[{index}]" if index else name for name, index in (late, early))
-            yield Difference((*path, "#order"), f"{one} before {other}", f"{other} before {one}", late[0])
+            yield ContentDifference((*path, "#order"), f"{one} before {other}", f"{other} before {one}", late[0])
             return
 
 
@@ -229,19 +229,19 @@ def _with_frame(decoded: Decoded) -> Any:
     return OrderedFields({**decoded.tree, **frame}, columns)
 
 
-def _compare_plain(wanted: bytes, got: bytes, encoding: str) -> list[Difference]:
+def _compare_plain(wanted: bytes, got: bytes, encoding: str) -> list[ContentDifference]:
     """Compares texts line by line, and binary data as a whole."""
     texts = [_as_text(side, encoding) for side in (wanted, got)]
     if any("\0" in text for text in texts):
-        return [Difference((), wanted, got)]
+        return [ContentDifference((), wanted, got)]
     return list(_compare_lines(texts[0], texts[1], ()))
 
 
-def _compare_lines(wanted: str, got: str, path: Keys) -> Iterator[Difference]:
+def _compare_lines(wanted: str, got: str, path: Keys) -> Iterator[ContentDifference]:
     old, new = (_LINE_END.split(text.rstrip("\r\n")) for text in (wanted, got))
     for change, start, end, first, last in difflib.SequenceMatcher(None, old, new).get_opcodes():
         pairs = () if change == "equal" else zip_longest(old[start:end], new[first:last], fillvalue=UNSET)
-        yield from (Difference((*path, f"line {line}"), *pair) for line, pair in enumerate(pairs, first + 1))
+        yield from (ContentDifference((*path, f"line {line}"), *pair) for line, pair in enumerate(pairs, first + 1))
 
 
 def _spellings(body: bytes, encoding: str) -> list[bytes]:

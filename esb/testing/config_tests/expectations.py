@@ -21,7 +21,7 @@ from esb.engine.routing.request_builders import RequestBuilders
 from esb.errors import MessageError, counted
 from esb.expressions.evaluation_trace import Trace
 from esb.message.bodies.comparison import (
-    Difference,
+    ContentDifference,
     DocumentFormat,
     Keys,
     compare_documents,
@@ -162,7 +162,7 @@ def _check_deliveries(key: str, name: str, wanted: Any, outcome: MessageOutcome,
             yield "\n".join([f"{key} of {place}:", *(f"  {line}" for line in lines)])
 
 
-def _compare_part(part: Any, whole: Any, path: Keys = ()) -> Iterator[Difference]:
+def _compare_part(part: Any, whole: Any, path: Keys = ()) -> Iterator[ContentDifference]:
     """Every place at which `part` differs from `whole`."""
     if isinstance(part, Mapping) and isinstance(whole, Mapping):
         for key, value in part.items():
@@ -172,12 +172,12 @@ def _compare_part(part: Any, whole: Any, path: Keys = ()) -> Iterator[Difference
             yield from _compare_part(value, whole[index], (*path, index))
     elif type(part) is bool or type(whole) is bool:
         if part is not whole:
-            yield Difference(path, part, whole)
+            yield ContentDifference(path, part, whole)
     elif (part.isoformat() if isinstance(part, (date, time)) else part) != whole:
-        yield Difference(path, part, whole)
+        yield ContentDifference(path, part, whole)
 
 
-def _list_first(differences: Sequence[Difference]) -> list[str]:
+def _list_first(differences: Sequence[ContentDifference]) -> list[str]:
     more = len(differences) - MAX_DIFFERENCES
     return [
         *map(str, differences[:MAX_DIFFERENCES]),

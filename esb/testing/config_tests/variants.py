@@ -27,7 +27,7 @@ _MAX_DEPTH: Final = 8
 """A required field may contain its own type."""
 
 
-class Change(NamedTuple):
+class DocumentEdit(NamedTuple):
     """`path` and `words` name it. `apply` changes the document."""
 
     path: Keys
@@ -44,7 +44,7 @@ class XmlSample:
         self._name = etree.QName(self._root)
         self._field = shape.field(self._name.localname)
 
-    def changes(self, along: Keys = ()) -> Iterator[Change]:
+    def changes(self, along: Keys = ()) -> Iterator[DocumentEdit]:
         """With `along` the elements beside that path are not entered."""
         if self._field is not None:
             yield from self._changes(self._root, self._field.shape, (self._field.name,), along)
@@ -53,11 +53,11 @@ class XmlSample:
         tree = self._root.getroottree()
         return bytes(etree.tostring(tree, encoding=tree.docinfo.encoding))
 
-    def _changes(self, element: Any, shape: Shape, above: Keys, along: Keys) -> Iterator[Change]:
+    def _changes(self, element: Any, shape: Shape, above: Keys, along: Keys) -> Iterator[DocumentEdit]:
         for key in element.attrib:
             field = shape.field(f"@{local_name(key)}")
             if field is not None and not field.least:
-                yield Change((*above, field.name), "is absent", partial(element.attrib.pop, key))
+                yield DocumentEdit((*above, field.name), "is absent", partial(element.attrib.pop, key))
         children = group_by(element.iterchildren("{*}*"), lambda child: local_name(child.tag))
         chosen = {name for choice in shape.choices() if all(choice) for branch in choice for name in branch}
         for name, same in children.items():
@@ -65,11 +65,13 @@ class XmlSample:
                 continue
             path = (*above, name)
             if not field.least and name not in chosen:
-                yield Change(path, "is absent", partial(_remove, same))
+                yield DocumentEdit(path, "is absent", partial(_remove, same))
             if field.most > len(same):
-                yield Change(path, "comes twice", partial(_double, same[: int(min(len(same), field.most - len(same)))]))
+                yield DocumentEdit(
+                    path, "comes twice", partial(_double, same[: int(min(len(same), field.most - len(same)))])
+                )
             if field.shape.nullable:
-                yield Change(path, "is nil", partial(_make_nil, same[0]))
+                yield DocumentEdit(path, "is nil", partial(_make_nil, same[0]))
             if not along or path == along[: len(path)]:
                 for child in same:
                     yield from self._changes(child, field.shape, path, along)
@@ -79,7 +81,7 @@ class XmlSample:
             if old and new and {field.name for field in new} != set(old):
                 gone = [child for name in old for child in children[name]]
                 words = f"gives way to {' and '.join(field.name for field in new)}"
-                yield Change((*above, old[0]), words, partial(self._replace, gone, new))
+                yield DocumentEdit((*above, old[0]), words, partial(self._replace, gone, new))
 
     def _replace(self, old: Sequence[Any], new: Sequence[Field]) -> None:
         for field in new:
@@ -147,35 +149,35 @@ class JsonSample:
         self._holder = [codec.decode(body).tree]
         self._texts = [value for _, value in leaves(self._holder) if isinstance(value, str)]
 
-    def changes(self, along: Keys = ()) -> Iterator[Change]:
+    def changes(self, along: Keys = ()) -> Iterator[DocumentEdit]:
         """With `along` the fields beside that path are not entered."""
         return self._changes(self._holder, 0, self._shape, (), along)
 
     def encode(self) -> bytes:
         return self._codec.encode(self._holder[0], None)
 
-    def _changes(self, owner: Any, key: str | int, shape: Shape, path: Keys, along: Keys) -> Iterator[Change]:
+    def _changes(self, owner: Any, key: str | int, shape: Shape, path: Keys, along: Keys) -> Iterator[DocumentEdit]:
         if along and path != along[: len(path)]:
             return
         value = owner[key]
         put = partial(owner.__setitem__, key)
         if isinstance(value, list):
             if value:
-                yield Change(path, "is empty", partial(put, []))
-                yield Change(path, "has each item twice", partial(put, value * 2))
+                yield DocumentEdit(path, "is empty", partial(put, []))
+                yield DocumentEdit(path, "has each item twice", partial(put, value * 2))
             for at in range(len(value)):
                 yield from self._changes(value, at, shape, path, along)
         if isinstance(value, dict):
             for name in value:
                 field = shape.field(name)
                 if field is not None and not field.least:
-                    yield Change((*path, name), "is absent", partial(value.pop, name))
+                    yield DocumentEdit((*path, name), "is absent", partial(value.pop, name))
                 if field is not None and field.shape.nullable and field.shape.known and value[name] is not None:
-                    yield Change((*path, name), "is null", partial(value.__setitem__, name, None))
+                    yield DocumentEdit((*path, name), "is null", partial(value.__setitem__, name, None))
                 yield from self._changes(value, name, field.shape, (*path, name), along) if field is not None else ()
         for number, branch in enumerate(shape.branches, 1):
             if (other := self._in_branch(value, shape, branch)) != value:
-                yield Change(path, f"takes branch {number} of its choice", partial(put, other))
+                yield DocumentEdit(path, f"takes branch {number} of its choice", partial(put, other))
 
     def _in_branch(self, value: Any, shape: Shape, branch: Shape) -> Any:
         """The value with the fields of one branch, in place of those of the others."""

@@ -51,7 +51,7 @@ class Parameter(Struct, frozen=True):
     is_added: bool
 
 
-class Change(Struct, frozen=True):
+class StatementWrite(Struct, frozen=True):
     """`name` is a table, or a procedure if `is_call`. `assigned` has the name or the place of a column for each
     parameter. `returned` has the columns of RETURNING by their names in the result, in lower case, or `*`."""
 
@@ -61,7 +61,7 @@ class Change(Struct, frozen=True):
     returned: dict[str, str]
 
 
-def change_of(sql: str, kind: Kind, fold: Callable[[str], str] = str) -> Change | None:
+def change_of(sql: str, kind: Kind, fold: Callable[[str], str] = str) -> StatementWrite | None:
     """The change that a statement makes; None for a query. `fold` gives the case of a name without quotes."""
     nodes = nodes_of(sql, kind)
     while nodes and nodes[0].word not in (*_VERBS, "SELECT"):
@@ -79,7 +79,7 @@ def change_of(sql: str, kind: Kind, fold: Callable[[str], str] = str) -> Change 
     rest = list(takewhile(lambda node: node.text != ";", rest))
     assigned = _paired([], rest[0].inner) if verb == "CALL" and rest else _assigned(verb, rest)
     name = ".".join(fold(node.name) if node.name == node.text else node.name for node in path)
-    return Change(name, verb == "CALL", dict(assigned), dict(_returned(rest)))
+    return StatementWrite(name, verb == "CALL", dict(assigned), dict(_returned(rest)))
 
 
 def comparisons_of(sql: str) -> tuple[set[str], dict[int, str]]:

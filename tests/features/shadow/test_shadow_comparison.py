@@ -20,7 +20,7 @@ from esb.engine.store.outbox.engine_queries import message_state
 from esb.features.shadow import endpoints as comparing
 from esb.features.shadow import queries
 from esb.features.shadow.comparison import compare_stored
-from esb.features.shadow.queries import Difference
+from esb.features.shadow.queries import ResponseDifference
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
@@ -68,7 +68,7 @@ async def count_differences(bus: Harness) -> dict[str, int]:
     return {item.what: item.n for item in await found(bus)}
 
 
-async def found(bus: Harness) -> Sequence[Difference]:
+async def found(bus: Harness) -> Sequence[ResponseDifference]:
     return await bus.bus.store.query(queries.read_differences)
 
 

@@ -150,7 +150,7 @@ class Output(Struct, frozen=True):
         return any(_local(one) == path[: len(one)] for one in self.removed - self.sets.keys() - {()})
 
 
-class Difference(NamedTuple):
+class ContractMismatch(NamedTuple):
     """`origin` is the map, or "set". `is_certain`: it holds for every message."""
 
     origin: str
@@ -163,13 +163,13 @@ class Difference(NamedTuple):
 
 def find_differences(
     body: KnownFields | None, output: Output, contract: KnownFields, prefixes: Mapping[str, str]
-) -> list[Difference]:
+) -> list[ContractMismatch]:
     """The fields that are missing or too many, and the constants that are no codes."""
     given = [("set", _holding(path, value)) for path, value in output.sets.items()]
     if body is not None and body.origin.startswith("map "):
         given.insert(0, (body.origin, body.shape))
     is_wrapped = bool(output.root) and all(list(shape.fields()) != [output.root] for _, shape in given[:1])
-    found: dict[tuple[Keys, str], Difference] = {}
+    found: dict[tuple[Keys, str], ContractMismatch] = {}
     for origin, shape in given:
         whole = with_field(Shape(closed=True), [output.root], shape, least=1) if is_wrapped else shape
         is_new_xml = origin != "set" and contract.values == "xml" and output.namespaces is not None
@@ -216,7 +216,7 @@ class _Comparison:
 
     def differences(
         self, given: Shape, wanted: Shape, above: Keys, scope: Mapping[str, Shape], *, is_sure: bool
-    ) -> Iterator[Difference]:
+    ) -> Iterator[ContractMismatch]:
         """`scope` has the shapes of the variables that the map reads."""
         if (key := (given.fields if "each" in given.limits else given, wanted)) in self._seen:
             return
@@ -229,7 +229,7 @@ class _Comparison:
         for value in given.limits.get("constants", ()):
             if is_outside_codes(value, wanted):
                 text = f"cannot be {format_json(value):.80}"
-                yield Difference(self._origin, above, "present", text, False, list_codes(wanted))
+                yield ContractMismatch(self._origin, above, "present", text, False, list_codes(wanted))
         is_sure = is_sure and not given.is_lenient and not given.type and is_strict(self._contract.shape, above)
         fields = {self._name(key, wanted): field for key, field in given.fields().items()}
         yield from self._missing(given, fields, wanted, above, is_sure=is_sure)
@@ -242,9 +242,9 @@ class _Comparison:
             elif self._contract.has_names(wanted, name) and wanted.lacks(name):
                 hint = f'did you mean "{near}"?' if (near := closest_name(name, wanted.fields())) else ""
                 is_certain = is_sure and field.least > 0
-                yield Difference(self._origin, (*above, name), "present", "is not allowed", is_certain, hint)
+                yield ContractMismatch(self._origin, (*above, name), "present", "is not allowed", is_certain, hint)
 
-    def _other_namespace(self, field: Field, declared: Field, owner: Shape, above: Keys) -> Iterator[Difference]:
+    def _other_namespace(self, field: Field, declared: Field, owner: Shape, above: Keys) -> Iterator[ContractMismatch]:
         """Each namespace is reported once. A schema without one may have inherited it."""
         if any(key.startswith("@xmlns") for key in field.shape.fields()):
             self._namespaces = None
@@ -265,11 +265,11 @@ class _Comparison:
             right = next((name for name, uri in known.items() if uri == wanted and name != "default"), free)
             hint = f'write "{right}:{declared.name}", with {right} = "{wanted}" in [namespaces]'
         text = f"is in {f'the namespace {given}' if given else 'no namespace'}, which is wrong"
-        yield Difference(self._origin, (*above, declared.name), "present", text, False, hint)
+        yield ContractMismatch(self._origin, (*above, declared.name), "present", text, False, hint)
 
     def _missing(
         self, given: Shape, fields: Mapping[str, Field], wanted: Shape, above: Keys, *, is_sure: bool
-    ) -> Iterator[Difference]:
+    ) -> Iterator[ContractMismatch]:
         """An object whose fields are all optional is left out with them."""
         if self._is_xml and wanted.nullable and "@nil" in fields:
             return
@@ -281,15 +281,15 @@ class _Comparison:
                 hint = ""
                 if above and given.type and name.startswith("@"):
                     hint = f'write the value as {above[-1]}."#text", and add {above[-1]}."{name}" = {{ text = "..." }}'
-                yield Difference(self._origin, (*above, name), "absent", "is missing", is_certain, hint)
+                yield ContractMismatch(self._origin, (*above, name), "absent", "is missing", is_certain, hint)
             elif name in fields and not fields[name].least and given.closed and is_there:
-                yield Difference(self._origin, (*above, name), "absent", "may be missing", False)
+                yield ContractMismatch(self._origin, (*above, name), "absent", "may be missing", False)
         if not is_whole:
             return
         for branches in wanted.open_choices(fields):
             named = list(dict.fromkeys(map(" with ".join, branches)))
             text = " or ".join(named[:_MAX_NAMED_BRANCHES] + ["..."] * (len(named) > _MAX_NAMED_BRANCHES))
-            yield Difference(self._origin, above, "absent", f"needs {text}", False)
+            yield ContractMismatch(self._origin, above, "absent", f"needs {text}", False)
 
     def _name(self, key: str, owner: Shape) -> str:
         """The name that the contract has for a key with a prefix or a namespace of XML."""

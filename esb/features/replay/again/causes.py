@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.past_configs import LoadedConfig
 from esb.admin.repair.commands import PROCESS_AGAIN
-from esb.admin.repair.comparison import Compared, Difference
+from esb.admin.repair.comparison import Compared, DeliveryDifference
 from esb.admin.repair.families import Family, Member, Sent
 from esb.admin.repair.inputs import Inputs
 from esb.admin.repair.kinds import Cause
@@ -28,7 +28,7 @@ from esb.config.model import Config
 from esb.config.tools.diff import MAX_TEXT_LENGTH, compare_configs, compare_files
 from esb.dry_run.replan import open_replanner
 from esb.engine.routing.purpose import planning_with
-from esb.engine.store.config_changes import LOOKUP_CHANGE, MAX_CHANGES, TABLE_CHANGE, Change, read_history
+from esb.engine.store.config_changes import LOOKUP_CHANGE, MAX_CHANGES, TABLE_CHANGE, RecordedChange, read_history
 from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.errors import ConfigError
@@ -54,7 +54,7 @@ class CausingChange(Struct, frozen=True):
     details: str = ""
 
 
-Explained = tuple[Difference, Sequence[CausingChange]]
+Explained = tuple[DeliveryDifference, Sequence[CausingChange]]
 
 
 class _Version(Struct, frozen=True):
@@ -73,7 +73,7 @@ async def open_choice(control: ControlBus, request: Mapping[str, Any]) -> AsyncI
 class History:
     """The `changes` of one store, the oldest first. A configuration is opened when a finding needs it."""
 
-    def __init__(self, control: ControlBus, changes: Sequence[Change], stack: AsyncExitStack) -> None:
+    def __init__(self, control: ControlBus, changes: Sequence[RecordedChange], stack: AsyncExitStack) -> None:
         self._control = control
         self._bus = control.require_bus()
         self._changes = changes
@@ -84,7 +84,9 @@ class History:
         self._inputs: dict[tuple[int, frozenset[str]], Inputs | None] = {}
         self._causes: dict[Span, CausingChange] = {}
 
-    async def explain(self, family: Family, head: Member, found: Sequence[Difference]) -> list[list[CausingChange]]:
+    async def explain(
+        self, family: Family, head: Member, found: Sequence[DeliveryDifference]
+    ) -> list[list[CausingChange]]:
         """The causes of each finding of one message or row."""
         first = (*family.origins, head)[0].message
         positions = self._positions.get(first.config_hash, [-1])
@@ -161,7 +163,7 @@ def _list_parts(old: _Version, new: _Version) -> str:
     return one_line(", ".join(dict.fromkeys(parts)), MAX_TEXT_LENGTH)
 
 
-def _choose_versions(changes: Sequence[Change]) -> list[int]:
+def _choose_versions(changes: Sequence[RecordedChange]) -> list[int]:
     """A lookup may be read every minute, so the positions beside other changes come first."""
     beside_edits = []
     between_lookups = []
@@ -173,12 +175,12 @@ def _choose_versions(changes: Sequence[Change]) -> list[int]:
     return sorted([*between_lookups, *beside_edits, len(changes) - 1][-MAX_VERSIONS:])
 
 
-def _can_trace(item: Difference) -> bool:
+def _can_trace(item: DeliveryDifference) -> bool:
     return (item.sent is not None or item.wanted is not None) and item.cause is not Cause.RANDOM
 
 
 def _trace(
-    versions: Mapping[int, Inputs | None], family: Family, head: Member, found: Sequence[Difference]
+    versions: Mapping[int, Inputs | None], family: Family, head: Member, found: Sequence[DeliveryDifference]
 ) -> dict[int, dict[int, dict[str, Any]]]:
     """For the `id` of each finding and for each configuration, the values that differ from the stored ones."""
     traces: dict[int, dict[int, dict[str, Any]]] = {id(item): {} for item in found}
@@ -247,19 +249,19 @@ class Choice:
             explained += _join_moves(list(zip(found, causes, strict=True)))
         return explained
 
-    def is_repeat(self, item: Difference) -> bool:
+    def is_repeat(self, item: DeliveryDifference) -> bool:
         """Whether a target that does not overwrite would get the message a second time."""
         if not item.is_sent or item.sent is None or item.target in self._overwriting:
             return False
         delivered = [(sent.delivery.target, sent.delivery.nr) for sent in item.member.sent if sent.state == "delivered"]
         return (item.target, item.sent.delivery.nr) in delivered
 
-    def includes(self, item: Difference, causes: Sequence[CausingChange]) -> bool:
+    def includes(self, item: DeliveryDifference, causes: Sequence[CausingChange]) -> bool:
         if self._chosen:
             return not causes or any(cause.name in self._chosen for cause in causes)
         return not (self._declines and self.is_strict_repeat(item))
 
-    def is_strict_repeat(self, item: Difference) -> bool:
+    def is_strict_repeat(self, item: DeliveryDifference) -> bool:
         return self.is_repeat(item) and any(map(self._config.is_strict, item.routes))
 
     async def narrow(self, batch: Sequence[Compared]) -> list[Compared]:

@@ -15,7 +15,7 @@ from esb.admin.access.route_scope import WITHIN
 from esb.admin.api.members import Members
 from esb.admin.api.name_fields import translate_names
 from esb.admin.control_bus import ControlBus
-from esb.admin.repair.comparison import Compared, Difference
+from esb.admin.repair.comparison import Compared, DeliveryDifference
 from esb.admin.repair.families import Family
 from esb.admin.repair.kinds import Kind
 from esb.admin.request_parsing import SELECTION_OPTIONS, BadRequest, format_cursor, parse_cursor, parse_limit
@@ -32,7 +32,7 @@ from esb.features.replay.again.report import (
 )
 from esb.features.replay.again.search import Search
 from esb.features.replay.again.sending import OpenChange, ProcessingAgain, list_targets
-from esb.features.replay.changed import Change
+from esb.features.replay.changed import ChangeScope
 from esb.features.replay.handlers import ReplayStarted, redactor_for, start_job
 from esb.features.replay.job import find_halts
 from esb.features.replay.records import read_runs
@@ -100,7 +100,7 @@ async def start_again(control: ControlBus, request: ResendChanged, open_change: 
     return {**started, "selected": selected}
 
 
-async def find_differences(control: ControlBus, request: ListingAgain, change: Change | None) -> AgainPreview:
+async def find_differences(control: ControlBus, request: ListingAgain, change: ChangeScope | None) -> AgainPreview:
     """One share of the preview."""
     search = Search(control, request, change)
     tally = _Tally(control, search, request)
@@ -166,7 +166,7 @@ class _Tally:
         self._last = max(self._last, family.head.message.accepted_at)
 
     async def _count_causes(
-        self, family: Family, item: Difference, causes: Sequence[CausingChange], choice: Choice
+        self, family: Family, item: DeliveryDifference, causes: Sequence[CausingChange], choice: Choice
     ) -> None:
         named = {cause.name: cause for cause in causes}
         is_example = False
@@ -195,13 +195,13 @@ class _Tally:
         }
         return self._causes[cause.name]
 
-    def _is_listed(self, item: Difference) -> bool:
+    def _is_listed(self, item: DeliveryDifference) -> bool:
         if self._request.get("only"):
             return item.kind == self._request["only"]
         is_frequent = item.kind == "left_out" and self.counts["left_out"][item.note] - item.count >= MAX_EXAMPLES
         return len(self._findings) < self._limit and not is_frequent
 
-    async def _describe(self, family: Family, item: Difference, causes: Sequence[CausingChange]) -> Finding:
+    async def _describe(self, family: Family, item: DeliveryDifference, causes: Sequence[CausingChange]) -> Finding:
         message = item.member.message
         is_head = message.row == family.head.message.row
         uid = family.head.message.uid if is_head else message.uid

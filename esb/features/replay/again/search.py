@@ -15,7 +15,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.resent_files import find_resent, read_letters
 from esb.admin.messages.past_configs import running_replanner
 from esb.admin.repair.commands import PROCESS_AGAIN
-from esb.admin.repair.comparison import Compared, Difference, Rules, compare, is_selected
+from esb.admin.repair.comparison import Compared, DeliveryDifference, Rules, compare, is_selected
 from esb.admin.repair.families import Family, Member, divide_head, read_families, select_heads
 from esb.admin.repair.inputs import Inputs
 from esb.admin.repair.kinds import Cause
@@ -24,7 +24,7 @@ from esb.admin.request_parsing import parse_selection, parse_time
 from esb.admin.store.message_queries import key_spellings
 from esb.config.route_graph import RouteGraph
 from esb.errors import BodyDamaged
-from esb.features.replay.changed import TIME_STEP_S, Change
+from esb.features.replay.changed import TIME_STEP_S, ChangeScope
 from esb.features.replay.job import BATCH_ITEMS
 
 SELECTED_ROWS: Final = 2000
@@ -33,7 +33,7 @@ SELECTED_ROWS: Final = 2000
 class Search:
     """One selection and the running configuration."""
 
-    def __init__(self, control: ControlBus, request: Mapping[str, Any], change: Change | None) -> None:
+    def __init__(self, control: ControlBus, request: Mapping[str, Any], change: ChangeScope | None) -> None:
         bus = control.require_bus()
         self._control = control
         self._table = None if change else request.get("table")
@@ -90,7 +90,7 @@ class Search:
             return compared
         resent = await find_resent(self._control, await self._control.query(read_letters, list(held)))
 
-        def check(item: Difference) -> Difference:
+        def check(item: DeliveryDifference) -> DeliveryDifference:
             found = resent.get(item.member.message.uid)
             if found is None:
                 return item
@@ -101,8 +101,8 @@ class Search:
         return [Compared(one.family, list(map(check, one.differences))) for one in compared]
 
     def _compare(self, family: Family) -> Compared:
-        gap = Difference(kind="left_out", member=family.head, routes=family.routes)
-        found: list[Difference] = []
+        gap = DeliveryDifference(kind="left_out", member=family.head, routes=family.routes)
+        found: list[DeliveryDifference] = []
         try:
             for head in self._select_rows(family):
                 own = compare(family, self.rules, [head])

@@ -33,13 +33,13 @@ from esb.engine.store.sqlite.selects import select_value
 from esb.features.replay import records
 from esb.features.replay.again.causes import Choice, open_choice
 from esb.features.replay.again.search import Search
-from esb.features.replay.changed import Change
+from esb.features.replay.changed import ChangeScope
 from esb.features.replay.job import POLL_S, Ended, Groups, ReplayJob
 
 _IS_PLANNING: Final = f"""SELECT 1 FROM message WHERE id IN (SELECT value FROM json_each(?))
 AND (stage = '{PLAN_AGAIN}' OR {IS_ASKING} OR NOT {IS_NOT_IN_TURN})"""
 
-OpenChange = Callable[[], AbstractAsyncContextManager[Change | None]]
+OpenChange = Callable[[], AbstractAsyncContextManager[ChangeScope | None]]
 
 
 class _Prepared(Struct, frozen=True):

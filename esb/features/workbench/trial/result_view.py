@@ -13,7 +13,7 @@ from msgspec import UNSET
 from esb.features.workbench.requests import Mark, ResultRow
 from esb.features.workbench.trial.sample_tree import shorten
 from esb.groups import group_pairs
-from esb.message.bodies.comparison import Difference, DocumentFormat, Keys, format_value
+from esb.message.bodies.comparison import ContentDifference, DocumentFormat, Keys, format_value
 from esb.message.xml.element_text import TEXT_KEY
 
 MAX_ROWS: Final = 3000
@@ -24,7 +24,7 @@ _MAX_VALUE_CHARS: Final = 300
 class RowWriter:
     """Merges the fields of a result with those that it lacks."""
 
-    def __init__(self, differences: Sequence[Difference]) -> None:
+    def __init__(self, differences: Sequence[ContentDifference]) -> None:
         self._at = {item.path: item for item in differences}
         below = group_pairs((path[:end], key) for path in self._at for end, key in enumerate(path))
         self._below = {path: dict.fromkeys(keys) for path, keys in below.items()}
@@ -69,7 +69,7 @@ def _find_child(tree: Any, key: str | int) -> Any:
     return tree.get(key) if isinstance(tree, Mapping) else None
 
 
-def _list_different(difference: Difference, depth: int, key: str | int) -> Iterator[ResultRow]:
+def _list_different(difference: ContentDifference, depth: int, key: str | int) -> Iterator[ResultRow]:
     if difference.got is UNSET:
         yield from _list_marked(difference.wanted, depth, key, "missing")
     elif difference.wanted is UNSET:

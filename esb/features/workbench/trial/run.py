@@ -39,7 +39,7 @@ from esb.features.workbench.trial.suggesting import is_new, write_starter
 from esb.features.workbench.trial.target_tree import describe_target
 from esb.features.workbench.trial.xml_names import add_prefixes, find_prefixes
 from esb.groups import group_pairs
-from esb.message.bodies.comparison import Difference, DocumentFormat, compare_trees, read_document
+from esb.message.bodies.comparison import ContentDifference, DocumentFormat, compare_trees, read_document
 from esb.message.message import Message
 from esb.message.trees.tree_rules import TreeRules
 from esb.plugin.registry import Registry
@@ -319,7 +319,9 @@ class _TrialView:
         return list(trees.values()) or ([] if first is None else [describe_tree(first.body, first.format, None)])
 
 
-def _make_output(target: str, map: str, tree: Any, wanted: Any, differences: Sequence[Difference] | None) -> Output:
+def _make_output(
+    target: str, map: str, tree: Any, wanted: Any, differences: Sequence[ContentDifference] | None
+) -> Output:
     rows = list(islice(RowWriter(differences or ()).list_rows(tree, wanted), MAX_ROWS + 1))
     return {
         "target": target,
