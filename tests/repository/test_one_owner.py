@@ -15,7 +15,7 @@ WALK_IN_ORDER = {
     "esb/admin/changes/config_view.py",
     "esb/admin/changes/lost_protection.py",
     "esb/config/columns/routes.py",
-    "esb/config/lint/fields/body_state.py",
+    "esb/config/lint/fields/body_flow.py",
     "esb/config/lint/loops.py",
     "esb/config/lint/partial_results.py",
     "esb/config/lint/route_order.py",

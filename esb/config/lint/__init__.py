@@ -1,3 +1,3 @@
 """Checks that need the whole configuration, one module for each kind of problem.
 
-Begin in `linter.py`, which runs them all. `body_state.py` follows the body of a message through a route."""
+Begin in `linter.py`, which runs them all. `fields/body_flow.py` follows the body of a message through a route."""

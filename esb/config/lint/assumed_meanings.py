@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from esb.config.lint.fields.body_state import option_place
+from esb.config.lint.option_texts import option_place
 from esb.config.lint.reading_requests import check_reading_requests, is_unmarked
 from esb.config.lint.route_order import written_keys
 from esb.config.lint.targets import accepts_status

@@ -15,7 +15,8 @@ from esb.config.lint.dead_cases import CaseReachability
 from esb.config.lint.exclusive_names import ExclusiveNames
 from esb.config.lint.feedback import check_feedback
 from esb.config.lint.fields.bodies_aside import BodiesAside
-from esb.config.lint.fields.body_state import BodyFlow, BodyState, option_place
+from esb.config.lint.fields.body_flow import BodyFlow
+from esb.config.lint.fields.body_state import BodyState
 from esb.config.lint.fields.given_fields import check_given_fields
 from esb.config.lint.fields.unknown_fields import FieldAccessChecker
 from esb.config.lint.fields.unsent_values import UnsentValues
@@ -25,6 +26,7 @@ from esb.config.lint.homes import check_homes
 from esb.config.lint.loops import RouteLoops
 from esb.config.lint.map_checks import MapChecker
 from esb.config.lint.named_files import warn_of_environment_path
+from esb.config.lint.option_texts import option_place
 from esb.config.lint.outcome_words import check_outcome_words
 from esb.config.lint.partial_results import check_filter_reach, check_joined_parts
 from esb.config.lint.questions import check_questions

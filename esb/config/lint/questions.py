@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from esb.config.lint.fields.body_state import expressions_in
+from esb.config.lint.option_texts import expressions_in
 from esb.config.model import AskFirst, Config, Place, StepSpec, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.unavailable import map_expressions

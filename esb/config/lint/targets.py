@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from esb.config.lint.fields.body_state import expressions_in, option_place
+from esb.config.lint.option_texts import expressions_in, option_place
 from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves

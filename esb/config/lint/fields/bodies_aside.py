@@ -6,7 +6,8 @@ from collections.abc import Callable, Collection
 
 from msgspec.structs import replace
 
-from esb.config.lint.fields.body_state import BodyFlow, BodyState
+from esb.config.lint.fields.body_flow import BodyFlow
+from esb.config.lint.fields.body_state import BodyState
 from esb.config.lint.fields.written_fields import Output
 from esb.config.model import Config, Place, RecipientSpec, StepSpec
 from esb.config.sections.option_values import leaves

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from esb.config.contracts.contract import Contract, field_path
 from esb.config.contracts.field_list_parser import read_field_list
-from esb.config.lint.fields.body_state import expressions_in
 from esb.config.lint.fields.classified_fields import ANYWHERE, SAFE, Classified, Keys, Labels, merge
+from esb.config.lint.option_texts import expressions_in
 from esb.config.lint.remotes import ContextOf, remotes_of
 from esb.config.model import ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec
 from esb.config.route_graph import RouteGraph

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import Final, NamedTuple
 
-from esb.config.lint.fields.body_state import expressions_in
+from esb.config.lint.option_texts import expressions_in
 from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from esb.config.lint.fields.body_state import expressions_in
 from esb.config.lint.fields.fields_read import fields_read
+from esb.config.lint.option_texts import expressions_in
 from esb.config.map_fields import expressions_of
 from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker

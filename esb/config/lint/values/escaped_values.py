@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from esb.config.lint.fields.body_state import expressions_in
+from esb.config.lint.option_texts import expressions_in
 from esb.config.map_fields import Computed, Fixed
 from esb.config.model import ComponentSpec, Config, Place, StepSpec, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker
