@@ -10,10 +10,10 @@ import click
 from msgspec import Struct
 
 from esb.cli.output import CommandError
-from esb.hooks import call_hook, esb_cli
+from esb.hooks import call_hook, hook_spec
 
 if TYPE_CHECKING:
-    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.monitoring.bus_status import BusStatus
     from esb.admin.operation.backup import BackedUp
     from esb.admin.store.backup import Restored
     from esb.config.model import Config
@@ -64,6 +64,11 @@ class CliPart(Struct, frozen=True, kw_only=True):
     workers: Callable[[], WorkerCommands] | None = None
     other_nodes: Callable[[Path], Sequence[str]] = lambda data_folder: ()
     """The nodes that a stopped bus has known, and whose stores are elsewhere."""
+
+
+@hook_spec
+def esb_cli() -> CliPart | None:
+    """Returns additions to the commands of the core."""
 
 
 def list_doctor_checks() -> list[DoctorChecks]:

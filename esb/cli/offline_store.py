@@ -23,7 +23,7 @@ from esb.admin.serializers import to_plain
 from esb.admin.store.backup import back_up
 from esb.admin.store.journal_offline import EARLIER_RELEASE, log_offline
 from esb.admin.store_access import open_older_access, open_read_access, open_view_access, writable_access
-from esb.cli.cli_part import require_workers
+from esb.cli.cli_part import esb_cli, require_workers
 from esb.cli.terminal import current_user, print_line
 from esb.clock import SystemClock
 from esb.config.locations import bus_data_folder
@@ -38,7 +38,7 @@ from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import lock_folder
 from esb.engine.store.store import Store
 from esb.errors import StoreError, StoreLocked, Unauthorized
-from esb.hooks import call_hook, esb_cli
+from esb.hooks import call_hook
 
 LOOKING_PATHS = ("/replan", "/try", "/subject/find", "/subject/export")
 """Requests that are posted, and change nothing."""

@@ -18,7 +18,7 @@ from esb.errors import counted
 from esb.redaction import printable
 
 if TYPE_CHECKING:
-    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.monitoring.bus_status import BusStatus
     from esb.admin.operation.pauses import Drained, Paused, Resumed
     from esb.admin.operation.targets import Probed, Retried
 

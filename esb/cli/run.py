@@ -27,7 +27,7 @@ from esb.admin.monitoring.recent_log import RecentLog
 from esb.admin.store import config_history
 from esb.admin.store.backup import refuse_unfinished_restore
 from esb.admin.store.data_folder import check_path_length
-from esb.cli.cli_part import require_workers
+from esb.cli.cli_part import esb_cli, require_workers
 from esb.cli.config_files import load_config, load_last_good
 from esb.cli.hangup import stop_at_hangup
 from esb.cli.logging_setup import configure_logging, log_written_names
@@ -46,7 +46,7 @@ from esb.engine.store.config_changes import read_history
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError
-from esb.hooks import call_hook, esb_cli
+from esb.hooks import call_hook
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 from esb.plugin.stragglers import GIVE_UP_S

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from esb.config.model import Config
 from esb.errors import ConfigError, Problem
-from esb.hooks import call_hook, esb_check
+from esb.hooks import call_hook, hook_spec
 
 
 class RulesBroken(ConfigError):
@@ -42,6 +42,11 @@ class Rules(NamedTuple):
         known = {(item.code, item.message) for item in self.check(before, now).problems}
         known -= {(item.code, item.message) for item in self.list_worsened(config, before)}
         return [item for item in problems if (item.code, item.message) not in known]
+
+
+@hook_spec
+def esb_check(config: Config) -> Rules | None:
+    """Returns the rules that a configuration must pass in `esb check`, in each change, and at a start."""
 
 
 def find_rules(config: Config) -> list[Rules]:

@@ -4,6 +4,7 @@ The loader reads them from the data folder, because it runs before the store is 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -12,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.errors import ConfigError, Problem
-from esb.hooks import call_hook, esb_keep_edits
+from esb.hooks import call_hook, hook_spec
 
 if TYPE_CHECKING:
     from esb.config.model import Config
@@ -70,6 +71,11 @@ def list_edited(data: Path) -> list[str]:
     with suppress(PermissionError):
         return sorted(path.stem for path in (data / EDITS_FOLDER).glob("*.edits"))
     return []
+
+
+@hook_spec
+def esb_keep_edits(config: Config) -> Mapping[str, bytes] | None:
+    """Returns the files of tables on disk that lack edits, with the edits that `strict` keeps. Raises ConfigError."""
 
 
 def read_kept_tables(config: Config, data: Path) -> dict[str, bytes]:

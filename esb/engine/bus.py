@@ -69,7 +69,7 @@ from esb.engine.tasks import watched_tasks
 from esb.engine.unstored.open_writes import park_interrupted
 from esb.engine.unstored.responder import Responder
 from esb.errors import ConfigError
-from esb.hooks import call_hook, enter_hook, esb_open, esb_register, esb_slots
+from esb.hooks import call_hook, enter_hook, hook_spec
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 from esb.plugin.secret_readers import fetch_secrets
@@ -426,6 +426,21 @@ class Bus:
         await self.responder.drain()
         await self.notices.wrong_results.save()
         return have_ended
+
+
+@hook_spec
+def esb_register(config: Config) -> Awaitable[Register] | None:
+    """Reads the register of the other nodes, before the bus is built. It is empty if they cannot be asked."""
+
+
+@hook_spec
+def esb_slots(setup: Setup) -> AbstractAsyncContextManager[None] | None:
+    """Fills `setup.slots` before the bus is built. The block ends after the bus has stopped."""
+
+
+@hook_spec
+def esb_open(bus: Bus) -> AbstractAsyncContextManager[None] | None:
+    """Adds parts, jobs and tasks to a bus that has not started yet. The block ends after the drain."""
 
 
 async def _read_group_register(config: Config) -> Register:

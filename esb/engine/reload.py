@@ -31,7 +31,7 @@ from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import RoutePlanners
 from esb.engine.routing.reply_correlation import Senders
 from esb.errors import Closing, ConfigError, EsbError, Problem, describe
-from esb.hooks import call_hook, esb_change
+from esb.hooks import call_hook, hook_spec
 from esb.plugin.registry import Registry
 from esb.plugin.secret_readers import fetch_secrets
 
@@ -62,6 +62,11 @@ class ChangeSteps(Struct, frozen=True, kw_only=True):
     """The bus still has the old configuration and its planners."""
     after_swap: Callable[[], None] = lambda: None
     """The bus has the new configuration and its planners, and no message has seen them."""
+
+
+@hook_spec
+def esb_change(bus: Bus, change: PreparedChange) -> ChangeSteps | None:
+    """Returns the steps that prepare or refuse another configuration, and those that install it."""
 
 
 class NewConfig(Struct, frozen=True):

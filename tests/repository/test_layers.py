@@ -1,6 +1,6 @@
 """The layers of esb: a module imports its own layer or a lower one, never up, never in a circle, never inside a function.
 
-`docs/concepts/architecture.md` says what each layer holds.
+Imports for types count like any other. `docs/concepts/architecture.md` says what each layer holds.
 """
 
 import ast
@@ -10,13 +10,15 @@ from functools import cache
 from graphlib import CycleError, TopologicalSorter
 from importlib import import_module
 from itertools import starmap
+from types import SimpleNamespace
 from typing import NamedTuple
 
+import pluggy
 import pytest
 from support.paths import ROOT
 from support.source_rules import Source, apply_rule, list_sources, walk_statements
 
-from esb.hooks import list_features
+from esb.hooks import hook_spec, list_features
 
 LAYERS = (
     "errors clock redaction keys groups hooks",
@@ -111,8 +113,8 @@ def imports_of(prefix: str = "") -> dict[str, list[Import]]:
 
 
 FEATURES = sorted(path.parent.name for path in (ROOT / "esb" / "features").glob("*/__init__.py"))
-JOINING = {"esb.hooks", "esb.admin", *(f"esb.features.{name}" for name in FEATURES)}
-"""The hooks and their implementations. Every command may load them, so they import only types before they are called."""
+JOINING = {"esb.admin", *(f"esb.features.{name}" for name in FEATURES)}
+"""The implementations of hooks. Every command may load them, so they import only types before they are called."""
 
 
 def imported_modules(imports: list[Import], known: set[str]) -> set[str]:
@@ -171,13 +173,11 @@ def test_no_module_imports_esb_inside_a_function():
 
 
 def test_no_module_imports_a_higher_layer():
-    assert [
-        fault for name, imports in imports_of("esb.").items() if name != "esb.hooks" for fault in upward(name, imports)
-    ] == []
+    assert [fault for name, imports in imports_of("esb.").items() for fault in upward(name, imports)] == []
 
 
 def test_no_modules_import_each_other_in_a_circle():
-    assert circle({name: imports for name, imports in imports_of("esb.").items() if name not in JOINING}) == []
+    assert circle(imports_of("esb.")) == []
     assert circle({name: imports for name, imports in imports_of().items() if name not in imports_of("esb.")}) == []
 
 
@@ -212,6 +212,31 @@ def test_a_feature_imports_exactly_the_features_that_it_needs_and_never_in_a_cir
 def test_a_file_with_hooks_imports_nothing_of_esb_before_a_hook_is_called(name):
     ours = [item.name for item in imports_of("esb.")[name] if item.is_at_once and item.name.startswith("esb")]
     assert [imported for imported in ours if not imported.startswith("esb.hooks.")] == []
+
+
+def declare_hooks() -> pluggy.PluginManager:
+    """A manager that has the declarations of all layers, and no implementation."""
+    declared = {}
+    for name, imports in imports_of("esb.").items():
+        if any(item.name == "esb.hooks.hook_spec" for item in imports):
+            declared |= {key: value for key, value in vars(import_module(name)).items() if key.startswith("esb_")}
+    manager = pluggy.PluginManager(hook_spec.project_name)
+    manager.add_hookspecs(SimpleNamespace(**declared))
+    return manager
+
+
+def test_each_implementation_of_a_hook_has_a_declared_name_and_declared_arguments():
+    manager = declare_hooks()
+    for name in JOINING:
+        manager.register(import_module(name))
+    manager.check_pending()
+    assert [name for name, caller in vars(manager.hook).items() if not caller.get_hookimpls()] == []
+
+
+def test_the_page_lists_each_hook_with_the_package_that_declares_it():
+    callers = vars(declare_hooks().hook)
+    packages = {name: caller.spec.function.__module__.split(".")[1] for name, caller in callers.items()}
+    assert dict(re.findall(r"^\| `(esb_\w+)` \| `(\w+)` \|", PAGE, re.MULTILINE)) == packages
 
 
 def test_the_engine_calls_hooks_only_when_a_bus_is_built_or_changed():
@@ -298,6 +323,7 @@ def test_the_rules_find_what_they_forbid():
     imports = read("import esb\nfrom esb.engine.bus import Bus\ndef f():\n    from esb.engine import tasks\n")
     assert len(upward("esb.config.retry", imports)) == 3
     assert len(inside_functions("esb.config.retry", imports)) == 1
+    assert upward("esb.hooks", read("if TYPE_CHECKING:\n    from esb.engine.bus import Bus"))
     assert circle({"a": read("import b"), "b": read("from a import c")}) == ["a", "b", "a"]
     assert find_loggers_by_module(Source("log = logging.getLogger(__name__)")) == [1]
 

@@ -65,6 +65,7 @@ from esb.admin.monitoring.incidents import with_all_problems
 from esb.admin.monitoring.journal import parse_record
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
+from esb.admin.monitoring.status_part import esb_status
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import to_plain
 from esb.clock import SystemClock
@@ -74,7 +75,7 @@ from esb.config.model import LOCAL_ADMIN, Config
 from esb.engine.bus import Bus
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, Problem, describe
-from esb.hooks import call_hook, esb_serve, esb_status
+from esb.hooks import call_hook, hook_spec
 from esb.network.server_tls import ServerTls
 
 log = logging.getLogger("esb.admin")
@@ -103,6 +104,11 @@ class Site(Struct, frozen=True, kw_only=True):
     now: Callable[[], float]
     zone: Callable[[], tzinfo]
     environment: str = ""
+
+
+@hook_spec
+def esb_serve(app: web.Application, site: Site) -> None:
+    """Adds addresses that are no endpoints to an admin server, of a bus or of a supervisor."""
 
 
 class AdminApi:

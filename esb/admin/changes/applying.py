@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.changes.approvals import ChangeState, check_approved, set_approval_warning
+from esb.admin.changes.feature_warnings import list_feature_warnings
 from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.kept_access import keep_access
 from esb.admin.changes.lost_protection import describe_lost_protection
@@ -57,7 +58,6 @@ from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, Plan, R
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError, Problem
-from esb.hooks import call_hook, esb_plan
 from esb.plugin.registry import Registry, is_unchanged, load_plugins
 
 TESTED_MESSAGES: Final = 500
@@ -308,9 +308,9 @@ async def list_rollback_warnings(bus: Bus, config: Config, registry: Registry, k
     lost = await asyncio.to_thread(describe_lost_protection, *sides)
     lost += describe_left_files(renamed, config.written)
     register = bus.inbound.register.current
-    of_features = await asyncio.to_thread(lambda: call_hook(esb_plan, before=running, after=config))
+    of_features = await asyncio.to_thread(list_feature_warnings, running, config)
     return [
-        *(text for texts in of_features for text in texts),
+        *of_features,
         *(problem.message for problem in verdict.errors),
         *(f"route {note['route']} {note['text']}" if note["route"] else note["text"] for note in (*moved, *lost)),
         *await asyncio.to_thread(describe_home_moves, running, config),

@@ -12,6 +12,7 @@ from typing import TypedDict
 
 from msgspec import Struct, to_builtins
 
+from esb.admin.changes.feature_warnings import list_feature_warnings
 from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.impact_view import ChangeJson, ImpactJson
 from esb.admin.changes.lost_protection import describe_lost_protection
@@ -41,7 +42,6 @@ from esb.engine.store.reader import open_reader, query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.staged import topic_events
 from esb.errors import EsbError, counted
-from esb.hooks import call_hook, esb_plan
 from esb.message.part_names import NO_NAMES, Names
 from esb.plugin.registry import Registry
 
@@ -201,12 +201,12 @@ def _list_notes(running: PlanBasis, after: Config, registry: Registry, *, is_dra
     old = with_later_names(before, after)
     new = after.written
     sides = (old, running.registry), (new, registry)
-    of_features = [] if is_draft else call_hook(esb_plan, before=before, after=after)
+    of_features = [] if is_draft else list_feature_warnings(before, after)
     return [
         *asyncio.run(describe_new_routes(old, new, registry, is_draft=is_draft)),
         *describe_found_names(before, after, read_known(after)),
         *describe_source_moves(before, after),
-        *_as_warnings(text for texts in of_features for text in texts),
+        *_as_warnings(of_features),
         *asyncio.run(describe_moved_logins(*sides)),
         *describe_lost_protection(*sides),
         *describe_left_files(old, new),

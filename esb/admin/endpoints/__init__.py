@@ -3,12 +3,18 @@ document and the command line use this list."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import cache
 
 from esb.admin.endpoints.endpoint import Endpoint
-from esb.hooks import call_hook, esb_endpoints
+from esb.hooks import call_hook, hook_spec
 
 __all__ = ["Endpoint", "find_endpoint", "list_endpoints"]
+
+
+@hook_spec
+def esb_endpoints() -> Sequence[Endpoint] | None:
+    """Returns endpoints for the admin API."""
 
 
 @cache

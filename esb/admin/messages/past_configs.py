@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import sqlite3
 import tempfile
 import weakref
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -36,7 +37,7 @@ from esb.engine.store.outbox.rows import DECODE_ERRORS, unpack_values
 from esb.engine.store.records import DECIDED_BY_KEY
 from esb.errors import ConfigError, EsbError
 from esb.expressions.evaluation_trace import LeafResult
-from esb.hooks import call_hook, esb_status
+from esb.hooks import call_hook, hook_spec
 from esb.message.masking import Mask
 from esb.plugin.registry import Registry
 
@@ -66,6 +67,11 @@ class LoadedConfig:
         self.config = replace(load_definition(file, registry, stored, folder / "files"), hash=name)
 
 
+@hook_spec
+def esb_unstored() -> Callable[[sqlite3.Connection, str], str] | None:
+    """Returns a query for the whereabouts of an accepted message that is in no store. It gives "" for an unknown id."""
+
+
 class PastConfigs(Struct, frozen=True):
     """The configurations that one store knows. `config` is the running one, or the one on disk. `routers` caches
     compiled case lists by the configuration's hash and the route, `loaded` the configuration that was loaded last."""
@@ -93,8 +99,8 @@ class PastConfigs(Struct, frozen=True):
 
     async def raise_if_unstored(self, uid: str) -> None:
         """Raises NotStored for a message that this node has left in an inbox."""
-        for part in call_hook(esb_status):
-            whereabouts = await self.access.query(part.describe_unstored, uid)
+        for describe in call_hook(esb_unstored):
+            whereabouts = await self.access.query(describe, uid)
             if whereabouts:
                 raise NotStored(whereabouts)
 

@@ -19,13 +19,14 @@ from esb.admin.monitoring.source_problems import (
     list_source_problems,
     with_source_notices,
 )
+from esb.admin.monitoring.status_part import esb_status
 from esb.admin.monitoring.subscription_lag import overdue_problems
 from esb.admin.operation.backup import backup_problems
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import InformationJson, ProblemJson
 from esb.config.locations import rejection_reason
 from esb.errors import counted
-from esb.hooks import call_hook, esb_status
+from esb.hooks import call_hook
 
 DOUBT_CODES: Final = ("D541", "D543", "D544", "D552")
 """A source suspects that it would miss items. Another node or a restart would have the same doubt."""

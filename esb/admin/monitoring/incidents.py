@@ -17,9 +17,9 @@ from esb.groups import group_pairs
 
 if TYPE_CHECKING:
     from esb.admin.messages.waiting_reasons import HaltJson
+    from esb.admin.monitoring.bus_status import BusStatus, HeldCounts, ShownProblem
     from esb.admin.monitoring.connections import ConnectionStatus
     from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-    from esb.admin.monitoring.status import BusStatus, HeldCounts, ShownProblem
     from esb.admin.serializers import ProblemJson
 
 

@@ -12,7 +12,7 @@ from msgspec import Struct
 from prometheus_client import CollectorRegistry, Counter, Metric, Summary, generate_latest
 
 from esb.admin.api.name_fields import RouteName, SubjectName, TargetName, translate_names
-from esb.admin.monitoring.status import BusStatus
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.status_gauges import status_gauges
 from esb.admin.monitoring.timed_counter import TimedCounter
 from esb.message.part_names import NO_NAMES, Names

@@ -5,24 +5,25 @@ from __future__ import annotations
 import logging
 import shutil
 from collections.abc import Iterable
-from typing import Annotated, NotRequired, TypedDict, cast
+from typing import Annotated, TypedDict, cast
 
-from esb.admin.api.merge_rules import Earliest, Identity, Latest
-from esb.admin.api.name_fields import NameMark, PartName, RouteName, SubjectName, TargetName
+from esb.admin.api.merge_rules import Identity
+from esb.admin.api.name_fields import NameMark
 from esb.admin.control_bus import ControlBus
-from esb.admin.messages.backlog import OpenGroups
-from esb.admin.monitoring.connections import ConnectionStatus, PoolStatus, list_pools, read_connection_states
+from esb.admin.monitoring.bus_status import BusStatus, Connections, HeldCounts, ProbeStatus
+from esb.admin.monitoring.connections import list_pools, read_connection_states
 from esb.admin.monitoring.health import list_information, list_problems
-from esb.admin.monitoring.part_status import RouteStatus, TargetStatus, list_routes, list_targets, read_stored_figures
+from esb.admin.monitoring.part_status import TargetStatus, list_routes, list_targets, read_stored_figures
 from esb.admin.monitoring.scheduled_probes import ProbeResults
-from esb.admin.monitoring.source_lag import SourceLag, list_source_lags, merge_lags
-from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
+from esb.admin.monitoring.source_lag import list_source_lags
+from esb.admin.monitoring.status_part import esb_status
+from esb.admin.monitoring.subscription_lag import list_lag
 from esb.admin.request_types import NoParameters
-from esb.admin.serializers import InboxJson, InformationJson, LossJson, ProblemJson, format_time
+from esb.admin.serializers import InboxJson, LossJson, format_time
 from esb.admin.store import dead_letter_queries, route_figures
 from esb.config.sections.tables.table_uses import find_table_uses
 from esb.engine.store.outbox import accounting
-from esb.hooks import call_hook, esb_status
+from esb.hooks import call_hook
 from esb.message.part_names import Names
 
 
@@ -84,124 +85,6 @@ async def read_summary(control: ControlBus, request: NoParameters) -> Summary:
     for part in call_hook(esb_status):
         named.update(await part.names(control))
     return {"named": named, "held": await control.query(route_figures.count_by_queue)}
-
-
-class CanaryFigures(TypedDict):
-    table: str
-    state: str
-    same: int
-    fails: int
-    differ: int
-    missed: int
-
-
-class ProbeStatus(TypedDict):
-    name: Identity[str]
-    ok: bool
-    last: Latest[str]
-    failures: list[str]
-
-
-class Connections(TypedDict):
-    name: Identity[PartName]
-    open: int
-
-
-class ComparisonCounts(TypedDict):
-    name: Identity[TargetName]
-    alike: int
-    differ: int
-    missed: int
-
-
-class HeldCounts(TypedDict):
-    name: Identity[RouteName]
-    dead: NotRequired[int]
-    parked: NotRequired[int]
-    quarantine: NotRequired[int]
-    outdated: NotRequired[dict[str, int]]
-
-
-class IncidentJson(TypedDict):
-    name: Identity[str]
-    subject: SubjectName
-    condition: str
-    severity: str
-    summary: str
-    over: NotRequired[bool]
-    also: list[str]
-    alerts: list[str]
-    since: str
-    resolved: str | None
-    command: str
-    page: str
-    notified: list[str]
-    unsent: list[str]
-
-
-class WaitingDraft(TypedDict):
-    """A draft that waits for one of `approvers`; without any, for an admin. Alerts send its texts, so they have only
-    names."""
-
-    name: Identity[str]
-    title: str
-    approvers: Annotated[list[str], max]
-    routes: Annotated[list[str], max]
-    page: str
-    command: str
-
-
-class NodeStatus(TypedDict):
-    name: Identity[str]
-    table: str
-    shared: NotRequired[str]
-    silent: bool
-
-
-class ShownProblem(TypedDict):
-    """A problem with its `line` in `esb status`. A connection's problem stands for the failures of its `parts`."""
-
-    component: str
-    severity: str
-    title: str
-    reason: str
-    code: str
-    command: str
-    since: str | None
-    parts: list[str]
-    line: Identity[str]
-
-
-class BusStatus(TypedDict):
-    bus: str
-    running: bool
-    started: Earliest[str | None]
-    accepting: bool
-    table: str
-    hash: str
-    environment: str
-    problems: list[ProblemJson]
-    all_problems: NotRequired[list[ShownProblem]]
-    information: list[InformationJson]
-    alerts: list[IncidentJson]
-    drafts: list[WaitingDraft]
-    totals_balance: bool
-    nodes: list[NodeStatus]
-    queues_gone: int
-    canary: CanaryFigures | None
-    log_lines_lost: int
-    disk_free: Annotated[int, min]
-    probes: list[ProbeStatus]
-    connections: list[Connections]
-    named_connections: list[ConnectionStatus]
-    pools: list[PoolStatus]
-    routes: list[RouteStatus]
-    targets: list[TargetStatus]
-    rounds: list[OpenGroups]
-    subscriptions: list[SubscriptionLag]
-    lags: Annotated[list[SourceLag], merge_lags]
-    compared: list[ComparisonCounts]
-    held: list[HeldCounts]
 
 
 async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:

@@ -10,10 +10,10 @@ from typing import Any, Final
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.incidents import find_problems
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 from esb.admin.monitoring.source_lag import SourceLag
-from esb.admin.monitoring.status import BusStatus
 from esb.redaction import printable
 
 _HELD: Final = {

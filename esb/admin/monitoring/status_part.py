@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.status import BusStatus, WaitingDraft
+from esb.admin.monitoring.bus_status import BusStatus, WaitingDraft
 from esb.admin.serializers import InboxJson, InformationJson, LossJson, ProblemJson
 from esb.engine.bus import Bus
+from esb.hooks import hook_spec
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -49,7 +49,10 @@ class StatusPart(Struct, frozen=True, kw_only=True):
     """Stores that are gone, for the accounting."""
     inboxes: Callable[[ControlBus], Awaitable[Sequence[InboxJson]]] = _no_items
     """Accepted messages that are in no store, for the accounting."""
-    describe_unstored: Callable[[sqlite3.Connection, str], str] = lambda db, uid: ""
-    """The whereabouts of such a message; empty for an unknown id."""
     gauges: Callable[[ControlBus, BusStatus], Awaitable[Iterable[Metric]]] = _no_items
     """Further gauges for one scrape of `/metrics`."""
+
+
+@hook_spec
+def esb_status() -> StatusPart | None:
+    """Returns the fields and problems that the status gets, of a running or a stopped bus."""

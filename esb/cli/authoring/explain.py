@@ -23,7 +23,7 @@ from esb.errors import ConfigError, EsbError
 if TYPE_CHECKING:
     from esb.admin.messages.message_trace import MessageExplanation
     from esb.admin.messages.step_view import ExplanationJson
-    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.monitoring.bus_status import BusStatus
     from esb.config.model import Config
     from esb.plugin.registry import Registry
 

@@ -12,6 +12,7 @@ import click
 import msgspec
 
 from esb.cli.authoring.openapi_route import contract_path, format_route, read_operation, route_name
+from esb.cli.cli_part import esb_cli
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, as_command_errors, format_next, print_response, print_table
@@ -23,7 +24,7 @@ from esb.config.sections.files.templates import format_template_route
 from esb.config.toml import syntax
 from esb.config.toml.diagnostics import suggest_name
 from esb.errors import ConfigError
-from esb.hooks import call_hook, esb_cli
+from esb.hooks import call_hook
 from esb.plugin.registry import Registry
 
 _TEMPLATE_PACKAGE = "esb_templates"

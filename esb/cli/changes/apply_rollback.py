@@ -22,7 +22,7 @@ from esb.errors import EsbError, counted
 
 if TYPE_CHECKING:
     from esb.admin.changes.config_versions import Applied, Approved, History, RolledBack
-    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.monitoring.bus_status import BusStatus
     from esb.cli.changes.all_nodes import GroupChange
     from esb.cli.changes.plan import ShownPlan
     from esb.cli.connection import BusConfig

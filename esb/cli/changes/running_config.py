@@ -24,7 +24,7 @@ from esb.errors import EsbError
 from esb.plugin.registry import Registry
 
 if TYPE_CHECKING:
-    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.monitoring.bus_status import BusStatus
 
 
 @contextmanager

@@ -19,6 +19,7 @@ from esb.admin.messages.message_words import format_waiting, in_rows
 from esb.admin.monitoring.backlog_forecast import PaceJson, forecast_end
 from esb.admin.monitoring.incidents import restore_reasons, with_all_problems
 from esb.cli.bus_config import describe_wrong_environment, find_bus
+from esb.cli.cli_part import esb_cli
 from esb.cli.client import call_api
 from esb.cli.local_time import format_age, format_span, with_local_times
 from esb.cli.monitoring.sources import describe_lag
@@ -34,12 +35,13 @@ from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, is_interactive, print_next, print_response, print_table
 from esb.cli.terminal import print_line, print_lines, print_text
 from esb.errors import counted
-from esb.hooks import call_hook, esb_cli
+from esb.hooks import call_hook
 
 if TYPE_CHECKING:
     from esb.admin.messages.backlog import WaitingList
+    from esb.admin.monitoring.bus_status import BusStatus
     from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-    from esb.admin.monitoring.status import Accounting, BusStatus
+    from esb.admin.monitoring.status import Accounting
 
 HEALTH_CHECK_WAIT_S: Final = 1.0
 """How long `--running` waits while the bus checks changed files. A health check has a time limit."""

@@ -9,8 +9,8 @@ from esb.admin.monitoring.incidents import STATE_OF_QUEUE, find_problems, proble
 from esb.errors import counted
 
 if TYPE_CHECKING:
+    from esb.admin.monitoring.bus_status import BusStatus
     from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-    from esb.admin.monitoring.status import BusStatus
 
 
 QUEUES = tuple(STATE_OF_QUEUE)

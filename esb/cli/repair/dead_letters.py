@@ -43,7 +43,7 @@ from esb.redaction import printable
 if TYPE_CHECKING:
     from esb.admin.held.dead_letter_commands import HeldList, Waived
     from esb.admin.held.dead_letter_details import HeldDetails
-    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.monitoring.bus_status import BusStatus
     from esb.admin.serializers import BodyJson, GroupJson, HeldItemJson
 
 _ACTIONS: Final = {

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from esb.admin.control_bus import ControlBus
     from esb.admin.endpoints import Endpoint
-    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.monitoring.bus_status import BusStatus
     from esb.admin.monitoring.status_part import StatusPart
     from esb.engine.bus import Bus
     from esb.features.page.page_part import PagePart

@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.messages.waiting_reasons import code_title
+from esb.admin.monitoring.bus_status import BusStatus, HeldCounts
 from esb.admin.monitoring.incidents import (
     Incident,
     count_needing_person,
@@ -23,7 +24,6 @@ from esb.admin.monitoring.incidents import (
     route_of,
 )
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-from esb.admin.monitoring.status import BusStatus, HeldCounts
 from esb.config.head import bus_time_zone
 from esb.config.model import Config
 from esb.config.policies.alerts import Alert, AlertSpec

@@ -6,7 +6,7 @@ from esb.admin.access.own_entries import shows_incident
 from esb.admin.access.route_scope import Fields, Limit, RouteScope
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint
-from esb.admin.monitoring.status import IncidentJson
+from esb.admin.monitoring.bus_status import IncidentJson
 from esb.admin.request_parsing import check_name, parse_action
 from esb.admin.request_types import Action, Flag
 from esb.errors import describe

@@ -10,9 +10,9 @@ from msgspec import Struct
 from prometheus_client import Metric
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.incidents import is_paused_on_purpose
 from esb.admin.monitoring.part_status import RouteStatus
-from esb.admin.monitoring.status import BusStatus
 from esb.admin.monitoring.status_gauges import gauge
 from esb.admin.store.dead_letter_queries import count_held_deliveries, count_outdated
 from esb.admin.store.message_queries import QUEUE_STATES

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.status import IncidentJson
+from esb.admin.monitoring.bus_status import IncidentJson
 from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store.message_queries import HeldQueue
 from esb.admin.store_access import Query

@@ -10,8 +10,8 @@ from typing import Any
 from msgspec import Struct
 
 from esb.admin.api.merge_rules import gaps_of
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.part_status import RouteStatus
-from esb.admin.monitoring.status import BusStatus
 from esb.engine.store.outbox.accounting import HOUR_S
 
 

@@ -11,7 +11,7 @@ from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import Endpoint
-from esb.admin.monitoring.status import CanaryFigures
+from esb.admin.monitoring.bus_status import CanaryFigures
 from esb.admin.request_parsing import parse_action
 from esb.admin.request_types import Action, ChangeRequest, SwitchRequest, Withholding
 from esb.admin.serializers import ProblemJson, WithNext, format_time

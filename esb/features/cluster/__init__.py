@@ -6,7 +6,7 @@ keys, which remain from a time with one.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from esb.hooks import hook
 
 if TYPE_CHECKING:
+    import sqlite3
     from contextlib import AbstractAsyncContextManager
 
     from esb.admin.endpoints import Endpoint
@@ -84,7 +85,6 @@ def esb_status() -> StatusPart:
     from esb.admin.monitoring.status_part import StatusPart
     from esb.features.cluster.readiness import list_group_components
     from esb.features.cluster.status import dead_node_problems, list_inboxes, list_losses, list_problems, read_fields
-    from esb.features.cluster.store.deposits import describe_unstored
 
     return StatusPart(
         fields=read_fields,
@@ -93,8 +93,14 @@ def esb_status() -> StatusPart:
         problems=list_problems,
         losses=list_losses,
         inboxes=list_inboxes,
-        describe_unstored=describe_unstored,
     )
+
+
+@hook
+def esb_unstored() -> Callable[[sqlite3.Connection, str], str]:
+    from esb.features.cluster.store.deposits import describe_unstored
+
+    return describe_unstored
 
 
 @hook

@@ -14,7 +14,7 @@ from esb.features.cluster.store import deposits
 from esb.message.part_names import Names
 
 if TYPE_CHECKING:
-    from esb.admin.monitoring.status import NodeStatus
+    from esb.admin.monitoring.bus_status import NodeStatus
     from esb.features.cluster.nodes.group_node import GroupNode
     from esb.features.cluster.nodes.membership import Membership
 

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from esb.admin.api.members import Members
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.incidents import list_incidents
-from esb.admin.monitoring.status import BusStatus
 from esb.admin.request_types import OnBehalf
 from esb.admin.serializers import format_time
 from esb.config.model import Config

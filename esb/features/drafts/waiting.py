@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.status import WaitingDraft
+from esb.admin.monitoring.bus_status import WaitingDraft
 from esb.config.model import Config
 from esb.config.person_names import is_among, listed_names
 from esb.features.drafts.draft import Draft, read_all

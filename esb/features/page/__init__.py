@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from aiohttp import web
 
     from esb.admin.api.http_api import Site
-    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.monitoring.bus_status import BusStatus
     from esb.cli.cli_part import CliPart
     from esb.config.model import Config
     from esb.features.page.page_part import PagePart

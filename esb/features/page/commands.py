@@ -31,7 +31,8 @@ PIPE_COLUMNS = 200
 
 if TYPE_CHECKING:
     from esb.admin.held.dead_letter_commands import HeldList
-    from esb.admin.monitoring.status import Accounting, BusStatus
+    from esb.admin.monitoring.bus_status import BusStatus
+    from esb.admin.monitoring.status import Accounting
     from esb.admin.monitoring.traffic import Traffic
     from esb.config.model import Config
 

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.connections import ConnectionStatus
-from esb.admin.monitoring.status import BusStatus
 from esb.features.page.figures import State
 from esb.features.page.formats import format_moment
 from esb.features.page.overview import read_overview

@@ -15,8 +15,8 @@ from esb.admin.monitoring.traffic_meter import HISTORY_MINUTES
 from esb.features.page.problems import Problem, list_notes, list_problems
 
 if TYPE_CHECKING:
+    from esb.admin.monitoring.bus_status import BusStatus
     from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-    from esb.admin.monitoring.status import BusStatus
     from esb.admin.monitoring.traffic import NamedRates, RatesJson, Traffic
     from esb.admin.serializers import GroupJson
 

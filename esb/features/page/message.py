@@ -21,7 +21,7 @@ from esb.admin.messages.message_words import (
 from esb.admin.messages.next_steps import class_of_code
 from esb.admin.messages.search import SEARCH_STATES, SearchResult
 from esb.admin.messages.step_view import MAX_BODY_CHARS
-from esb.admin.monitoring.status import BusStatus
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.features.page.held_offers import offer_messages
 from esb.features.page.page_part import list_parts, read_held_notices

@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.held.dead_letter_commands import HeldList
-from esb.admin.monitoring.status import BusStatus
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.traffic import Traffic
 from esb.admin.request_parsing import KINDS
 from esb.admin.serializers import GroupJson, NamedTime

@@ -12,7 +12,7 @@ from aiohttp import web
 from msgspec import Struct
 
 from esb.features.page.visit import MenuEntry, MenuGroup, Section, Visit
-from esb.hooks import call_hook, esb_pages
+from esb.hooks import call_hook, hook_spec
 
 if TYPE_CHECKING:
     from esb.admin.messages.message_view import MessageDetails
@@ -61,15 +61,15 @@ class PagePart(Struct, frozen=True, kw_only=True):
     """Shown on the page of the target with this name."""
 
 
+@hook_spec
+def esb_pages() -> PagePart | None:
+    """Returns pages, menu entries, and sections of shared pages."""
+
+
 @cache
 def list_parts() -> Sequence[PagePart]:
     """The parts of all features, the last one first."""
-    parts: list[PagePart] = []
-    for part in reversed(call_hook(esb_pages)):
-        if not isinstance(part, PagePart):
-            raise TypeError(f"esb_pages must return a PagePart, not {type(part).__name__}")
-        parts.append(part)
-    return parts
+    return list(reversed(call_hook(esb_pages)))
 
 
 def list_pages() -> list[Page]:

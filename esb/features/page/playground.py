@@ -11,7 +11,7 @@ from aiohttp import web
 
 from esb.admin.messages.message_words import format_outcome
 from esb.admin.messages.playground import MAX_PASTED_BYTES, PastedExplanation
-from esb.admin.monitoring.status import BusStatus
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.features.page.rendering import command
 from esb.features.page.states import name_outcome
 from esb.features.page.visit import Notice, Refused, Visit

@@ -16,8 +16,8 @@ from esb.features.page.rendering import command, url
 from esb.groups import group_pairs
 
 if TYPE_CHECKING:
+    from esb.admin.monitoring.bus_status import BusStatus
     from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-    from esb.admin.monitoring.status import BusStatus
     from esb.admin.serializers import GroupJson, NamedTime
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from esb.admin.changes import waiting_report
 from esb.admin.changes.waiting_report import REPLACED, UpdateReport, count_updatable, list_unreached, update_command
-from esb.admin.monitoring.status import BusStatus
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.operation.pauses import Resumed
 from esb.admin.serializers import TargetWaiting
 from esb.features.page.formats import format_moment

@@ -61,8 +61,8 @@ from esb.redaction import printable
 
 if TYPE_CHECKING:
     from esb.admin.held.dead_letter_commands import Resent
+    from esb.admin.monitoring.bus_status import BusStatus
     from esb.admin.monitoring.part_status import TargetStatus
-    from esb.admin.monitoring.status import BusStatus
     from esb.features.replay.handlers import ReplayJson, ReplayPreview, ReplayStarted
 
 BATCH_SIZE = 50

@@ -27,7 +27,7 @@ from esb.redaction import printable
 
 if TYPE_CHECKING:
     from esb.admin.messages.message_trace import Trace
-    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.monitoring.bus_status import BusStatus
     from esb.features.replay.send_again import SentAgain
 
 

@@ -12,7 +12,7 @@ from esb.admin.access.redactor import Redactor, masking_redactor
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import Endpoint
-from esb.admin.monitoring.status import ComparisonCounts
+from esb.admin.monitoring.bus_status import ComparisonCounts
 from esb.admin.request_parsing import check_name, parse_action
 from esb.admin.request_types import TargetAction, Withholding
 from esb.admin.serializers import Forgotten, format_time

@@ -13,7 +13,7 @@ from esb.hooks import hook
 if TYPE_CHECKING:
     from esb.admin.control_bus import ControlBus
     from esb.admin.endpoints import Endpoint
-    from esb.admin.monitoring.status import WaitingDraft
+    from esb.admin.monitoring.bus_status import WaitingDraft
     from esb.admin.monitoring.status_part import StatusPart
     from esb.admin.request_types import OnBehalf
     from esb.admin.serializers import ProblemJson

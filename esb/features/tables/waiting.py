@@ -5,7 +5,7 @@ from __future__ import annotations
 from urllib.parse import quote
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.status import WaitingDraft
+from esb.admin.monitoring.bus_status import WaitingDraft
 from esb.config.person_names import is_among
 from esb.features.drafts.waiting import describe_wait
 from esb.features.tables.catalog import read_catalog

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from esb.admin.api.addresses import page_address
 from esb.admin.changes.file_watcher import watch_files
 from esb.admin.store.data_folder import worker_folder
+from esb.cli.cli_part import esb_cli
 from esb.cli.hangup import stop_at_hangup
 from esb.clock import wait_for_event
 from esb.config.locations import save_last_good
@@ -24,7 +25,7 @@ from esb.config.tools.describe import describe_inputs
 from esb.engine.tasks import watched_tasks
 from esb.features.canary.promotion import PROMOTION_CHECK_S
 from esb.features.workers.workers_api import WorkersClient, serve_workers_api
-from esb.hooks import call_hook, esb_cli
+from esb.hooks import call_hook
 
 log = logging.getLogger("esb")
 

@@ -15,7 +15,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from esb.admin.access.rights import FIND_PRINCIPAL, Principal
 from esb.admin.api.http_api import Site
 from esb.admin.endpoints import Endpoint
-from esb.admin.monitoring.status import BusStatus
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.features.page import live
 from esb.features.page.page_part import Page
 from esb.features.page.visit import Visit

@@ -1,0 +1,132 @@
+"""The fields of the status, as the admin API returns them. `status.py` and the features fill them."""
+
+from __future__ import annotations
+
+from typing import Annotated, NotRequired, TypedDict
+
+from esb.admin.api.merge_rules import Earliest, Identity, Latest
+from esb.admin.api.name_fields import PartName, RouteName, SubjectName, TargetName
+from esb.admin.messages.backlog import OpenGroups
+from esb.admin.monitoring.connections import ConnectionStatus, PoolStatus
+from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
+from esb.admin.monitoring.source_lag import SourceLag, merge_lags
+from esb.admin.monitoring.subscription_lag import SubscriptionLag
+from esb.admin.serializers import InformationJson, ProblemJson
+
+
+class CanaryFigures(TypedDict):
+    table: str
+    state: str
+    same: int
+    fails: int
+    differ: int
+    missed: int
+
+
+class ProbeStatus(TypedDict):
+    name: Identity[str]
+    ok: bool
+    last: Latest[str]
+    failures: list[str]
+
+
+class Connections(TypedDict):
+    name: Identity[PartName]
+    open: int
+
+
+class ComparisonCounts(TypedDict):
+    name: Identity[TargetName]
+    alike: int
+    differ: int
+    missed: int
+
+
+class HeldCounts(TypedDict):
+    name: Identity[RouteName]
+    dead: NotRequired[int]
+    parked: NotRequired[int]
+    quarantine: NotRequired[int]
+    outdated: NotRequired[dict[str, int]]
+
+
+class IncidentJson(TypedDict):
+    name: Identity[str]
+    subject: SubjectName
+    condition: str
+    severity: str
+    summary: str
+    over: NotRequired[bool]
+    also: list[str]
+    alerts: list[str]
+    since: str
+    resolved: str | None
+    command: str
+    page: str
+    notified: list[str]
+    unsent: list[str]
+
+
+class WaitingDraft(TypedDict):
+    """A draft that waits for one of `approvers`; without any, for an admin. Alerts send its texts, so they have only
+    names."""
+
+    name: Identity[str]
+    title: str
+    approvers: Annotated[list[str], max]
+    routes: Annotated[list[str], max]
+    page: str
+    command: str
+
+
+class NodeStatus(TypedDict):
+    name: Identity[str]
+    table: str
+    shared: NotRequired[str]
+    silent: bool
+
+
+class ShownProblem(TypedDict):
+    """A problem with its `line` in `esb status`. A connection's problem stands for the failures of its `parts`."""
+
+    component: str
+    severity: str
+    title: str
+    reason: str
+    code: str
+    command: str
+    since: str | None
+    parts: list[str]
+    line: Identity[str]
+
+
+class BusStatus(TypedDict):
+    bus: str
+    running: bool
+    started: Earliest[str | None]
+    accepting: bool
+    table: str
+    hash: str
+    environment: str
+    problems: list[ProblemJson]
+    all_problems: NotRequired[list[ShownProblem]]
+    information: list[InformationJson]
+    alerts: list[IncidentJson]
+    drafts: list[WaitingDraft]
+    totals_balance: bool
+    nodes: list[NodeStatus]
+    queues_gone: int
+    canary: CanaryFigures | None
+    log_lines_lost: int
+    disk_free: Annotated[int, min]
+    probes: list[ProbeStatus]
+    connections: list[Connections]
+    named_connections: list[ConnectionStatus]
+    pools: list[PoolStatus]
+    routes: list[RouteStatus]
+    targets: list[TargetStatus]
+    rounds: list[OpenGroups]
+    subscriptions: list[SubscriptionLag]
+    lags: Annotated[list[SourceLag], merge_lags]
+    compared: list[ComparisonCounts]
+    held: list[HeldCounts]
