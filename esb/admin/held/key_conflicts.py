@@ -19,7 +19,8 @@ from esb.engine.routing.purpose import previewing
 from esb.engine.routing.step_runner import PlanEnded
 from esb.engine.staged.resume import message_at_start, read_body
 from esb.engine.store.journeys import read_journey
-from esb.engine.store.outbox.idempotency import MAX_COMPARED_BYTES, key_scope
+from esb.engine.store.outbox.idempotency.body_comparison import MAX_COMPARED_BYTES
+from esb.engine.store.outbox.idempotency.ledger import key_scope
 from esb.engine.store.staged.final_answers import find_conflicting
 from esb.engine.store.staged.open_messages import message_with_answers
 from esb.engine.store.staged.part_keys import part_key_scope

@@ -13,7 +13,7 @@ from typing import Final
 from esb.engine.store.encryption.key_names import read_names, scope_forms
 from esb.engine.store.encryption.sealing import cipher_of, read_stored
 from esb.engine.store.memory_kinds import list_key_scopes
-from esb.engine.store.outbox.idempotency import IS_KEY
+from esb.engine.store.outbox.idempotency.ledger import IS_KEY
 
 _HOLDER: Final = "SELECT message FROM ledger WHERE scope = ? AND key = ?"
 _KEYS: Final = f"SELECT scope, key FROM ledger WHERE message = :uid AND {IS_KEY}"

@@ -17,7 +17,7 @@ from esb.engine.ingress.preparer import GIVEN_UP, Prepared, Preparer
 from esb.engine.ingress.reply_waiter import ReplyWaiter
 from esb.engine.store.body_rows import body_files, has_large_bodies
 from esb.engine.store.outbox import unsaved_counts
-from esb.engine.store.outbox.idempotency import behind_refused
+from esb.engine.store.outbox.idempotency.registration import behind_refused
 from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance, NewMessage, Stored
 from esb.engine.store.sqlite.body_file import StoredBody
 from esb.errors import Closing, EsbError, MessageError, OutcomeUnknown, Refusal, StoreError

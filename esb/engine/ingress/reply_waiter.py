@@ -24,7 +24,7 @@ from esb.engine.routing.reply_correlation import (
     limit_made_messages,
     open_reply,
 )
-from esb.engine.store.outbox.idempotency import read_end
+from esb.engine.store.outbox.idempotency.ledger import read_end
 from esb.engine.store.records import Acceptance, NewMessage, Stored
 from esb.engine.store.staged.replies import no_reply_reason
 from esb.message.caller_rules import CALLER_HEADER

@@ -29,7 +29,7 @@ from esb.engine.register.source_marks import match_config, with_numbers
 from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.running_config import RunningConfig
 from esb.engine.store.config_changes import read_history
-from esb.engine.store.outbox.idempotency import find_uids_of_later_sources
+from esb.engine.store.outbox.idempotency.source_ids import find_uids_of_later_sources
 from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.store import Store

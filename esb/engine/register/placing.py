@@ -16,7 +16,7 @@ from esb.config.earlier_groups import earlier_worker_groups, find_home_groups
 from esb.config.model import Config
 from esb.config.route_groups import RouteGroup, find_worker_groups
 from esb.engine.register.owners import FormerPlace, Owners, Place, RoutePlaces, group_owner
-from esb.engine.store.outbox.idempotency import SOURCE_ID_LIFETIME_S
+from esb.engine.store.outbox.idempotency.source_ids import SOURCE_ID_LIFETIME_S
 
 _NOWHERE: Final = Place()
 _UNPLACED: Final = RoutePlaces(_NOWHERE, key_lifetime_s=0.0)

@@ -40,7 +40,7 @@ from esb.engine.staged.stage_loop import RETRY_DELAY_S, StageLoop
 from esb.engine.staged.whole_lists import WholeLists, beside_lists, read_lists
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.outbox.facts import PLAN_AGAIN, Stage
-from esb.engine.store.outbox.idempotency import MAX_COMPARED_BYTES
+from esb.engine.store.outbox.idempotency.body_comparison import MAX_COMPARED_BYTES
 from esb.engine.store.outbox.rows import pack, unpack_values
 from esb.engine.store.records import NewBody, NewMessage, file_name
 from esb.engine.store.staged import faulty_files

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions, remote_subscriptions
 from esb.engine.ingress.source_runner import sources_of
-from esb.engine.store.outbox.idempotency import delete_source_ids
+from esb.engine.store.outbox.idempotency.source_ids import delete_source_ids
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.body_file import BodyFile, StoredBody
 from esb.engine.store.staged import topic_events

@@ -14,10 +14,11 @@ from typing import Protocol, TypeVar
 
 from esb.clock import Clock
 from esb.engine.store import config_changes, old_records, retention
+from esb.engine.store.encryption.key_names import SOURCE_ID_SCOPE
 from esb.engine.store.hold_terms import read_held_routes
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.accounting import HOUR_S, hour_of
-from esb.engine.store.outbox.idempotency import SOURCE_ID_LIFETIME_S, SOURCE_ID_SCOPE
+from esb.engine.store.outbox.idempotency.source_ids import SOURCE_ID_LIFETIME_S
 from esb.engine.store.outbox.record_keys import RecordKeys
 from esb.engine.store.outbox.transaction import RunTransaction, Transaction
 from esb.engine.store.outbox.value_indexing import IndexPruning

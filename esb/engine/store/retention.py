@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.store.hold_terms import not_on_hold
-from esb.engine.store.outbox import ages, handed_over, idempotency, ordering
+from esb.engine.store.outbox import ages, handed_over, ordering
 from esb.engine.store.outbox.accounting import (
     HOUR_S,
     IS_PROBE,
@@ -21,6 +21,7 @@ from esb.engine.store.outbox.accounting import (
     PRUNED_PREFIX,
     add_pruned_probe,
 )
+from esb.engine.store.outbox.idempotency import ledger
 from esb.engine.store.outbox.rows import IS_HELD, keyed_rows, pack, read_params, unpack_keys, unpack_values
 from esb.engine.store.outbox.transaction import Transaction, delete_keyed
 from esb.engine.store.sqlite import cursor_table, uid_index
@@ -251,7 +252,7 @@ def _delete_messages(transaction: Transaction, messages: Sequence[int]) -> None:
         if is_probe:
             add_pruned_probe(transaction.entries, PROBED_DELIVERIES, target, hour, state, n)
     part_keys.save_unsent(transaction, given["ids"])
-    idempotency.save_end_states(transaction, given["ids"])
+    ledger.save_end_states(transaction, given["ids"])
     # A delivery with `attempts = 0` may have attempts too: a release or a move begins the count anew.
     for table in ("attempt", "indexed_delivery"):
         db.execute(f"DELETE FROM {table} WHERE delivery IN (SELECT id FROM delivery WHERE message IN {_IN_IDS})", given)
@@ -360,5 +361,5 @@ DeleteExpired = Callable[[Transaction, int], int]
 def delete_expired(transaction: Transaction, others: Sequence[DeleteExpired] = ()) -> bool:
     """Deletes a chunk of expired keys, and crash counts after a week. True when more keys may be left."""
     transaction.db.execute("DELETE FROM crash WHERE at < ?", (transaction.now - 7 * 86400,))
-    deletions = (idempotency.delete_expired, handed_over.delete_expired, ages.delete_expired, *others)
+    deletions = (ledger.delete_expired, handed_over.delete_expired, ages.delete_expired, *others)
     return CHUNK_KEYS in [delete(transaction, CHUNK_KEYS) for delete in deletions]

@@ -19,7 +19,8 @@ from esb.clock import Clock
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.kept_work import KeptWork
 from esb.engine.store.notice_table import Occurrence, save_occurrences
-from esb.engine.store.outbox import engine_queries, idempotency, lifecycle, positions, reentry, turns
+from esb.engine.store.outbox import engine_queries, lifecycle, positions, reentry, turns
+from esb.engine.store.outbox.idempotency import registration
 from esb.engine.store.outbox.lifecycle import ConcurrentChange
 from esb.engine.store.outbox.rows import Draft, draft_acceptance
 from esb.engine.store.outbox.transaction import SavePlans, Transaction
@@ -206,7 +207,7 @@ class Writer:
             transaction.advanced += [settlement.delivery.message for outcomes in ended for settlement in outcomes.items]
         if batch.drafts:
             if batch.is_isolated:
-                is_repeat = idempotency.resolve_known_uid(transaction, batch.drafts[0])
+                is_repeat = registration.resolve_known_uid(transaction, batch.drafts[0])
                 if is_repeat:
                     positions.save_positions(transaction, batch.drafts)
                     return settled
@@ -457,7 +458,7 @@ def _refuse_followers(drafts: Sequence[Draft]) -> list[Draft]:
     for draft in drafts:
         earlier = draft.after
         if earlier is not None and earlier.done() and (earlier.cancelled() or earlier.exception() is not None):
-            _resolve(draft.future, idempotency.behind_refused())
+            _resolve(draft.future, registration.behind_refused())
         else:
             admitted.append(draft)
     return admitted

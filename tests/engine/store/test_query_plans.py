@@ -14,7 +14,8 @@ from esb.admin.store import dead_letter_queries, message_queries
 from esb.admin.store.message_queries import _OLDEST
 from esb.engine.store import retention
 from esb.engine.store.journeys import MESSAGE
-from esb.engine.store.outbox import engine_queries, idempotency, lifecycle, ordering, transaction
+from esb.engine.store.outbox import engine_queries, lifecycle, ordering, transaction
+from esb.engine.store.outbox.idempotency import ledger
 from esb.engine.store.sqlite import uid_index
 from esb.engine.store.sqlite.selects import among
 from esb.engine.store.staged import aggregates, continuation, faulty_files, part_keys, replies, step_requests
@@ -40,16 +41,16 @@ QUERIES: dict[str, str] = {
     "parts that never came": aggregates._LOST,
     "rejected parts": _REJECTED,
     "a delivery with its bytes": transaction._READ,
-    "a key in the ledger": idempotency._FIND_ENTRY,
+    "a key in the ledger": ledger.FIND_ENTRY,
     "a message by its uid": f"{MESSAGE} WHERE m.id = {uid_index.ROW_OF_UID}",
     "messages by their uids": f"{MESSAGE} WHERE m.id IN {uid_index.ROWS_OF_UIDS}",
     "messages by the start of a uid": uid_index.rows_beginning_with(":start"),
     "the entries of uids": uid_index._ENTRIES.replace("?1", "?"),
     "the entries of pruned messages": uid_index._REMOVE,
-    "the keys of pruned messages": idempotency._END_OF_KEYS,
-    "the source ids of pruned messages": idempotency._END_OF_SOURCE_IDS,
+    "the keys of pruned messages": ledger._END_OF_KEYS,
+    "the source ids of pruned messages": ledger._END_OF_SOURCE_IDS,
     "the keys of pruned parts": part_keys._BEFORE_PRUNING,
-    "the entries that get a reply": idempotency._SAVE_REPLY,
+    "the entries that get a reply": ledger._SAVE_REPLY,
     "what a target got of a family": replies._CAME_TO,
     "what was set aside of a family": replies._SET_ASIDE,
     "the family of a probe": live_tests._FAMILY,

@@ -10,7 +10,7 @@ Read the way of a message in this order:
 
 The other modules have one topic each:
 
-- Repeats: `idempotency.py`, `positions.py`.
+- Repeats: `idempotency/`, `positions.py`.
 - Order: `ordering.py` at a target, `turns.py` on a route.
 - Retries: `early_retries.py`, `delivery_batches.py`.
 - Counts: `accounting.py`, `joined_counts.py`, `unsaved_counts.py`, `repairs.py`.

@@ -10,7 +10,7 @@ import json
 import sqlite3
 from collections.abc import Mapping
 
-from esb.engine.store.outbox.idempotency import IS_KEY
+from esb.engine.store.outbox.idempotency.ledger import IS_KEY
 from esb.engine.store.outbox.rows import DELIVERY_CELLS, MAYBE_SENT_NOTE, RELEASED_NOTE, Draft
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
-from esb.engine.store.outbox.idempotency import has_other_body
+from esb.engine.store.outbox.idempotency.body_comparison import has_other_body
 from esb.engine.store.outbox.rows import Draft
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance, Stored
@@ -69,7 +69,7 @@ def without_repeats(transaction: Transaction, drafts: Sequence[Draft]) -> Sequen
     """Returns the drafts that are not stored already. The others get their outcome.
 
     A message with a position has no row in the ledger, and is recognised by its uid. Only messages up to the position
-    are looked up. Any other repeat fails the insert, and `idempotency.resolve_known_uid` finds it.
+    are looked up. Any other repeat fails the insert, and `registration.resolve_known_uid` finds it.
     """
     saved: dict[tuple[str, str], int] = {}
     read_again: list[Acceptance] = []

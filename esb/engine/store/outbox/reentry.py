@@ -16,8 +16,9 @@ from msgspec.structs import replace
 from esb.config.contracts.waivers import WAIVED_KEY, broken_rules
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import delivery_id
-from esb.engine.store.outbox import idempotency, joined_counts, ordering, transitions
+from esb.engine.store.outbox import joined_counts, ordering, transitions
 from esb.engine.store.outbox.facts import is_request
+from esb.engine.store.outbox.idempotency import handovers
 from esb.engine.store.outbox.moved_targets import follow_move
 from esb.engine.store.outbox.newer_values import NewerValues, Outdated, Planned
 from esb.engine.store.outbox.outdated_marks import set_mark
@@ -506,7 +507,7 @@ def _add_made(transaction: Transaction, row: int, made: Sequence[NewMessage]) ->
     parent = whole if first.made == "part" else row
     draft = Draft(acceptance=None, future=None)
     add_messages(draft, made, transaction.numbers, transaction.now, parent=parent, root=root or row)
-    for maker, reason in idempotency.register_handovers(transaction, [draft]).items():
+    for maker, reason in handovers.register_handovers(transaction, [draft]).items():
         db.execute("UPDATE message SET reason = ? WHERE id = ?", (reason, maker))
     ordering.assign_positions(db, [draft])
     transaction.insert([draft])

@@ -11,9 +11,10 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from esb.engine.store.encryption.sealing import index_of
-from esb.engine.store.outbox import idempotency, ordering
+from esb.engine.store.outbox import ordering
 from esb.engine.store.outbox.ages import inherit_newest_age
 from esb.engine.store.outbox.facts import is_at_step
+from esb.engine.store.outbox.idempotency import handovers
 from esb.engine.store.outbox.rows import part_line
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewMessage, StoredDelivery
@@ -145,7 +146,7 @@ def _add_message(transaction: Transaction, parent: int, new: NewMessage) -> list
     """Inserts a message made of others, with its deliveries and the messages it hands on."""
     found = select_value(transaction.db, "SELECT root FROM message WHERE id = ?", (parent,))
     chunk = draft_parts([new], parent, found, transaction.numbers, transaction.now)
-    idempotency.register_handovers(transaction, [chunk])
+    handovers.register_handovers(transaction, [chunk])
     ordering.assign_positions(transaction.db, [chunk])
     transaction.insert([chunk])
     if RELEASED_KEY in new.source:

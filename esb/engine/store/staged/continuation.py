@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from esb.engine.store.outbox import (
     handed_over,
-    idempotency,
     joined_counts,
     ordering,
     repairs,
@@ -20,6 +19,7 @@ from esb.engine.store.outbox import (
 )
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.facts import PLAN_IN_TURN, Stage, is_request, may_have_asked
+from esb.engine.store.outbox.idempotency import handovers
 from esb.engine.store.outbox.rows import (
     END_SEVERITY,
     HAS_RECIPIENTS,
@@ -121,7 +121,7 @@ def commit_progress(
         draft = drafted.pop(row, None) if drafted else None
         chunks.append(_chunk(transaction, item, parents.get(row), request_states.get(row, []), draft, row in served))
     drafts = [chunk.draft for chunk in chunks]
-    notes = idempotency.register_handovers(transaction, drafts)
+    notes = handovers.register_handovers(transaction, drafts)
     ordering.assign_positions(transaction.db, drafts)
     for chunk in chunks:
         if RELEASED_KEY in chunk.progress.message.source:

@@ -9,7 +9,8 @@ import sqlite3
 from typing import Final
 
 from esb.engine.store.encryption.key_names import stored_name
-from esb.engine.store.outbox.idempotency import SOURCE_ID_LIFETIME_S, save_key
+from esb.engine.store.outbox.idempotency.ledger import save_key
+from esb.engine.store.outbox.idempotency.source_ids import SOURCE_ID_LIFETIME_S
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Original
 from esb.engine.store.sqlite.selects import select_value

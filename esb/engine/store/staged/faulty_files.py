@@ -19,7 +19,7 @@ from esb.engine.store.encryption.key_names import scope_forms, stored_name
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, is_request
-from esb.engine.store.outbox.idempotency import IS_KEY
+from esb.engine.store.outbox.idempotency.ledger import IS_KEY
 from esb.engine.store.outbox.outdated_marks import set_mark, was_overwritten
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, pack, part_line, unpack_values
 from esb.engine.store.outbox.transaction import Transaction

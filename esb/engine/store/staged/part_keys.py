@@ -17,10 +17,9 @@ from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.ages import inherit_age
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, Stage
 from esb.engine.store.outbox.handed_over import KEY_PENDING
-from esb.engine.store.outbox.idempotency import (
-    DUPLICATE_STATES,
+from esb.engine.store.outbox.idempotency.draft_edits import DUPLICATE_STATES
+from esb.engine.store.outbox.idempotency.ledger import (
     IS_KEY,
-    SOURCE_ID_LIFETIME_S,
     ScopedKey,
     adopt_key,
     find_key_nodes,
@@ -28,6 +27,7 @@ from esb.engine.store.outbox.idempotency import (
     save_key,
     stored_payload,
 )
+from esb.engine.store.outbox.idempotency.source_ids import SOURCE_ID_LIFETIME_S
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, HAS_RECIPIENTS, HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageState, NewMessage, Original, PartKey, file_name

@@ -11,15 +11,10 @@ from msgspec.structs import replace
 
 from esb.engine.store.encryption.key_names import stored_name
 from esb.engine.store.outbox.handed_over import KEY_PENDING
-from esb.engine.store.outbox.idempotency import (
-    DUPLICATE_STATES,
-    find_entry,
-    is_same_json,
-    key_scope,
-    save_key,
-    stored_body,
-    with_stored_spelling,
-)
+from esb.engine.store.outbox.idempotency.body_comparison import is_same_json, stored_body
+from esb.engine.store.outbox.idempotency.draft_edits import DUPLICATE_STATES
+from esb.engine.store.outbox.idempotency.ledger import find_entry, key_scope, save_key
+from esb.engine.store.outbox.idempotency.registration import with_stored_spelling
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, marking_damage
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Original

@@ -11,9 +11,10 @@ from msgspec import Struct
 
 from esb.config.model import ReplySpec
 from esb.engine.store.encryption.statements import any_form, opened
-from esb.engine.store.outbox import idempotency, transitions
+from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
+from esb.engine.store.outbox.idempotency import ledger
 from esb.engine.store.outbox.rows import AWAITS_PARTS, HELD_STATES, NO_REPLY, unpack_response
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import SUCCESSOR_ORIGINS
@@ -303,7 +304,7 @@ def _save_reply(transaction: Transaction, senders: Senders, root: RootMessage, a
     reply" is replaced when one comes after all: a person may release a held message."""
     if not answer.status or step_requests.save_sender_answer(transaction, root.row, answer):
         reply = senders.encode_reply(root.uid, answer)
-        idempotency.save_reply(transaction, root.uid, reply)
+        ledger.save_reply(transaction, root.uid, reply)
         transaction.sender_replies.append((root.uid, reply))
 
 

@@ -8,8 +8,9 @@ from typing import Any, Final
 
 import msgspec
 
-from esb.engine.store.outbox import idempotency, transitions
+from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.accounting import WAITING_STATES
+from esb.engine.store.outbox.idempotency import ledger
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import AWAITED_ORIGINS, StoredDelivery
@@ -89,5 +90,5 @@ def expire_unsent(
         ended, promoted = expire_unfinished(transaction, uid, routes, reason)
     else:
         return {}, []
-    idempotency.release_keys(transaction, uid)
+    ledger.release_keys(transaction, uid)
     return ended, promoted

@@ -8,7 +8,8 @@ from typing import Final
 import msgspec
 
 from esb.engine.store.encryption.key_names import scope_forms, stored_name
-from esb.engine.store.outbox.idempotency import IS_KEY, SOURCE_ID_LIFETIME_S
+from esb.engine.store.outbox.idempotency.ledger import IS_KEY
+from esb.engine.store.outbox.idempotency.source_ids import SOURCE_ID_LIFETIME_S
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import file_name

@@ -12,7 +12,7 @@ from esb.engine.store.encryption.key_names import open_tail, stored_name
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.handed_over import KEY_OWNED, KEY_PENDING, KEY_TAKEN_OVER
-from esb.engine.store.outbox.idempotency import IS_KEY
+from esb.engine.store.outbox.idempotency.ledger import IS_KEY
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.uid_index import row_of
 

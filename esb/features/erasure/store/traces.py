@@ -10,7 +10,7 @@ import msgspec
 
 from esb.engine.store import journal_chain
 from esb.engine.store.encryption.key_names import read_names, stored_name, stored_names
-from esb.engine.store.outbox.idempotency import IS_KEY
+from esb.engine.store.outbox.idempotency.ledger import IS_KEY
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.uid_index import find_row
 from esb.features.erasure.store.family import Family, Member

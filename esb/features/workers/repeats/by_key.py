@@ -8,7 +8,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.register.owners import RoutePlaces
-from esb.engine.store.outbox.idempotency import MAX_COMPARED_BYTES, find_for_other_store
+from esb.engine.store.outbox.idempotency.body_comparison import MAX_COMPARED_BYTES
+from esb.engine.store.outbox.idempotency.registration import find_for_other_store
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Acceptance, DuplicatePolicy, FirstElsewhere, NewBody, NewMessage
 from esb.engine.store.store import Store

@@ -15,7 +15,7 @@ from typing import Final
 
 from esb.admin.store.source_positions import read_highest_positions
 from esb.engine.store.outbox import positions
-from esb.engine.store.outbox.idempotency import reuses_source_id
+from esb.engine.store.outbox.idempotency.body_comparison import reuses_source_id
 from esb.engine.store.reader import query_each
 from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance, FirstElsewhere
 from esb.engine.store.sqlite.locations import find_stores

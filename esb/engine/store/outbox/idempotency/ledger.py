@@ -1,0 +1,140 @@
+"""The table `ledger`: reads, saves and deletes the keys by which repeated messages are recognised."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+from typing import Any, Final
+
+from esb.engine.store.encryption.key_names import SOURCE_ID_SCOPE, stored_name
+from esb.engine.store.encryption.sealing import read_stored
+from esb.engine.store.outbox.home_records import read_key_nodes
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
+from esb.engine.store.sqlite.selects import Columns, select_value
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
+
+SENDER_SCOPE: Final = "sent:"
+IS_KEY = f"scope <> '{SOURCE_ID_SCOPE}'"
+"""The condition of the ledger's index by uid, word for word: SQLite uses the index only then. Source message ids are
+found by `message_row`."""
+
+ENTRY = Columns("""l.sha256, l.message, coalesce(m.state, l.state) AS state, l.answer_body, l.expires,
+coalesce(m.id, 0) AS row""")
+FIND_ENTRY = f"""SELECT {ENTRY} FROM ledger l LEFT JOIN message m ON m.id = {row_of("l.message")}
+WHERE l.scope = ? AND l.key = ?"""
+_GROUP_KEY = "SELECT node, sha256, expires FROM keyring WHERE scope = ? AND key = ?"
+_KNOWN_KEYS = "SELECT l.scope, l.key FROM {} CROSS JOIN ledger l ON l.scope = column1 AND l.key = column2"
+SAVE_ENTRIES = BulkInsert(
+    "ledger (scope, key, sha256, message, message_row, expires, state)",
+    """ON CONFLICT (scope, key) DO UPDATE SET sha256 = excluded.sha256, message = excluded.message,
+message_row = excluded.message_row, state = excluded.state, answer_body = NULL, expires = excluded.expires""",
+)
+_END_STATES = "UPDATE ledger SET state = m.state FROM message m WHERE m.id IN (SELECT value FROM json_each(?)) AND"
+_END_OF_KEYS = f"{_END_STATES} ledger.message = m.uid AND {IS_KEY} AND ledger.state <> 'unsent'"
+_END_OF_SOURCE_IDS = f"{_END_STATES} message_row = m.id AND ledger.state <> m.state"
+_SAVE_REPLY = f"""UPDATE ledger SET answer_body = :value
+WHERE (message = :key AND {IS_KEY}) OR message_row = {row_of(":key")}"""
+_END = f"""SELECT m.state, m.reason, l.answer_body FROM message m LEFT JOIN ledger l ON l.message = m.uid AND {IS_KEY}
+WHERE m.id = {ROW_OF_UID} AND m.state <> 'open'"""
+
+ScopedKey = tuple[str, str]
+"""The name of an entry in the ledger: its scope and its key."""
+KeyRow = tuple[str, str, bytes | None, str, int | None, float, str]
+"""The cells of an entry, in the order of `SAVE_ENTRIES`."""
+
+
+def key_scope(route: str, caller: str) -> str:
+    """Returns the scope of idempotency keys: route and caller, so that no caller reads another's reply."""
+    return f"once:{route}:{caller}"
+
+
+def sender_key_scope(route: str, caller: str) -> str:
+    """Returns the scope of the sender's own keys, where the route has an idempotency key beside them."""
+    return f"{SENDER_SCOPE}{route}:{caller}"
+
+
+def find_key_nodes(db: sqlite3.Connection) -> Sequence[str]:
+    """Returns the nodes for `adopt_key`; none once the keys of the group have expired."""
+    return read_key_nodes(db) if select_value(db, "SELECT 1 FROM keyring LIMIT 1") else ()
+
+
+def adopt_key(transaction: Transaction, name: ScopedKey, uid: str, nodes: Sequence[str]) -> None:
+    """Copies a key that one of these nodes has accepted before the group had homes, so that the home knows it too."""
+    db = transaction.db
+    for node, payload, expires in db.execute(_GROUP_KEY, stored_name(db, name, "keyring")).fetchall():
+        if node in nodes and find_entry(transaction, name) is None:
+            SAVE_ENTRIES.insert(db, [(*stored_name(db, name), payload, uid, None, expires, "done")])
+
+
+def find_entry(transaction: Transaction, name: ScopedKey) -> Any:
+    """Returns the ledger's entry of a key, with the state and the row of its message.
+
+    None for a new or expired one.
+    """
+    entry = ENTRY.read(transaction.db.execute(FIND_ENTRY, stored_name(transaction.db, name)).fetchone())
+    return None if entry is None or transaction.is_expired(entry.expires) else entry
+
+
+def stored_payload(transaction: Transaction, name: ScopedKey) -> bytes | None:
+    """Returns the SHA-256 with which this store, or another node of its group, has a key.
+
+    None for a new or expired one.
+    """
+    for table in ("ledger", "keyring"):
+        query = f"SELECT sha256, expires FROM {table} WHERE scope = ? AND key = ?"
+        for payload, expires in transaction.db.execute(query, stored_name(transaction.db, name, table)).fetchall():
+            if not transaction.is_expired(expires):
+                return bytes(payload or b"")
+    return None
+
+
+def find_known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[ScopedKey]:
+    """Returns the given keys that are on disk, expired ones included.
+
+    Most are new, and need no query of their own.
+    """
+    known: set[ScopedKey] = set()
+    for start in range(0, len(keys), MAX_STATEMENT_ROWS):
+        chunk = keys[start : start + MAX_STATEMENT_ROWS]
+        columns = list(zip(*chunk, strict=True))
+        size, values = padded_values(columns)
+        query = _KNOWN_KEYS.format(values_clause(2, size))
+        known.update(read_stored(transaction.db, query, values))
+    return known
+
+
+def save_key(transaction: Transaction, name: ScopedKey, payload: bytes, uid: str, lifetime_s: float) -> None:
+    """Gives a key to the message with this uid."""
+    name = stored_name(transaction.db, name)
+    SAVE_ENTRIES.insert(transaction.db, [(*name, payload, uid, None, transaction.now + lifetime_s, "open")])
+
+
+def save_reply(transaction: Transaction, uid: str, data: bytes) -> None:
+    """Saves the reply of a message for duplicates of its key."""
+    transaction.db.execute(_SAVE_REPLY, {"value": data, "key": uid})
+
+
+def read_end(db: sqlite3.Connection, uid: str) -> Any:
+    """Returns the state, the reason and the saved reply of a message that has ended, else None."""
+    return db.execute(_END, (uid,)).fetchone()
+
+
+def release_keys(transaction: Transaction, uid: str) -> None:
+    """Forgets the idempotency keys of a request that had no effect, so that its repeat is a new message."""
+    transaction.db.execute(f"DELETE FROM ledger WHERE message = ? AND {IS_KEY}", (uid,))
+
+
+def save_end_states(transaction: Transaction, rows: bytes) -> None:
+    """Saves the end of messages, before their rows (a JSON array) are pruned."""
+    transaction.db.execute(_END_OF_KEYS, (rows,))
+    transaction.db.execute(_END_OF_SOURCE_IDS, (rows,))
+
+
+def delete_expired(transaction: Transaction, limit: int) -> int:
+    """Deletes keys that have expired, `limit` at most."""
+    deleted = transaction.db.execute(
+        "DELETE FROM ledger WHERE (scope, key) IN (SELECT scope, key FROM ledger WHERE expires <= ? LIMIT ?)",
+        (transaction.now, limit),
+    )
+    return deleted.rowcount

@@ -1,0 +1,446 @@
+"""Decides for each accepted message whether it is new, a repeat or a conflict, and saves its keys.
+
+Begin with `register`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from itertools import chain, islice
+from operator import attrgetter
+from typing import Final
+
+from msgspec.structs import replace
+
+from esb.engine.store.encryption.key_names import SOURCE_ID_SCOPE, stored_name, stored_names
+from esb.engine.store.encryption.sealing import cipher_of
+from esb.engine.store.outbox.idempotency.body_comparison import (
+    has_other_body,
+    is_same_json,
+    reuses_source_id,
+    stored_body,
+)
+from esb.engine.store.outbox.idempotency.draft_edits import DUPLICATE_STATES, ID_CELL, change_uid, end_message, set_uid
+from esb.engine.store.outbox.idempotency.ledger import (
+    ENTRY,
+    FIND_ENTRY,
+    SAVE_ENTRIES,
+    SENDER_SCOPE,
+    KeyRow,
+    ScopedKey,
+    adopt_key,
+    find_entry,
+    find_key_nodes,
+    find_known_keys,
+    key_scope,
+    sender_key_scope,
+    stored_payload,
+)
+from esb.engine.store.outbox.idempotency.source_ids import SOURCE_ID_LIFETIME_S, find_row_key, find_row_keys, row_key
+from esb.engine.store.outbox.rows import (
+    MESSAGE_CELLS,
+    Draft,
+)
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import HOP_ID_PREFIX, Acceptance, FirstElsewhere, Stored
+from esb.engine.store.sqlite import cursor_table, uid_index
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.errors import Busy, Conflict, OverLimit
+from esb.message.ids import derived_uid, uid_of_source_id
+from esb.message.values.value_rules import SharedKey
+
+DIGEST_BYTES: Final = 8
+"""The part of the body's SHA-256 that is saved with a source message id."""
+_acceptance_of = attrgetter("acceptance")
+
+
+def keys_of(acceptance: Acceptance) -> list[ScopedKey]:
+    """Returns the keys by which an acceptance is recognised.
+
+    Their order is fixed: the source message id, the sender's own key, the idempotency key. Each may be absent.
+    """
+    keys: list[ScopedKey] = []
+    if acceptance.source_id is not None and _needs_id_row(acceptance):
+        keys.append((SOURCE_ID_SCOPE, f"{acceptance.source or acceptance.message.route}:{acceptance.source_id}"))
+    if acceptance.sender_key is not None:
+        keys.append((sender_key_scope(acceptance.message.route, acceptance.message.caller), acceptance.sender_key))
+    if acceptance.key is not None:
+        keys.append((key_scope(acceptance.message.route, acceptance.message.caller), acceptance.key))
+    return keys
+
+
+def _needs_id_row(acceptance: Acceptance) -> bool:
+    """Whether the source message id is saved.
+
+    With a position it is only needed where duplicates of a key are kept: it tells them from a message that is read
+    again.
+    """
+    return acceptance.position is None or (acceptance.key is not None and acceptance.duplicate != "answer")
+
+
+def behind_refused() -> Busy:
+    """Returns the refusal of a message that must not overtake an earlier one."""
+    return Busy("an earlier message of its batch is not stored", retry_after=1.0)
+
+
+def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
+    """Writes the keys of the drafts that must be inserted, and returns these drafts.
+
+    Each other draft gets its outcome: the message that it repeats, or an error.
+    """
+    _use_stored_spellings(transaction, drafts)
+    _adopt_group_keys(transaction, map(_acceptance_of, drafts))
+    drafts = _refuse_unless_repeated(transaction, drafts)
+    all_keys = [[] if draft.acceptance is None else keys_of(draft.acceptance) for draft in drafts]
+    names: Sequence[ScopedKey] = list(chain.from_iterable(all_keys))
+    if names and cipher_of(transaction.db).is_on:
+        names = stored_names(transaction.db, names)
+        stored = iter(names)
+        all_keys = [list(islice(stored, len(keys))) for keys in all_keys]
+    row_keys = find_row_keys(transaction, map(_acceptance_of, drafts), all_keys)
+    known = find_known_keys(transaction, names) | row_keys.keys()
+    has_others = any(draft.acceptance and (draft.acceptance.twins or draft.acceptance.elsewhere) for draft in drafts)
+    if known or has_others or len(set(names)) < len(names):
+        return _register_each(transaction, drafts, all_keys=all_keys, known=known, row_keys=row_keys)
+    now = transaction.now
+    rows = [_entry(draft, name, now) for draft, keys in zip(drafts, all_keys, strict=True) for name in keys]
+    SAVE_ENTRIES.insert(transaction.db, rows)
+    return list(drafts)
+
+
+def _register_each(
+    transaction: Transaction,
+    drafts: Sequence[Draft],
+    all_keys: Sequence[Sequence[ScopedKey]],
+    known: set[ScopedKey],
+    row_keys: Mapping[ScopedKey, ScopedKey],
+) -> list[Draft]:
+    """Registers the drafts of a batch one by one, because it may have repeats.
+
+    `all_keys` has the keys of each draft, `known` those that are on disk, and `row_keys` is from `find_row_keys`.
+    """
+    fresh: list[Draft] = []
+    in_batch: dict[ScopedKey, Draft] = {}
+    rows: list[KeyRow] = []
+    refused: set[object] = set()
+    for draft, keys in zip(drafts, all_keys, strict=True):
+        acceptance = draft.acceptance
+        if draft.after is not None and draft.after in refused:
+            draft.outcome = behind_refused()
+            refused.add(draft.future)
+            continue
+        if acceptance is None or (acceptance.key is None and acceptance.source_id is None):
+            fresh.append(draft)
+            continue
+        names = [row_keys.get(name, name) for name in keys]
+        in_ledger = None if known.isdisjoint(keys) else _find_first(transaction, acceptance, names, in_batch)
+        first = in_ledger or _outcome_elsewhere(acceptance)
+        if first is None:
+            at_twin = _find_at_twins(transaction, acceptance, in_batch)
+            if at_twin is None:
+                fresh.append(draft)
+            else:
+                draft.outcome = at_twin
+            in_batch.update(dict.fromkeys(keys, draft))
+            known.update(keys)
+            rows += [_entry(draft, name, transaction.now) for name in keys]
+            continue
+        draft.outcome = first
+        if not isinstance(first, Stored):
+            refused.add(draft.future)
+            continue
+        if _is_redelivered(transaction, first, names, in_batch):
+            continue
+        if acceptance.duplicate != "answer":
+            draft.outcome = _keep_duplicate(transaction, draft, first, acceptance)
+            fresh.append(draft)
+        if len(keys) > 1:
+            # Of a duplicate only its source message id is saved, so that it is recognised when it is read again.
+            source_ids = [(scope, key) for scope, key in keys if scope == SOURCE_ID_SCOPE]
+            rows += [_entry(draft, name, transaction.now) for name in source_ids]
+    SAVE_ENTRIES.insert(transaction.db, rows)
+    return fresh
+
+
+def _outcome_elsewhere(acceptance: Acceptance) -> Stored | Conflict | Busy | None:
+    """Returns the outcome of a message according to the other stores. Their message has no row here."""
+    first = acceptance.elsewhere
+    if not isinstance(first, FirstElsewhere):
+        return first
+    if first.match == "conflict":
+        return _key_conflict(first.key)
+    return Stored(uid=first.uid, duplicate=True, state=first.state, answer=first.answer, elsewhere=first)
+
+
+def find_for_other_store(transaction: Transaction, acceptance: Acceptance, worker: int) -> FirstElsewhere | None:
+    """Returns the message of this store, which is that of `worker`, with the keys of one that another store gets."""
+    acceptance = with_stored_spelling(transaction, acceptance)
+    _adopt_group_keys(transaction, [acceptance])
+    names = _names_on_disk(transaction, acceptance)
+    first = _find_first(transaction, acceptance, names, {}) or _find_at_twins(transaction, acceptance, {})
+    if first is None:
+        return None
+    if isinstance(first, Conflict):
+        return FirstElsewhere(worker, "conflict", key=acceptance.key)
+    found = FirstElsewhere(worker, "duplicate", first.uid, first.state, answer=first.answer, key=acceptance.key)
+    if reuses_source_id(transaction.db, acceptance, first):
+        quarantined = find_for_other_store(transaction, _with_digest_in_id(acceptance), worker)
+        return quarantined or replace(found, match="reused id")
+    is_read_again = acceptance.key is None or _is_redelivered(transaction, first, names, {})
+    return replace(found, match="read again") if is_read_again else found
+
+
+def _names_on_disk(transaction: Transaction, acceptance: Acceptance) -> list[ScopedKey]:
+    """Returns the names under which the ledger would have the keys of one acceptance."""
+    keys = stored_names(transaction.db, keys_of(acceptance))
+    row_keys = find_row_keys(transaction, [acceptance], [keys])
+    return [row_keys.get(name, name) for name in keys]
+
+
+def _find_at_twins(transaction: Transaction, acceptance: Acceptance, in_batch: dict[ScopedKey, Draft]) -> Stored | None:
+    """Returns the message that a twin of the source has brought with the same source message id and body.
+
+    Where a message has an idempotency key, that key decides alone.
+    """
+    if not acceptance.twins or acceptance.key is not None:
+        return None
+    db = transaction.db
+    entries = uid_index.find_entries(db, transaction.uid_filter.maybe_known([acceptance.source_uid]))
+    rows = [row for _, row in entries]
+    for twin in acceptance.twins:
+        by_id = stored_name(db, (SOURCE_ID_SCOPE, f"{twin}:{acceptance.source_id}"))
+        name = find_row_key(transaction, twin, acceptance.source_uid, rows) or by_id
+        first = _find_first(transaction, acceptance, [name], in_batch)
+        if isinstance(first, Stored) and not has_other_body(db, acceptance.message.body, acceptance.payload, first):
+            return first
+    return None
+
+
+def _refuse_unless_repeated(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
+    """Refuses each draft that may only be a repeat, and has no key that is on disk. Returns the other drafts.
+
+    A known key is refused too where the route would store its duplicate.
+    """
+    admitted = []
+    for draft in drafts:
+        acceptance = draft.acceptance
+        if acceptance is not None and acceptance.only_repeat:
+            in_ledger = _find_first(transaction, acceptance, _names_on_disk(transaction, acceptance), in_batch={})
+            if acceptance.duplicate != "answer" or not (in_ledger or acceptance.elsewhere):
+                draft.outcome = OverLimit("only a repeat is answered now", retry_after=1.0, code="A631")
+                continue
+        admitted.append(draft)
+    return admitted
+
+
+def _adopt_group_keys(transaction: Transaction, acceptances: Iterable[Acceptance | None]) -> None:
+    """Copies the idempotency keys of messages into the ledger, where another node has them: see `adopt_key`."""
+    keyed = [(item.message, item.key) for item in acceptances if item is not None and item.key is not None]
+    nodes = find_key_nodes(transaction.db) if keyed else ()
+    if not nodes:
+        return
+    for message, key in keyed:
+        scope = key_scope(message.route, message.caller)
+        adopt_key(transaction, (scope, key), message.uid, nodes)
+
+
+def _use_stored_spellings(transaction: Transaction, drafts: Sequence[Draft]) -> None:
+    """Applies `with_stored_spelling` to each draft whose key has two spellings."""
+    for draft in drafts:
+        if draft.acceptance is not None and draft.acceptance.other_key is not None:
+            draft.acceptance = with_stored_spelling(transaction, draft.acceptance)
+
+
+def with_stored_spelling(transaction: Transaction, acceptance: Acceptance) -> Acceptance:
+    """Gives a message the key under which the other format of the configuration has stored it.
+
+    Format 1 tells `1.1` from `1.10`, so there only the same bytes are the same message.
+    """
+    other_key = acceptance.other_key
+    if other_key is None:
+        return acceptance
+    scope = key_scope(acceptance.message.route, acceptance.message.caller)
+    payload = stored_payload(transaction, (scope, other_key))
+    is_own = acceptance.is_by_value and type(other_key) is not SharedKey
+    is_stored = payload is not None and (is_own or payload == acceptance.payload)
+    return replace(acceptance, key=str(other_key)) if is_stored else acceptance
+
+
+def save_checkpoints(transaction: Transaction, drafts: Sequence[Draft]) -> None:
+    """Saves the checkpoints of the sources, also for a message that was a duplicate."""
+    for draft in drafts:
+        acceptance = draft.acceptance
+        if acceptance is not None and acceptance.checkpoint is not None and isinstance(draft.outcome, Stored):
+            source, checkpoint = acceptance.checkpoint
+            cursor_table.save(transaction.db, source, "", checkpoint)
+
+
+def _binds_body(acceptance: Acceptance, scope: str) -> bool:
+    """Whether another body under a key of this scope is a conflict. It is none under the id of an event."""
+    is_senders = acceptance.sender_key is None or scope.startswith(SENDER_SCOPE)
+    is_event = acceptance.may_differ and (acceptance.source_id or HOP_ID_PREFIX).startswith(HOP_ID_PREFIX)
+    return scope != SOURCE_ID_SCOPE and not (is_event and is_senders)
+
+
+def _find_first(
+    transaction: Transaction, acceptance: Acceptance, keys: Sequence[ScopedKey], in_batch: dict[ScopedKey, Draft]
+) -> Stored | Conflict | None:
+    """Returns the first message with one of these keys, in this batch or on disk, or None if the keys are new.
+
+    Returns a Conflict if the key was used with another body.
+    """
+    body = acceptance.message.body
+    by_value = acceptance.ignores_spelling
+    is_same = partial(is_same_json, transaction.db, second=body, by_value=by_value)
+    for name in keys:
+        scope, _ = name
+        first = in_batch.get(name)
+        if first is not None and isinstance(first.outcome, Stored) and first.acceptance is not None:
+            outcome = first.outcome
+            has_other_bytes = _binds_body(acceptance, scope) and first.acceptance.payload != acceptance.payload
+            if has_other_bytes and not is_same(first.acceptance.message.body):
+                return _conflict(transaction, name, outcome.message)
+            digest = first.acceptance.payload if scope == SOURCE_ID_SCOPE else acceptance.payload
+            return Stored(uid=outcome.uid, duplicate=True, state=outcome.state, message=outcome.message, digest=digest)
+        entry = ENTRY.read(transaction.db.execute(FIND_ENTRY, name).fetchone())
+        if entry is None or transaction.is_expired(entry.expires):
+            continue
+        has_other_bytes = _binds_body(acceptance, scope) and entry.sha256 != acceptance.payload
+        if has_other_bytes and not is_same(stored_body(transaction.db, entry.message)):
+            return _conflict(transaction, name, entry.row)
+        digest = entry.sha256 if scope == SOURCE_ID_SCOPE else acceptance.payload
+        return Stored(
+            uid=entry.message,
+            duplicate=True,
+            state=entry.state,
+            answer=entry.answer_body,
+            message=entry.row,
+            digest=digest or b"",
+        )
+    return None
+
+
+def quarantine_if_reused(transaction: Transaction, draft: Draft) -> bool:
+    """Quarantines a duplicate whose source message id was known with another body. Returns whether it did.
+
+    It may be a new message or a changed repeat, so it needs attention. It gets an id that has its digest, by which its
+    own repeat is recognised, and must be registered again. It inherits no requests, because its release says that it is
+    new.
+    """
+    acceptance = draft.acceptance
+    first = draft.outcome
+    if acceptance is None or not isinstance(first, Stored) or not first.duplicate or first.is_own_message:
+        return False
+    if not reuses_source_id(transaction.db, acceptance, first):
+        return False
+    draft.acceptance = _with_digest_in_id(acceptance)
+    uid = draft.acceptance.message.uid
+    set_uid(draft, position=0, uid=uid)
+    remedy = "release it if it is new; a plugin whose repeats differ must set may_differ"
+    reason = f"conflict with another body: message {first.uid} had the same id at the source; {remedy}"
+    end_message(transaction, draft, position=0, state="quarantined", reason=reason, cause="conflict")
+    draft.outcome = Stored(uid=uid, is_own_message=True, state="quarantined", message=draft.messages[0][ID_CELL])
+    return True
+
+
+def _with_digest_in_id(acceptance: Acceptance) -> Acceptance:
+    """Returns a message that has reused a source message id as it is quarantined."""
+    source_id = f"{acceptance.source_id}/{acceptance.payload.hex()}"
+    uid = uid_of_source_id(acceptance.message.route, source_id)
+    return replace(
+        acceptance,
+        message=replace(acceptance.message, uid=uid),
+        source_id=source_id,
+        source_uid=uid,
+        may_differ=True,
+        key=None,
+        other_key=None,
+        sender_key=None,
+        elsewhere=None,
+    )
+
+
+def _is_redelivered(
+    transaction: Transaction, first: Stored, keys: Sequence[ScopedKey], in_batch: Mapping[ScopedKey, Draft]
+) -> bool:
+    """Whether a source repeats a message that it has not acknowledged yet.
+
+    The repeat completes the first read and is no duplicate.
+    """
+    if first.elsewhere is not None:
+        return first.elsewhere.match != "duplicate"
+    name = keys[0]
+    scope, _ = name
+    if scope != SOURCE_ID_SCOPE:
+        return False
+    return name in in_batch or transaction.db.execute(FIND_ENTRY, name).fetchone() is not None
+
+
+def _keep_duplicate(transaction: Transaction, draft: Draft, first: Stored, acceptance: Acceptance) -> Stored:
+    """Keeps a duplicate as a message of its own that ends here, without its deliveries."""
+    message = MESSAGE_CELLS.read(draft.messages[0])
+    change_uid(draft, derived_uid(message.uid, "repeat", transaction.node, str(message.id)))
+    reason = f"duplicate of message {first.uid}"
+    state = DUPLICATE_STATES[acceptance.duplicate]
+    end_message(transaction, draft, position=0, state=state, reason=reason, cause="duplicate")
+    message = MESSAGE_CELLS.read(draft.messages[0])
+    return Stored(uid=message.uid, duplicate=True, is_own_message=True, state=message.state, message=message.id)
+
+
+def _conflict(transaction: Transaction, name: ScopedKey, first: int) -> Conflict:
+    """Returns the error for a key that the message in the row `first` has used with another body."""
+    _, stored_key = name
+    key = cipher_of(transaction.db).open_text(stored_key)
+    error = _key_conflict(key)
+    error.first_row = first
+    return error
+
+
+def _key_conflict(key: str | None) -> Conflict:
+    return Conflict(f"the key {key!r:.80} was already used with another payload")
+
+
+def _entry(draft: Draft, name: ScopedKey, now: float) -> KeyRow:
+    """Builds the ledger's entry for one key of a message."""
+    acceptance = draft.acceptance
+    scope, key = name
+    assert acceptance is not None
+    assert isinstance(draft.outcome, Stored)
+    if scope != SOURCE_ID_SCOPE:
+        payload = acceptance.payload if _binds_body(acceptance, scope) else b""  # the nodes of a group compare it
+        return scope, key, payload, draft.outcome.uid, None, now + acceptance.once_for, "open"
+    lifetime_s = max(acceptance.once_for, SOURCE_ID_LIFETIME_S if acceptance.position is None else 0.0)
+    uid = draft.outcome.uid
+    row = draft.outcome.message
+    expires = now + lifetime_s
+    digest = acceptance.payload[:DIGEST_BYTES] or None
+    if uid == acceptance.source_uid and not draft.outcome.duplicate:
+        # The state counts only once the message is pruned. With the usual end, pruning need not write the entry again.
+        return SOURCE_ID_SCOPE, row_key(acceptance.source, row), digest, uid, row, expires, "done"
+    return scope, key, digest, uid, row or None, expires, "open"
+
+
+def resolve_known_uid(transaction: Transaction, draft: Draft) -> bool:
+    """Handles a uid that is already on disk, after a batch failed because of it. True when the draft is a duplicate.
+
+    A key that is used again after its lifetime gives the uid of its first message; while that one is still stored, the
+    new one gets another uid. Any other uid names one message: the draft is its duplicate, unless it has another body.
+    """
+    acceptance = draft.acceptance
+    if acceptance is None:
+        return False
+    uid = acceptance.message.uid
+    cells = transaction.db.execute(f"SELECT id, state FROM message WHERE id = {ROW_OF_UID}", (uid,)).fetchone()
+    if cells is None:
+        return False
+    if acceptance.key is None:
+        number, state = cells
+        draft.outcome = Stored(uid=uid, duplicate=True, state=state, message=number)
+        is_quarantined = quarantine_if_reused(transaction, draft)
+        if is_quarantined:
+            return resolve_known_uid(transaction, draft)  # its new uid may be on disk too
+        return True
+    if find_entry(transaction, keys_of(acceptance)[-1]) is None:
+        change_uid(draft, derived_uid(uid, "again", repr(acceptance.message.accepted_at)))
+    return False
