@@ -218,7 +218,7 @@ class Backlog:
         lane = self._bus.outbound.lanes[target]
         if lane.flow.failure_summary:
             return "the target fails"
-        wait = lane.outcomes.occupancy.wait_at(self._now)
+        wait = lane.outcomes.failures.occupancy.wait_at(self._now)
         return "" if wait is None else wait.reason
 
     def _next_attempt(self, item: message_queries.TargetFigures, halts: Mapping[str, Halt]) -> str | None:

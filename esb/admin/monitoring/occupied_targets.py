@@ -38,6 +38,6 @@ def occupancy_problems(control: ControlBus) -> list[ProblemJson]:
 def _list_reasons(control: ControlBus, *, is_overdue: bool) -> Iterator[tuple[str, str]]:
     lanes = {} if control.bus is None else control.bus.outbound.lanes
     for name, lane in lanes.items():
-        wait = lane.outcomes.occupancy.wait_at(control.current_time)
+        wait = lane.outcomes.failures.occupancy.wait_at(control.current_time)
         if wait is not None and wait.is_overdue == is_overdue:
             yield name, wait.reason

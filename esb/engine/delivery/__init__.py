@@ -8,8 +8,10 @@ Read in the order in which a delivery passes:
 1. `outbox_relay` keeps the due rows of each target in memory.
 2. `lane` has the workers. `lane_factory` puts its parts together, and `lane_context` has their dependencies.
 3. `grouping` chooses the rows of an attempt: one, all that are ready (`pipelining`), or a batch (`batch_deliveries`).
-4. `sender` gets the adapter's `Delivery` from `delivery_builder`, and `connection` calls the adapter.
-5. `outcomes` commits the outcome. After an error it asks `failure_policy`.
+4. `admission` ends or defers the rows that may not go, and records the others as under way.
+5. `sender` gets the adapter's `Delivery` from `delivery_builder`, and `connection` calls the adapter.
+6. `outcomes` makes the outcome of a success, and `failures` that of an error, as `failure_policy` decides.
+7. `outcome_commits` writes the outcome to the store.
 
 `flow_control`, `connection_switch`, `target_limits` and `outage` decide when an attempt may start. `target_group`
 chooses among several targets. `sent_record` and `hidden_values` keep secrets out of the records of attempts.

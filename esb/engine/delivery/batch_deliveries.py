@@ -17,10 +17,11 @@ from esb.engine.delivery.batch_results import BatchResults, is_of_one_route
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.delivery_builder import DeliveryBuilder
 from esb.engine.delivery.delivery_doubts import is_doubted
+from esb.engine.delivery.failures import BatchFailure
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.delivery.grouping import Batch
 from esb.engine.delivery.lane_context import DeliveryQueue
-from esb.engine.delivery.outcomes import BatchFailure, OutcomeWriter
+from esb.engine.delivery.outcomes import OutcomeWriter
 from esb.engine.delivery.pipelining import PipelinedTarget
 from esb.engine.delivery.sender import Result, Sender, SendWrapper
 from esb.engine.store.outbox import delivery_batches
@@ -169,11 +170,11 @@ class BatchDeliveries:
         if len(batch.rows) > 1 and has_bad_member:
             self._halve(batch, failure, started, outcomes)
             return
-        mask = outcomes.mask_for(*batch.rows)
+        mask = outcomes.failures.mask_for(*batch.rows)
         keeps_evidence = is_of_one_route(batch)
         for position, row in enumerate(batch.rows):
             in_batch = BatchFailure(id=batch.id, counts=position == 0, mask=mask, keeps_evidence=keeps_evidence)
-            outcomes.failed(row, error, started, in_batch)
+            outcomes.failures.failed(row, error, started, in_batch)
 
     def _halve(self, batch: Batch, failure: Failure, started: float, outcomes: OutcomeWriter) -> None:
         """Divides a batch with a bad member into two batches, which are due at once."""
@@ -183,7 +184,7 @@ class BatchDeliveries:
         if _is_from_broker(batch):
             self._requeue_halves(halves)
             return
-        reason = outcomes.mask_for(*batch.rows).text(failure.text)[:200]
+        reason = outcomes.failures.mask_for(*batch.rows).text(failure.text)[:200]
         attempt = AttemptRecord(
             n=1,
             at=now,
@@ -202,12 +203,12 @@ class BatchDeliveries:
             if not done.cancelled() and done.exception() is not None:
                 log.warning("target %s: the halves of a batch were not recorded: %s", self._target, done.exception())
             for row in batch.rows:
-                outcomes.settle(
+                outcomes.commits.settle(
                     Settlement(delivery=row, state="due", due=now, attempt=attempt, counts=False, reason=failure.code)
                 )
-            outcomes.end_write()
+            outcomes.commits.end_write()
 
-        outcomes.begin_write()
+        outcomes.commits.begin_write()
         members = [_members(half) for half in halves]
         write = self._store.write(lambda transaction: delivery_batches.save_batches(transaction, members))
         write.add_done_callback(on_recorded)

@@ -9,8 +9,8 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.config.model import BatchSpec
+from esb.engine.delivery.failures import RefusedInBatch
 from esb.engine.delivery.grouping import Batch
-from esb.engine.delivery.outcomes import RefusedInBatch
 from esb.engine.delivery.sender import Result
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ExpressionError, MaybeSent, Rejected

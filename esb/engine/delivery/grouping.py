@@ -88,7 +88,7 @@ class SingleDeliveries:
 
     def failed(self, batch: Batch, error: BaseException, started: float, outcomes: OutcomeWriter) -> None:
         for row in batch.rows:
-            outcomes.failed(row, error, started)
+            outcomes.failures.failed(row, error, started)
 
     def close(self) -> None:
         """Does nothing: no delivery waits for a batch."""

@@ -1,8 +1,8 @@
 """The workers of one target. Each takes a delivery from the queue, sends it and records the outcome.
 
-A lane is put together from parts that do one thing each: `grouping` (which deliveries go out together), `sender` (where
-they go), `failure_policy` (the consequence of a failure), `outcomes` (the writes to the store), `flow_control`
-(pauses, opening hours, rate), `outage` (retries during and after an outage).
+A lane is put together from parts that do one thing each: `flow_control` (pauses, opening hours, rate), `grouping`
+(which deliveries go out together), `admission` (whether they may go), `sender` (where they go), `outcomes` (their new
+states), `outage` (retries during and after an outage).
 
 Begin with `Lane._work`, the loop of a worker, and `Lane._attempt`.
 """
@@ -19,6 +19,7 @@ from typing import Any, Protocol
 
 from esb.config.model import TargetSpec
 from esb.config.policies.retry import RetryPolicy
+from esb.engine.delivery.admission import Admission
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.failure_policy import LaneSettings
 from esb.engine.delivery.flow_control import FlowControl, TokenBucket
@@ -26,17 +27,15 @@ from esb.engine.delivery.grouping import Batch, Grouping
 from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext
 from esb.engine.delivery.lane_load import LaneLoad
 from esb.engine.delivery.outcomes import OutcomeWriter
-from esb.engine.delivery.sender import Result, SendWrapper
+from esb.engine.delivery.sender import SendWrapper
 from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
-from esb.errors import DeliveryError, MaybeSent, StoreError, Unauthorized, Unavailable, cause_code, describe
+from esb.errors import DeliveryError, MaybeSent, Unauthorized, Unavailable, cause_code, describe
 from esb.message.csv.joined_rows import DeliveryRows
-from esb.message.delivery_marks import STALE_KEY, UNREADABLE_KEY
 from esb.message.guesses import WORK
 from esb.plugin.targets import NotAttempted, Receipt
 from esb.plugin.thread_shares import threads_of
-from esb.plugin.unsent_attempts import POOLED_ATTEMPT, PooledAttempt
 
 log = logging.getLogger("esb.delivery")
 
@@ -89,14 +88,14 @@ class Lane:
         self._slots = context.limits.slots(spec)
         self._is_unlimited = spec.limit is None and isinstance(self._slots, UnlimitedSlots)
         """Whether only the number of workers limits the attempts."""
-        self._is_pooled = spec.component.pooled
         self._suspended_retries = TokenBucket(SUSPENDED_RETRIES_PER_S, None, context.clock)
         self._crash_suspect_lock = asyncio.Lock()
         self.load = LaneLoad(grouping.queue)
+        self._admission = Admission(settings, grouping, outcomes, context, self.load)
         self._draining = False
         """True after `close`: running attempts end, and no new one starts."""
         self._idle = asyncio.Event()
-        outcomes.on_idle = self._notify_if_idle
+        outcomes.commits.on_idle = self._notify_if_idle
 
     @property
     def spec(self) -> TargetSpec:
@@ -282,7 +281,7 @@ class Lane:
         part_rows = DeliveryRows.of(row.values)
         now = self._context.clock.now()
         if part_rows is None or part_rows.layout is None:
-            self.outcomes.failed(row, error, now)
+            self.outcomes.failures.failed(row, error, now)
             return
         row.left_rows = dict.fromkeys(part_rows.sent_positions(), row.maybe_sent)
         self.outcomes.answered([row], [Receipt(note="nothing was sent; its rows went on alone")], now)
@@ -328,7 +327,7 @@ class Lane:
         try:
             await self._try_within_limits(batch, task)
         finally:
-            last_write = self.outcomes.flush()
+            last_write = self.outcomes.commits.flush()
             if last_write is None or last_write.done():
                 self._crash_suspect_lock.release()
             else:  # it is under way until its outcome is on disk
@@ -374,78 +373,34 @@ class Lane:
         return has_permit and (self.flow.pause is None or not was_open)
 
     async def _attempt(self, batch: Batch, task: asyncio.Task[Any]) -> None:
-        """Sends a batch, and hands the outcome of each of its deliveries to the store."""
-        outcomes = self.outcomes
+        """Asks whether a batch may go, sends it, and records the outcome of each of its deliveries."""
         started = self._context.clock.now()
-        erased = self._context.store.erased_deliveries
-        send = self._send_pooled if self._is_pooled else self._grouping.send
-        for row in batch.rows:  # a quick test, which spares most batches the checks of `_without_ended`
-            is_unreadable = UNREADABLE_KEY in row.values or UNREADABLE_KEY in row.headers
-            is_gone = (erased and row.row in erased) or row.is_withdrawn
-            can_expire = row.expires is not None or STALE_KEY in row.values
-            if is_unreadable or is_gone or can_expire or row.crashes or row.maybe_received:
-                batch = self._without_ended(batch, started)
-                if not batch.rows:
-                    return
-                if any(row.crashes >= MAX_CRASHES - 1 for row in batch.rows):
-                    send = self._send_watched
-                break
-        if outcomes.outage.is_unreachable:
-            is_deferred = outcomes.defer(batch.rows, started)
-            if is_deferred:
-                return
-        try:
-            outcomes.begin(batch.rows)
-            if send == self._send_watched:
-                self._context.store.inflight.reserve(len(batch.rows))
-        except StoreError as error:
-            self._grouping.failed(batch, NotAttempted(describe(error)), started, outcomes)
+        attempt = self._admission.admit(batch, started)
+        if attempt is None:
             return
+        batch = attempt.batch
         self.load.under_way += 1
         try:
-            results = await send(batch, task)
+            results = await attempt.send(batch, task)
         except asyncio.CancelledError:
             if task.cancelling():  # the lane ends or is opened anew
                 self._interrupt(batch, started)
                 raise
             cancelled = MaybeSent("the target was cancelled by its own library")
-            self._grouping.failed(batch, cancelled, started, outcomes)
+            self._grouping.failed(batch, cancelled, started, self.outcomes)
         except FAULTS as error:
-            record = partial(self._grouping.failed, batch, error, started, outcomes)
-            await outcomes.record_masked(batch.rows, repeat(error), record)
+            await self._record_error(batch, error, started)
         else:
-            if self._context.hidden_values.mask() is None:
-                outcomes.answered(batch.rows, results, started)
-            else:
-                record = partial(outcomes.answered, batch.rows, results, started)
-                await outcomes.record_masked(batch.rows, results, record)
+            await self.outcomes.record(batch.rows, results, started)
         finally:
             self.load.under_way -= 1
             if self._draining or self.flow.switch.is_off:
                 self._notify_if_idle()
 
-    async def _send_pooled(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
-        """Sends a batch that does not count as under way while it waits for the pool."""
-        attempt = PooledAttempt(
-            task=task,
-            record=partial(self.outcomes.begin, batch.rows),
-            withdraw=partial(self.outcomes.withdraw, batch.rows),
-        )
-        token = POOLED_ATTEMPT.set(attempt)
-        self.load.pooled[task] = attempt
-        try:
-            return await self._grouping.send(batch, task)
-        finally:
-            del self.load.pooled[task]
-            POOLED_ATTEMPT.reset(token)
-
-    async def _send_watched(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
-        """Sends deliveries that another crash may park, under the watch of the journal of running attempts.
-
-        A delivery from the broker has no row in this store, so the journal gets its id.
-        """
-        keys = [row.row if row.row > 0 else row.id for row in batch.rows]
-        return await self._context.store.inflight.watch(keys, partial(self._grouping.send, batch, task))
+    async def _record_error(self, batch: Batch, error: BaseException, started: float) -> None:
+        """Records an error that all deliveries of a batch have in common, without their hidden values."""
+        record = partial(self._grouping.failed, batch, error, started, self.outcomes)
+        await self.outcomes.failures.record_masked(batch.rows, repeat(error), record)
 
     def _interrupt(self, batch: Batch, started: float) -> None:
         """Records an interrupted attempt. Deliveries with a result keep it; the target may have received the others."""
@@ -457,24 +412,7 @@ class Lane:
         self.outcomes.answered(rows, results, started)
         for position, row in enumerate(batch.rows):
             if position not in batch.results:
-                self.outcomes.interrupted(row)
-
-    def _without_ended(self, batch: Batch, now: float) -> Batch:
-        """Settles the deliveries that must not be sent, and returns a batch of the others.
-
-        A batch that its target may have already does not expire. A repeat without its erased members keeps its id.
-        """
-        may_expire = not batch.id or not any(row.maybe_sent or row.crashes or row.maybe_received for row in batch.rows)
-        rows = []
-        for row in batch.rows:
-            is_settled = self.outcomes.settle_if_unsendable(row, now, may_expire=may_expire)
-            if not is_settled:
-                rows.append(row)
-        if len(rows) == len(batch.rows):
-            return batch
-        erased_count = sum(row.row in self._context.store.erased_deliveries for row in batch.rows)
-        is_repeat = batch.id == batch.rows[0].batch and len(rows) + erased_count == len(batch.rows)
-        return Batch(batch.id, rows) if is_repeat else self._grouping.regroup(rows)
+                self.outcomes.failures.interrupted(row)
 
     def _requeue(self, batch: Batch) -> None:
         """Puts a batch that was not tried back at the front of the queue."""
@@ -520,7 +458,7 @@ class Lane:
     @property
     def is_idle(self) -> bool:
         """Whether nothing is under way and every outcome is on disk."""
-        return self.load.under_way == 0 and self.outcomes.is_idle
+        return self.load.under_way == 0 and self.outcomes.commits.is_idle
 
     def _notify_if_idle(self) -> None:
         if (self._draining or self.flow.switch.is_off) and self.is_idle:

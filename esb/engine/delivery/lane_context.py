@@ -17,10 +17,11 @@ from esb.engine.delivery.hidden_values import HiddenValues
 from esb.engine.delivery.target_limits import TargetLimits
 from esb.engine.logins.registry import Logins
 from esb.engine.peers import Peers
-from esb.engine.routing.reply_correlation import PendingReplies
+from esb.engine.routing.reply_correlation import PendingReplies, reply_spec_for
 from esb.engine.store.records import Settlement, SettlementResult, ShadowAnswer, StoredDelivery
 from esb.engine.store.store import Store
 from esb.message.caller_rules import LoginOwner
+from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.message.masking import Mask
 from esb.plugin.remote_steps import ROUTE_PREFIX
 from esb.plugin.targets import Receipt
@@ -177,6 +178,11 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     """Returns whether a route looks at the status of the responses that it gets."""
     zone: tzinfo = UTC
     """The time zone of opening hours."""
+
+    def is_awaited(self, row: StoredDelivery) -> bool:
+        """Whether a step, a route or a sender waits for the outcome of this delivery."""
+        is_response_used = row.is_request or row.on_outcome is not None or RESPONSE_ROUTE_KEY in row.values
+        return is_response_used or reply_spec_for(self.replies, row) is not None
 
 
 def replies_of(config: Config) -> dict[str, ReplySpec]:

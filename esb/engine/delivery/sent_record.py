@@ -70,6 +70,13 @@ class SentRecorder:
             long_enough = frozenset(secret for secret in (*secrets, *logins) if len(secret) >= MIN_SECRET_CHARS)
             self._secrets = long_enough.union(sent)
 
+    def take_exchange(self, row: StoredDelivery, secrets: frozenset[str]) -> Exchange | None:
+        """Removes the exchange of an ended attempt from its row, prepares for it, and returns it."""
+        exchange = row.exchange
+        row.exchange = None
+        self.prepare(exchange, secrets)
+        return exchange
+
     def without_secrets(self, text: str) -> str:
         """The text of a failure with `***` for each secret."""
         return _storable(search_for(self._secrets, MIN_CUT_CHARS).hide_in_error(text))

@@ -35,7 +35,7 @@ class Backend(Struct, frozen=True):
 
     @property
     def is_still_busy(self) -> bool:
-        return not self.rows.isdisjoint(self.lane.outcomes.under_way)
+        return not self.rows.isdisjoint(self.lane.outcomes.commits.under_way)
 
 
 class FailedRead(Struct, frozen=True, kw_only=True):
@@ -134,7 +134,7 @@ class RequestProblems:
         if last is None:
             return not (_is_of_expression(errors) and self._fails_for_everybody(message))
         row, target = last
-        return row in self._outbound.lanes[target].outcomes.wrong_values
+        return row in self._outbound.lanes[target].outcomes.failures.wrong_values
 
     def uses_broker(self, lane: Lane) -> bool:
         """Whether another node may send the requests for a target."""
@@ -144,7 +144,7 @@ class RequestProblems:
         """Returns the present state of these targets."""
         lanes = [self._outbound.lanes[name] for name in targets]
         return [
-            Backend(lane=lane, answers=lane.outcomes.outage.answers, rows=frozenset(lane.outcomes.under_way))
+            Backend(lane=lane, answers=lane.outcomes.outage.answers, rows=frozenset(lane.outcomes.commits.under_way))
             for lane in lanes
         ]
 

@@ -52,7 +52,7 @@ class UnstoredDelivery(Struct, eq=False):
 
     @property
     def is_under_way(self) -> bool:
-        return self.lane is not None and self.row.row in self.lane.outcomes.under_way
+        return self.lane is not None and self.row.row in self.lane.outcomes.commits.under_way
 
     def needs_action(self, now: float) -> bool:
         """Whether the time has come to send it, or to go on without it."""

@@ -185,7 +185,11 @@ class TargetQuestion:
         now = self._context.clock.now()
         finding = f"{self._asked} {verdict.text}"
         policy = self._lane.settings.policy_of(row)
-        age = 0.0 if self._lane.settings.expiry_suspended else outcomes.policy.age(row.since or row.accepted_at, now)
+        age = (
+            0.0
+            if self._lane.settings.expiry_suspended
+            else outcomes.failures.policy.age(row.since or row.accepted_at, now)
+        )
         if verdict.kind == "arrived":
             outcomes.answered([row], [Receipt(note=f"it has arrived: {finding}", reply=verdict.reply)], started)
         elif verdict.kind == "not arrived":
@@ -193,7 +197,7 @@ class TargetQuestion:
             entry = self._entry(row, NOT_ARRIVED, text, started)
             decision = decide(policy, Failure("transient", NOT_ARRIVED, text), History(row.id, row.attempts, age), now)
             if row.attempts and isinstance(decision, Dead):
-                outcomes.end(row, decision, entry)
+                outcomes.failures.end(row, decision, entry)
             else:
                 self._put_back(row, MAY_REPEAT, 0.0, entry, maybe_sent=False)
         elif verdict.kind == "later" and age <= policy.transient.max_age + self._wait:
@@ -207,7 +211,9 @@ class TargetQuestion:
             entry = self._entry(row, STILL_UNKNOWN, f"{finding}; it is sent, because it was released", started)
             self._put_back(row, MAY_REPEAT, 0.0, entry)
         else:
-            outcomes.end(row, Park(f"outcome unknown: {finding}"), self._entry(row, STILL_UNKNOWN, finding, started))
+            outcomes.failures.end(
+                row, Park(f"outcome unknown: {finding}"), self._entry(row, STILL_UNKNOWN, finding, started)
+            )
 
     def _put_back(
         self, row: StoredDelivery, note: str, wait_s: float, entry: AttemptRecord, *, maybe_sent: bool = True
@@ -224,7 +230,7 @@ class TargetQuestion:
             maybe_sent=maybe_sent,
             leaves_batch=True,
         )
-        self._lane.outcomes.settle(outcome)
+        self._lane.outcomes.commits.settle(outcome)
 
     def _entry(self, row: StoredDelivery, code: str, text: str, started: float) -> AttemptRecord:
         """A line of the journey. The answer itself is not stored: it may be about other messages too."""

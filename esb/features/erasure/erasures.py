@@ -201,7 +201,9 @@ class Erasures:
         if self._running is None:
             return Counter()
         outbound = self._running.outbound
-        begun = {name: effects.due.intersection(lane.outcomes.under_way) for name, lane in outbound.lanes.items()}
+        begun = {
+            name: effects.due.intersection(lane.outcomes.commits.under_way) for name, lane in outbound.lanes.items()
+        }
         outbound.wake()
         for member in plan.erased.values():
             self._running.staged.splitter.notify(member.uid)

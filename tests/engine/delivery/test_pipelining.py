@@ -276,10 +276,10 @@ async def outcomes_in_groups(folder: Path, size: int) -> tuple[list[Settlement],
             patch.setattr(bus.parts[TrafficMeter], "_counters", metrics)
             outcomes = bus.outbound.lanes["out"].outcomes
             for at in range(0, len(rows), size):
-                outcomes.begin(rows[at : at + size])
+                outcomes.commits.begin(rows[at : at + size])
                 outcomes.answered(rows[at : at + size], results[at : at + size], bus.clock.now() - 0.5)
-                outcomes.flush()
-            await until(lambda: outcomes.is_idle, pause=0)
+                outcomes.commits.flush()
+            await until(lambda: outcomes.commits.is_idle, pause=0)
             assert not any(row.exchange or bus.store.inflight.is_inflight("delivery", row.row) for row in rows[-50:])
             traffic = bus.parts[TrafficMeter].recent()
     counted = sorted(line for line in write_metrics(metrics.registry.collect()).splitlines() if b"_created" not in line)

@@ -285,7 +285,9 @@ class GroupNode:
         consumer = self.consumers[lane.name]
         publisher = self._publishers.get(lane.name)
         consumer.attach_lane(
-            lane.flow, skips_stuck=lane.spec.when_stuck == "skip", recorded_begins=lane.outcomes.policy.recorded_begins
+            lane.flow,
+            skips_stuck=lane.spec.when_stuck == "skip",
+            recorded_begins=lane.outcomes.failures.policy.recorded_begins,
         )
         self._queue_drain.attach(consumer)
         link = LaneLink(
@@ -293,7 +295,7 @@ class GroupNode:
             lane.flow,
             consumer.add_local,
             self._batch_collector(lane),
-            lane.outcomes.policy.needs_begin_record,
+            lane.outcomes.failures.policy.needs_begin_record,
         )
         if lane.spec.off is not None:
             self._stop_publisher(lane.name)

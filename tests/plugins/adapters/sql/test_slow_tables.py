@@ -17,7 +17,7 @@ from support.sql_targets import delivery, opened
 from support.waiting import be_slow, until
 
 from esb import Incoming, MaybeSent, Unavailable
-from esb.engine.delivery.outcomes import attempts_log
+from esb.engine.delivery.failures import attempts_log
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow

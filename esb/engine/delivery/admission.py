@@ -1,0 +1,186 @@
+"""Decides whether a batch may be sent, and records it as under way. Begin with `Admission.admit`.
+
+The lane has waited for pauses and limits before. The reasons here concern the deliveries themselves, or an outage.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.engine.delivery.failure_policy import LaneSettings
+from esb.engine.delivery.grouping import Batch, Grouping
+from esb.engine.delivery.lane_context import LaneContext
+from esb.engine.delivery.lane_load import LaneLoad
+from esb.engine.delivery.outcomes import OutcomeWriter
+from esb.engine.delivery.sender import Result
+from esb.engine.routing.probe_mark import is_marked
+from esb.engine.store.records import Settlement, StoredDelivery
+from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
+from esb.errors import StoreError, describe
+from esb.message.caller_rules import CALLER_HEADER
+from esb.message.delivery_marks import (
+    STALE_KEY,
+    UNREADABLE_KEY,
+    UNSTORED_KEY,
+    why_unreadable,
+)
+from esb.plugin.targets import NotAttempted
+from esb.plugin.unsent_attempts import POOLED_ATTEMPT, PooledAttempt
+
+ENDED_DURING_ATTEMPT = "outcome unknown: the process ended during the delivery"
+DEFERRED = "the target is unreachable (circuit open); the delivery is sent when a probe succeeds"
+
+
+class Attempt(Struct, frozen=True):
+    """A batch that is recorded as under way, and the function that sends it."""
+
+    batch: Batch
+    send: Callable[[Batch, asyncio.Task[Any]], Awaitable[Sequence[Result]]]
+
+
+class Admission:
+    """Begins the attempts of one lane."""
+
+    def __init__(
+        self, settings: LaneSettings, grouping: Grouping, outcomes: OutcomeWriter, context: LaneContext, load: LaneLoad
+    ) -> None:
+        self._settings = settings
+        self._grouping = grouping
+        self._outcomes = outcomes
+        self._commits = outcomes.commits
+        self._failures = outcomes.failures
+        self._outage = outcomes.outage
+        self._context = context
+        self._load = load
+        self._is_pooled = settings.spec.component.pooled
+
+    def admit(self, batch: Batch, now: float) -> Attempt | None:
+        """Returns the attempt for the deliveries that may go; None if there are none. The others get their outcomes."""
+        erased = self._context.store.erased_deliveries
+        is_crash_suspect = False
+        for row in batch.rows:  # a quick test, which spares most batches the checks of `_without_ended`
+            is_unreadable = UNREADABLE_KEY in row.values or UNREADABLE_KEY in row.headers
+            is_gone = (erased and row.row in erased) or row.is_withdrawn
+            can_expire = row.expires is not None or STALE_KEY in row.values
+            if is_unreadable or is_gone or can_expire or row.crashes or row.maybe_received:
+                batch = self._without_ended(batch, now)
+                if not batch.rows:
+                    return None
+                is_crash_suspect = any(row.crashes >= MAX_CRASHES - 1 for row in batch.rows)
+                break
+        if self._outage.is_open:
+            is_deferred = self._defer(batch.rows, now)
+            if is_deferred:
+                return None
+        try:
+            self._commits.begin(batch.rows)
+            if is_crash_suspect:
+                self._context.store.inflight.reserve(len(batch.rows))
+        except StoreError as error:
+            self._grouping.failed(batch, NotAttempted(describe(error)), now, self._outcomes)
+            return None
+        if is_crash_suspect:
+            return Attempt(batch, self._send_watched)
+        return Attempt(batch, self._send_pooled if self._is_pooled else self._grouping.send)
+
+    def _without_ended(self, batch: Batch, now: float) -> Batch:
+        """Settles the deliveries that must not be sent, and returns a batch of the others.
+
+        A batch that its target may have already does not expire. A repeat without its erased members keeps its id.
+        """
+        may_expire = not batch.id or not any(row.maybe_sent or row.crashes or row.maybe_received for row in batch.rows)
+        rows = []
+        for row in batch.rows:
+            is_settled = self._settle_if_unsendable(row, now, may_expire=may_expire)
+            if not is_settled:
+                rows.append(row)
+        if len(rows) == len(batch.rows):
+            return batch
+        erased_count = sum(row.row in self._context.store.erased_deliveries for row in batch.rows)
+        is_repeat = batch.id == batch.rows[0].batch and len(rows) + erased_count == len(batch.rows)
+        return Batch(batch.id, rows) if is_repeat else self._grouping.regroup(rows)
+
+    def _settle_if_unsendable(self, row: StoredDelivery, now: float, *, may_expire: bool) -> bool:
+        """Settles a delivery that must not be sent, and returns whether it did so.
+
+        An erased or expired delivery ends. An unreadable one is parked. So is one that was under way when a process
+        ended, where an operator has to decide.
+        """
+        if row.is_withdrawn or row.row in self._context.store.erased_deliveries:
+            outcome = Settlement(delivery=row, state="dropped", reason="erased", counts=False)
+            if CALLER_HEADER in row.headers:
+                # This outcome may overtake the write that ends the request of a caller who has left.
+                outcome = replace(outcome, state="expired", reason="expired")
+            self._commits.settle(outcome)
+            return True
+        damage = why_unreadable(row.values, row.headers)
+        if damage:
+            self._failures.park(row, damage, maybe_sent=False, cause="unstored" if UNSTORED_KEY in row.headers else "")
+            return True
+        if may_expire and row.expires is not None and now >= row.expires and not self._settings.expiry_suspended:
+            self._commits.settle(Settlement(delivery=row, state="expired", reason="expired", counts=False))
+            return True
+        if (row.crashes or row.maybe_received) and self._failures.policy.parks_unknown(row):
+            self._failures.park(row, ENDED_DURING_ATTEMPT)
+            return True
+        if may_expire and STALE_KEY in row.values:
+            error = self._context.doubts.find_stale(row, now)
+            if error is not None:
+                self._failures.failed(row, error, now)
+                return True
+        return False
+
+    def _defer(self, rows: Sequence[StoredDelivery], now: float) -> bool:
+        """Lets deliveries of an unreachable target wait in the store without an attempt.
+
+        Returns False when they must be tried.
+        """
+        if not self._outage.is_unreachable or any(map(self._needs_attempt, rows)):
+            return False
+        ages = [self._failures.age(row, now) for row in rows]
+        until = self._outage.untried_until(rows, ages, now)
+        if until is None:
+            return False
+        for row in rows:
+            self._commits.settle(
+                Settlement(delivery=row, state="due", due=until, counts=False, reason=DEFERRED, cause="circuit-open")
+            )
+        return True
+
+    def _needs_attempt(self, row: StoredDelivery) -> bool:
+        """Whether a delivery must be tried although its target is unreachable.
+
+        Somebody waits for the result, or a deferral would lose something: the count of crashes, the note of a release
+        or a question, or the id of a batch, which needs all its members due together.
+        """
+        has_history = row.crashes or row.is_released or row.question or row.maybe_received or row.batch
+        return bool(has_history) or self._context.is_awaited(row) or is_marked(row.headers)
+
+    async def _send_pooled(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
+        """Sends a batch that does not count as under way while it waits for the pool."""
+        attempt = PooledAttempt(
+            task=task,
+            record=partial(self._commits.begin, batch.rows),
+            withdraw=partial(self._commits.withdraw, batch.rows),
+        )
+        token = POOLED_ATTEMPT.set(attempt)
+        self._load.pooled[task] = attempt
+        try:
+            return await self._grouping.send(batch, task)
+        finally:
+            del self._load.pooled[task]
+            POOLED_ATTEMPT.reset(token)
+
+    async def _send_watched(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
+        """Sends deliveries that another crash may park, under the watch of the journal of running attempts.
+
+        A delivery from the broker has no row in this store, so the journal gets its id.
+        """
+        keys = [row.row if row.row > 0 else row.id for row in batch.rows]
+        return await self._context.store.inflight.watch(keys, partial(self._grouping.send, batch, task))
