@@ -29,8 +29,8 @@ from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.dry_run.replan import Replanner, open_replanner
 from esb.engine.routing.content_router import Router
+from esb.engine.routing.plan_context import DecisionEncoder, PlanContext
 from esb.engine.routing.planner import Planner
-from esb.engine.routing.step_runner import DecisionEncoder, PlanContext
 from esb.engine.store.records import MessageState, NewBody
 from esb.expressions.case_list import Cases, SingleCase
 from esb.message.message import Headers, Message

@@ -19,8 +19,8 @@ from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, hidden_fields
 from esb.engine.routing.guesses.guess_places import MAX_PLACE_CHARS, MadeGuess, format_line, list_lines, locate_guess
 from esb.engine.routing.masked_text import with_message
+from esb.engine.routing.plan_context import PlanListener
 from esb.engine.routing.purpose import planning_with, previewing
-from esb.engine.routing.step_runner import PlanListener
 from esb.engine.routing.watches.route_reads import CASES, PointKey
 from esb.engine.store.records import NewDelivery
 from esb.engine.store.staged.stages import OpenMessage

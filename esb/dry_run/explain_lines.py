@@ -14,7 +14,7 @@ from esb.config.model import Config
 from esb.dry_run.field_findings import join_paths, leaf_paths
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep
 from esb.engine.routing.masked_text import with_message
-from esb.engine.routing.step_runner import PlanListener
+from esb.engine.routing.plan_context import PlanListener
 from esb.engine.store.records import NewDelivery
 from esb.errors import EsbError, ExpressionError, MessageError, describe
 from esb.message.bodies.comparison import format_json

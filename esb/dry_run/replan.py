@@ -16,13 +16,13 @@ from esb.config.route_graph import RouteGraph
 from esb.dry_run.replayed_requests import Output, RecordedReplies, output_of, replay_requests
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.guesses.guess_places import MadeGuess, add_origin
+from esb.engine.routing.plan_context import DecisionLog, PlanListener
 from esb.engine.routing.plan_registry import compile_planners
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.purpose import MissedRow
 from esb.engine.routing.request_builders import RequestBuilders
 from esb.engine.routing.route_compiler import RouteCompiler
 from esb.engine.routing.row_use import noting_missed_rows
-from esb.engine.routing.step_runner import DecisionLog, PlanListener
 from esb.engine.staged.aggregation_state import Arrival, aggregate_alone, find_arrival
 from esb.engine.staged.part_reader import PartReader
 from esb.engine.staged.resume import plan_unsplit, read_body, replan, stored_message

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from esb.engine.routing.compiled_route import CompiledStep
 from esb.engine.routing.masked_text import with_message
-from esb.engine.routing.step_runner import PlanListener
+from esb.engine.routing.plan_context import PlanListener
 from esb.message.masking import Mask
 from esb.message.message import Message
 

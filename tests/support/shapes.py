@@ -13,7 +13,7 @@ from esb_plugins.steps.set import Set
 from support.open_codecs import json_codec, xml_codec
 
 from esb import Headers, Message, TreePath
-from esb.engine.routing.component_services import ScopedProgram
+from esb.engine.routing.scoped_programs import ScopedProgram
 from esb.expressions import Environment
 from esb.message.message import MessageScope
 from esb.plugin.registry import load_plugins

@@ -10,9 +10,9 @@ from esb.admin.messages.next_steps import error_class_of
 from esb.admin.store.dead_letter_queries import DeadLetterRecord
 from esb.engine.bus import Bus
 from esb.engine.routing.compiled_route import CompiledStep
+from esb.engine.routing.plan_context import PlanListener
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.purpose import planning_with
-from esb.engine.routing.step_runner import PlanListener
 from esb.engine.staged.resume import replan, stored_message
 from esb.engine.store.records import NewBody
 from esb.engine.store.staged.open_messages import message_with_answers

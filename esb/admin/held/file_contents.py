@@ -12,8 +12,8 @@ from typing import Any, Final, NamedTuple
 from esb.admin.control_bus import ControlBus
 from esb.dry_run.replan import Replanner
 from esb.engine.routing.compiled_route import CompiledStep
+from esb.engine.routing.plan_context import PlanListener
 from esb.engine.routing.purpose import previewing
-from esb.engine.routing.step_runner import PlanListener
 from esb.engine.store.records import NewDelivery
 from esb.engine.store.sqlite.body_file import body_file_of
 from esb.engine.store.staged.open_messages import messages_with_answers

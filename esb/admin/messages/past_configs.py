@@ -29,7 +29,7 @@ from esb.dry_run.replan import Replanner, open_watched_replanner
 from esb.engine.bus import Bus
 from esb.engine.register.naming import bind_offline
 from esb.engine.routing.content_router import CaseDecision, Router, build_router
-from esb.engine.routing.step_runner import DecisionLog
+from esb.engine.routing.plan_context import DecisionLog
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox import engine_queries

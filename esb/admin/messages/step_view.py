@@ -16,8 +16,8 @@ from esb.admin.serializers import BodyJson, to_plain, with_whole_size
 from esb.dry_run.explain import explain
 from esb.dry_run.replan import Replanner
 from esb.engine.routing.compiled_route import CompiledStep
+from esb.engine.routing.plan_context import PlanListener
 from esb.engine.routing.request_builders import RequestBuilders
-from esb.engine.routing.step_runner import PlanListener
 from esb.engine.store.records import NewDelivery
 from esb.engine.store.staged.stages import OpenMessage
 from esb.message.bodies.diff import mark_lines

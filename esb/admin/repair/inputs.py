@@ -21,9 +21,9 @@ from esb.dry_run.request_changes import RequestChange, find_request_change
 from esb.dry_run.seen_messages import SeenMessages
 from esb.engine.routing.compiled_route import CompiledStep
 from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.plan_context import PlanListener
 from esb.engine.routing.purpose import previewing
 from esb.engine.routing.request_builders import RequestBuilders
-from esb.engine.routing.step_runner import PlanListener
 from esb.engine.staged.resume import decisions_of, message_at_start, read_body
 from esb.engine.store.records import NewDelivery, NewMessage, StoredDelivery
 from esb.engine.store.staged.stages import OpenMessage

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from esb.engine.ingress.ingress_context import IngressContext
 from esb.engine.ingress.plan_runner import Planning, PlanRunner
+from esb.engine.routing.plan_context import DecisionLog, with_first_notes
 from esb.engine.routing.planner import Plan, Planner
-from esb.engine.routing.step_runner import DecisionLog, with_first_notes
 from esb.engine.store.body_rows import body_files
 from esb.engine.store.outbox.handed_over import KEY_PENDING
 from esb.engine.store.records import Acceptance, MessageOrigin, NewBody, Original

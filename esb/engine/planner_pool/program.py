@@ -27,10 +27,10 @@ from esb.engine.planner_pool.questions import PartRequest, PooledPlan, Question,
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.guesses.doubts import DoubtWarnings
 from esb.engine.routing.guesses.guess_places import MadeGuess, add_origin
+from esb.engine.routing.plan_context import DecisionLog
 from esb.engine.routing.planner import Plan, Planner
 from esb.engine.routing.route_compiler import RouteCompiler
 from esb.engine.routing.short_read import with_short_read
-from esb.engine.routing.step_runner import DecisionLog
 from esb.engine.routing.watches.watch_events import RecordingWatch
 from esb.engine.staged.resume import decode_part
 from esb.engine.store.records import NewBody

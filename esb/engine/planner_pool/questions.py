@@ -11,8 +11,8 @@ from esb.config.contracts.field_checker import FieldChecker
 from esb.engine.routing.compiled_route import all_steps
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.guesses.guess_places import MadeGuess
+from esb.engine.routing.plan_context import PartPosition
 from esb.engine.routing.planner import Plan, Planner
-from esb.engine.routing.step_runner import PartPosition
 from esb.engine.routing.watches.watch_events import WatchTally
 from esb.engine.store.records import NewBody
 from esb.message.bus_state import Tally

@@ -3,6 +3,7 @@
 Read the way of one message in this order:
 
 1. `planner.py` takes the message through its route, which `route_compiler.py` has prepared.
+   `plan_context.py` has the state that the following modules share.
 2. `step_runner.py` runs the steps, and `route_keys.py` computes `once`, `keys` and `order_by`.
 3. `content_router.py` finds the true cases.
 4. `recipient_list.py` makes the deliveries and the copies.

@@ -6,11 +6,11 @@ import asyncio
 import logging
 import os
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 import msgspec
@@ -24,41 +24,25 @@ from esb.config.head import bus_time_zone
 from esb.config.map_fields import Each
 from esb.config.maps.compiler import MapCompiler
 from esb.config.maps.composed_texts import (
-    places_in,
-    places_in_map,
     respells_numbers,
     with_composed_cells,
-    with_composed_texts,
 )
-from esb.config.maps.mapping import CompiledMap, MappedList
 from esb.config.maps.text_template import TextTemplate
 from esb.config.model import ComponentSpec, Config, Listener, SourceSpec
 from esb.config.pseudonyms import build_mask
 from esb.config.sections.expressions import MESSAGE_VARIABLES, environment_of
 from esb.config.sections.tables.lookups import expression_functions
-from esb.config.tables.decision import Decision, Rule
 from esb.config.tables.lookup import Lookup
-from esb.config.tables.rule_finder import RuleFinder
 from esb.engine.logins.registry import Logins
-from esb.engine.routing.masked_text import fill_masked
 from esb.engine.routing.purpose import PURPOSE
 from esb.engine.routing.row_use import RowCounter, observe_lookup
-from esb.engine.routing.table_rules import TableRules
+from esb.engine.routing.scoped_programs import ScopedDecision, ScopedMapping, ScopedProgram, ScopedText
 from esb.engine.store import claim_check
-from esb.errors import MissingField, OptionError, Problem, Unavailable
-from esb.expressions import Environment, ExpressionProblems, TemplateProgram
-from esb.expressions import Program as Compiled
-from esb.expressions.case_list import Cases
-from esb.expressions.key_template import KeyTemplate, value_or_null
-from esb.expressions.missing_fields import refuse_misspelt
-from esb.expressions.secret_references import SecretWriter
+from esb.errors import OptionError, Problem, Unavailable
+from esb.expressions import Environment, ExpressionProblems
 from esb.message.config_format import ConfigFormat
 from esb.message.masking import Mask
-from esb.message.masking.secret_search import search_for
-from esb.message.message import Message, MessageScope, RowScope
-from esb.message.sent_secrets import SentSecrets
-from esb.message.trees.item_scope import ONE_ITEM, ItemScope
-from esb.message.xml.element_text import operand_text
+from esb.message.message import Message, MessageScope
 from esb.network.callers.gate import Gate
 from esb.network.egress import enforce_egress
 from esb.network.schema_cache import SchemaCache
@@ -67,8 +51,8 @@ from esb.network.server_pool import ServerPools
 from esb.network.tls import Tls
 from esb.plugin.callers import Caller, Credentials
 from esb.plugin.codecs import Codec
-from esb.plugin.compiled import Program, TextFormat
-from esb.plugin.context import Auth, Context, DecisionTable, Services
+from esb.plugin.compiled import TextFormat
+from esb.plugin.context import Auth, Context, Services
 from esb.plugin.known_documents import KnownDocuments
 from esb.plugin.loop_affinity import require_loop
 from esb.plugin.members import CodecMembers
@@ -84,8 +68,6 @@ from esb.redaction import STORED_BODY, Secrets, note_protected_use
 log = logging.getLogger("esb.health")
 
 T = TypeVar("T")
-_MEMO_KEY: Final = "#memo"
-"""The key in the scope of a message for the values that are the same for all items of a `[*]`."""
 
 
 class Health(msgspec.Struct, frozen=True):
@@ -95,159 +77,6 @@ class Health(msgspec.Struct, frozen=True):
     reason: str
     since: float
     code: str = ""
-
-
-class ScopedProgram(Program):
-    """A compiled expression over a message, or over plain variables for options such as `ok`."""
-
-    def __init__(self, program: Compiled, services: BusServices) -> None:
-        self.text = program.text
-        self.program = program
-        self._truth = program.evaluate if program.type == "bool" else program.truth
-        self._composed = services.respells_numbers and places_in(program.tree)
-        self._services = services
-
-    def evaluate(self, given: Message | Mapping[str, Any], /) -> Any:
-        scope = self._services.scope(given) if isinstance(given, Message) else given
-        value = self.program.evaluate(scope)
-        return with_composed_texts(value, self._composed) if self._composed else value
-
-    def truth(self, given: Message | Mapping[str, Any], /) -> Any:
-        if not isinstance(given, Message):
-            return self._condition.truth(given)
-        try:
-            return self._truth(self._services.scope(given))
-        except MissingField as error:
-            refuse_misspelt(error)
-            raise
-
-    def matches(self, message: Message, /) -> bool:
-        """Whether a case is true. Raises MissingField if it lacks a field, and the route has the outcome `missing`."""
-        route = self._services.config.routes.get(message.route)
-        if route is None or route.missing is None:
-            return super().matches(message)
-        choice = self._strict_case.choose(self._services.scope(message))
-        if choice.lacks:
-            error = MissingField(f"a case needs {choice.lacks}, which has no value", place=choice.lacks)
-            error.outcome = route.missing
-            raise error
-        return bool(choice.cases)
-
-    @cached_property
-    def _strict_case(self) -> Cases:
-        return Cases([self.program], is_strict=True)
-
-    def reads(self, variable: str, /) -> bool:
-        return self.program.reads(variable)
-
-    @cached_property
-    def _condition(self) -> Compiled:
-        return self.program.as_condition()
-
-    def evaluate_item(self, message: Message, item: Any, names: tuple[str, ...] = (), /) -> Any:
-        outer = self._services.scope(message)
-        scope = ItemScope(outer, item, ("body", *names, ONE_ITEM))
-        scope.memo = outer.setdefault(_MEMO_KEY, {})
-        return with_composed_texts(self.program.for_items().evaluate(scope), self._composed)
-
-
-class ScopedText:
-    """A compiled template over a message, or over plain variables in a source."""
-
-    def __init__(self, program: TemplateProgram, services: BusServices) -> None:
-        self.text = program.text
-        self._program = program
-        self._services = services
-
-    def fill(self, given: Message | Mapping[str, Any], /, quote: Any = None) -> Any:
-        scope = self._services.scope(given) if isinstance(given, Message) else given
-        if quote != "log":
-            return self._program.fill(scope, quote)
-        mask = self._services.mask
-        if mask is None or not isinstance(given, Message):
-            return search_for(self._services.secrets.known_values()).hide(str(self._program.fill(scope)))
-        return fill_masked(self._program, scope, given, mask)
-
-    def with_secrets(self, sent: SentSecrets, /, quote: str | None = None) -> ScopedText:
-        writer = SecretWriter(self._services.secrets, self._services.format)
-        return ScopedText(writer.write(self._program, quote, sent), self._services)
-
-    def key(self, message: Message, /, *, required: bool = True) -> str:
-        return self._key.fill_text(self._services.scope(message), required=required)
-
-    def lookup_keys(self, message: Message, /) -> Sequence[Any]:
-        return self._key.fill_for_lookup(self._services.scope(message))
-
-    @cached_property
-    def _key(self) -> KeyTemplate:
-        return KeyTemplate(self._program, self._services.format, self._services.config.names)
-
-
-class ScopedMapping:
-    """A compiled map over a message."""
-
-    def __init__(self, mapping: CompiledMap | MappedList, services: BusServices) -> None:
-        self._mapping = mapping
-        self._composed = services.respells_numbers and places_in_map(mapping)
-        self._services = services
-
-    def reads(self) -> frozenset[str]:
-        """The paths of the fields that the map reads."""
-        return self._mapping.reads()
-
-    @cached_property
-    def plain(self) -> bool:
-        """Whether the map makes a plain tree of a plain body."""
-        return self._mapping.is_plain()
-
-    def apply(self, message: Message, /) -> Any:
-        tree = self._mapping.apply(self._services.scope(message))
-        return with_composed_texts(tree, self._composed) if self._composed else tree
-
-    def for_rows(self, message: Message, own: Callable[[], Message], /) -> Callable[[Any], Any]:
-        """Like `apply`, for the bodies of many rows. See `StepMembers.for_rows`."""
-        scope = RowScope(self._services.scope(message), own)
-        mapping = self._mapping
-        composed = self._composed
-        # No error need name its field, because a row that fails is planned again alone.
-        apply = mapping.prepare() if isinstance(mapping, CompiledMap) else mapping.apply
-
-        def convert(body: Any) -> Any:
-            scope["body"] = body
-            return with_composed_texts(apply(scope), composed) if composed else apply(scope)
-
-        return convert
-
-    def may_copy_elements(self, tree: Any, /) -> bool:
-        """Whether a result of `apply` may have more of the message than single values."""
-        return self._mapping.may_copy_elements([tree])
-
-    def drop_attributes(self, tree: Any, /, *, warn: bool) -> None:
-        """Replaces the XML elements in a result of `apply` by their texts."""
-        self._mapping.drop_attributes(tree, warn=warn)
-
-
-class ScopedDecision(DecisionTable):
-    """A decision table over a message."""
-
-    def __init__(self, decision: Decision, services: BusServices) -> None:
-        self.name = decision.name
-        self.every = decision.match == "all"
-        self.columns = decision.columns
-        self._uses = services.row_counters[f"decision.{decision.name}"]
-        self._when = [services.expression(text).program for text in decision.when.values()]
-        finder = RuleFinder(decision, services.format, services.zone)
-        self._rules = TableRules(decision, ("decision", decision.name), self._when, finder)
-        self._services = services
-        self._evaluate = value_or_null if services.format.applies("no value in tables") else Compiled.evaluate
-
-    def matching_rules(self, message: Message, /) -> Iterator[Rule]:
-        """Yields the rules that are true for the message, in order."""
-        scope = self._services.scope(message)
-        values = [operand_text(self._evaluate(program, scope)) for program in self._when]
-        for rule in self._rules.matching(values, scope):
-            self._uses.count(rule.text)
-            yield rule
 
 
 class CounterService:

@@ -15,14 +15,10 @@ from esb.engine.routing.compiled_route import (
 )
 from esb.engine.routing.fate import Fate
 from esb.engine.routing.masked_text import mask_for
+from esb.engine.routing.plan_context import DecisionEncoder, PlanContext
 from esb.engine.routing.recipient_list import RecipientList
 from esb.engine.routing.reply_correlation import refusal_answer
-from esb.engine.routing.step_runner import (
-    DecisionEncoder,
-    PlanContext,
-    PlanEnded,
-    StepRunner,
-)
+from esb.engine.routing.step_runner import PlanEnded, StepRunner
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import (
     MessageOrigin,

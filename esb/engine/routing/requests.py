@@ -15,14 +15,10 @@ from esb.engine.routing.compiled_route import (
     STAGED_KINDS,
     CompiledStep,
 )
+from esb.engine.routing.plan_context import DecisionLog, PlanContext, PlanListener
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.probe_mark import NOT_SENT
 from esb.engine.routing.purpose import call_as_repeat
-from esb.engine.routing.step_runner import (
-    DecisionLog,
-    PlanContext,
-    PlanListener,
-)
 from esb.engine.routing.watches.indexed_reads import Path, is_on_first_page
 from esb.engine.routing.xml_copies import note_xml_losses
 from esb.engine.store.records import (

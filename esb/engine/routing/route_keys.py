@@ -15,7 +15,8 @@ from esb.engine.routing.message_keys import (
     fill_present_keys,
     fill_turn,
 )
-from esb.engine.routing.step_runner import PlanContext, StepRunner
+from esb.engine.routing.plan_context import PlanContext
+from esb.engine.routing.step_runner import StepRunner
 from esb.engine.store.records import Turn
 from esb.errors import MessageError
 from esb.expressions.key_template import KeyTemplate

@@ -14,9 +14,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.routing.decimal_marks import join_marks, marks_of, with_marks
+from esb.engine.routing.plan_context import PlanListener, with_known_to
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.purpose import PURPOSE
-from esb.engine.routing.step_runner import PlanListener, with_known_to
 from esb.engine.routing.stored_types import TYPES_MARK, ItemArray, encode_types, restore_types
 from esb.engine.routing.stored_variables import source_with_variables, stored_variables
 from esb.engine.routing.xml_copies import with_possible_losses

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from esb.config.sections.part_keys import with_whole_read_cause
-from esb.engine.routing.component_services import ScopedProgram
 from esb.engine.routing.decimal_marks import marks_of
+from esb.engine.routing.scoped_programs import ScopedProgram
 from esb.engine.routing.stored_types import encode_types
 from esb.engine.routing.xml_copies import list_possible_losses
 from esb.errors import MessageError

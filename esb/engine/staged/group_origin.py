@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from esb.engine.routing.decimal_marks import NO_MARKS, Marks
 from esb.engine.routing.guesses.doubt_review import DoubtReview
 from esb.engine.routing.guesses.doubts import Doubt, add_doubt
-from esb.engine.routing.step_runner import DecisionLog
+from esb.engine.routing.plan_context import DecisionLog
 from esb.engine.routing.xml_copies import list_possible_losses, list_written_losses
 from esb.engine.staged.resume import Resumed
 from esb.engine.store.records import NewMessage

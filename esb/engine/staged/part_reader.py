@@ -19,9 +19,9 @@ from esb.config.sections.part_keys import part_size
 from esb.engine.routing.compiled_route import all_steps
 from esb.engine.routing.decimal_marks import marks_of
 from esb.engine.routing.message_keys import content_digest
+from esb.engine.routing.plan_context import DecisionLog, PlanListener
 from esb.engine.routing.plan_record import Unplanned
 from esb.engine.routing.planner import Planner
-from esb.engine.routing.step_runner import DecisionLog, PlanListener
 from esb.engine.routing.stored_types import encode_types
 from esb.engine.routing.stored_variables import source_with_variables
 from esb.engine.routing.xml_copies import list_possible_losses, list_written_losses, with_possible_losses

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from esb.config.sections.part_keys import part_size
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledTarget
-from esb.engine.routing.step_runner import DecisionLog
+from esb.engine.routing.plan_context import DecisionLog
 from esb.engine.store.outbox.rows import HELD_STATES, pack
 from esb.engine.store.records import BusinessKeys, NewBody, NewDelivery, NewMessage
 from esb.engine.store.staged.stages import OpenMessage

@@ -20,8 +20,8 @@ from msgspec.structs import replace
 
 from esb.config.sections.waivers import GUESS_WARNING
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledTarget
+from esb.engine.routing.plan_context import DecisionLog
 from esb.engine.routing.planner import Planner
-from esb.engine.routing.step_runner import DecisionLog
 from esb.engine.staged.part_reader import PartReader, TooManyBadParts
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.resume import decode_part, stored_message

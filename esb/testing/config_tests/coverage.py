@@ -13,7 +13,7 @@ from esb.config.ways import BY_STEPS
 from esb.dry_run.field_findings import leaf_paths
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, all_steps
 from esb.engine.routing.component_services import BusServices
-from esb.engine.routing.step_runner import PlanListener
+from esb.engine.routing.plan_context import PlanListener
 from esb.message.message import Message, MessageScope
 from esb.message.shapes.walks import Keys, declared_fields
 from esb.testing.config_tests.expectations import decode_body

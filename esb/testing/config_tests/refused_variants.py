@@ -16,8 +16,8 @@ from esb.config.ways import BY_STEPS
 from esb.dry_run.explain import example_message
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, all_steps
+from esb.engine.routing.plan_context import PlanListener
 from esb.engine.routing.purpose import previewing
-from esb.engine.routing.step_runner import PlanListener
 from esb.engine.routing.watches.route_reads import RouteReads
 from esb.errors import ExpressionError, MessageError, counted
 from esb.message.message import Headers, Message

@@ -14,10 +14,10 @@ from esb import Headers, Invalid, Message
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.dry_run.replan import open_replanner
+from esb.engine.routing.plan_context import PlanListener
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.row_use import noting_missed_rows
 from esb.engine.routing.short_read import uses_only_its_paths
-from esb.engine.routing.step_runner import PlanListener
 from esb.engine.store.records import NewBody
 from esb.plugin.registry import load_plugins
 from esb.plugin.watchdog import Watchdog

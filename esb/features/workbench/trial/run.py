@@ -18,10 +18,10 @@ from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.result_format import find_result_format
 from esb.engine.routing.compiled_route import CompiledStep
 from esb.engine.routing.guesses.guess_places import list_lines, locate_guess
+from esb.engine.routing.plan_context import PlanListener
 from esb.engine.routing.plan_registry import compile_planners
 from esb.engine.routing.purpose import previewing
 from esb.engine.routing.route_compiler import RouteCompiler
-from esb.engine.routing.step_runner import PlanListener
 from esb.engine.routing.watches.route_reads import RouteReads
 from esb.engine.store.records import NewDelivery
 from esb.errors import ConfigError, Invalid, MessageError, Problem

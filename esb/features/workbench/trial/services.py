@@ -16,9 +16,10 @@ from esb.config.maps.compiler import MapCompiler
 from esb.config.maps.mapping import CompiledMap, Field, MappedList
 from esb.config.maps.scopes import NamedScope, Scope
 from esb.config.model import Config
-from esb.engine.routing.component_services import BusServices, ScopedMapping
+from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.purpose import MissedRow
 from esb.engine.routing.row_use import noting_missed_rows
+from esb.engine.routing.scoped_programs import ScopedMapping
 from esb.errors import BudgetExceeded, MessageError, StepTimeout
 from esb.message.bodies.comparison import Keys
 from esb.message.message import Message

@@ -1,0 +1,221 @@
+"""Expressions, templates, maps and decision tables as components get them: each takes a message.
+
+The compiled forms within them take a *scope*, which has the variables of that message.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Any, Final, Protocol
+from zoneinfo import ZoneInfo
+
+from esb.config.maps.composed_texts import (
+    places_in,
+    places_in_map,
+    with_composed_texts,
+)
+from esb.config.maps.mapping import CompiledMap, MappedList
+from esb.config.model import Config
+from esb.config.tables.decision import Decision, Rule
+from esb.config.tables.rule_finder import RuleFinder
+from esb.engine.routing.masked_text import fill_masked
+from esb.engine.routing.row_use import RowCounter
+from esb.engine.routing.table_rules import TableRules
+from esb.errors import MissingField
+from esb.expressions import Program as Compiled
+from esb.expressions import TemplateProgram
+from esb.expressions.case_list import Cases
+from esb.expressions.key_template import KeyTemplate, value_or_null
+from esb.expressions.missing_fields import refuse_misspelt
+from esb.expressions.secret_references import SecretWriter
+from esb.message.config_format import ConfigFormat
+from esb.message.masking import Mask
+from esb.message.masking.secret_search import search_for
+from esb.message.message import Message, MessageScope, RowScope
+from esb.message.sent_secrets import SentSecrets
+from esb.message.trees.item_scope import ONE_ITEM, ItemScope
+from esb.message.xml.element_text import operand_text
+from esb.plugin.compiled import Program
+from esb.plugin.context import DecisionTable
+from esb.redaction import Secrets
+
+_MEMO_KEY: Final = "#memo"
+"""The key in the scope of a message for the values that are the same for all items of a `[*]`."""
+
+
+class ScopeServices(Protocol):
+    """The part of `BusServices` that the classes here use."""
+
+    config: Config
+    format: ConfigFormat
+    secrets: Secrets
+    respells_numbers: bool
+    row_counters: dict[str, RowCounter]
+
+    @property
+    def zone(self) -> ZoneInfo:
+        """The time zone of the bus."""
+
+    @property
+    def mask(self) -> Mask | None:
+        """The mask for the hidden fields of the configuration; None when it has none."""
+
+    def scope(self, message: Message) -> MessageScope:
+        """Returns the variables of a message."""
+
+    def expression(self, text: str, /) -> ScopedProgram:
+        """Compiles an expression. Raises OptionError."""
+
+
+class ScopedProgram(Program):
+    """A compiled expression over a message, or over plain variables for options such as `ok`."""
+
+    def __init__(self, program: Compiled, services: ScopeServices) -> None:
+        self.text = program.text
+        self.program = program
+        self._truth = program.evaluate if program.type == "bool" else program.truth
+        self._composed = services.respells_numbers and places_in(program.tree)
+        self._services = services
+
+    def evaluate(self, given: Message | Mapping[str, Any], /) -> Any:
+        scope = self._services.scope(given) if isinstance(given, Message) else given
+        value = self.program.evaluate(scope)
+        return with_composed_texts(value, self._composed) if self._composed else value
+
+    def truth(self, given: Message | Mapping[str, Any], /) -> Any:
+        if not isinstance(given, Message):
+            return self._condition.truth(given)
+        try:
+            return self._truth(self._services.scope(given))
+        except MissingField as error:
+            refuse_misspelt(error)
+            raise
+
+    def matches(self, message: Message, /) -> bool:
+        """Whether a case is true. Raises MissingField if it lacks a field, and the route has the outcome `missing`."""
+        route = self._services.config.routes.get(message.route)
+        if route is None or route.missing is None:
+            return super().matches(message)
+        choice = self._strict_case.choose(self._services.scope(message))
+        if choice.lacks:
+            error = MissingField(f"a case needs {choice.lacks}, which has no value", place=choice.lacks)
+            error.outcome = route.missing
+            raise error
+        return bool(choice.cases)
+
+    @cached_property
+    def _strict_case(self) -> Cases:
+        return Cases([self.program], is_strict=True)
+
+    def reads(self, variable: str, /) -> bool:
+        return self.program.reads(variable)
+
+    @cached_property
+    def _condition(self) -> Compiled:
+        return self.program.as_condition()
+
+    def evaluate_item(self, message: Message, item: Any, names: tuple[str, ...] = (), /) -> Any:
+        outer = self._services.scope(message)
+        scope = ItemScope(outer, item, ("body", *names, ONE_ITEM))
+        scope.memo = outer.setdefault(_MEMO_KEY, {})
+        return with_composed_texts(self.program.for_items().evaluate(scope), self._composed)
+
+
+class ScopedText:
+    """A compiled template over a message, or over plain variables in a source."""
+
+    def __init__(self, program: TemplateProgram, services: ScopeServices) -> None:
+        self.text = program.text
+        self._program = program
+        self._services = services
+
+    def fill(self, given: Message | Mapping[str, Any], /, quote: Any = None) -> Any:
+        scope = self._services.scope(given) if isinstance(given, Message) else given
+        if quote != "log":
+            return self._program.fill(scope, quote)
+        mask = self._services.mask
+        if mask is None or not isinstance(given, Message):
+            return search_for(self._services.secrets.known_values()).hide(str(self._program.fill(scope)))
+        return fill_masked(self._program, scope, given, mask)
+
+    def with_secrets(self, sent: SentSecrets, /, quote: str | None = None) -> ScopedText:
+        writer = SecretWriter(self._services.secrets, self._services.format)
+        return ScopedText(writer.write(self._program, quote, sent), self._services)
+
+    def key(self, message: Message, /, *, required: bool = True) -> str:
+        return self._key.fill_text(self._services.scope(message), required=required)
+
+    def lookup_keys(self, message: Message, /) -> Sequence[Any]:
+        return self._key.fill_for_lookup(self._services.scope(message))
+
+    @cached_property
+    def _key(self) -> KeyTemplate:
+        return KeyTemplate(self._program, self._services.format, self._services.config.names)
+
+
+class ScopedMapping:
+    """A compiled map over a message."""
+
+    def __init__(self, mapping: CompiledMap | MappedList, services: ScopeServices) -> None:
+        self._mapping = mapping
+        self._composed = services.respells_numbers and places_in_map(mapping)
+        self._services = services
+
+    def reads(self) -> frozenset[str]:
+        """The paths of the fields that the map reads."""
+        return self._mapping.reads()
+
+    @cached_property
+    def plain(self) -> bool:
+        """Whether the map makes a plain tree of a plain body."""
+        return self._mapping.is_plain()
+
+    def apply(self, message: Message, /) -> Any:
+        tree = self._mapping.apply(self._services.scope(message))
+        return with_composed_texts(tree, self._composed) if self._composed else tree
+
+    def for_rows(self, message: Message, own: Callable[[], Message], /) -> Callable[[Any], Any]:
+        """Like `apply`, for the bodies of many rows. See `StepMembers.for_rows`."""
+        scope = RowScope(self._services.scope(message), own)
+        mapping = self._mapping
+        composed = self._composed
+        # No error need name its field, because a row that fails is planned again alone.
+        apply = mapping.prepare() if isinstance(mapping, CompiledMap) else mapping.apply
+
+        def convert(body: Any) -> Any:
+            scope["body"] = body
+            return with_composed_texts(apply(scope), composed) if composed else apply(scope)
+
+        return convert
+
+    def may_copy_elements(self, tree: Any, /) -> bool:
+        """Whether a result of `apply` may have more of the message than single values."""
+        return self._mapping.may_copy_elements([tree])
+
+    def drop_attributes(self, tree: Any, /, *, warn: bool) -> None:
+        """Replaces the XML elements in a result of `apply` by their texts."""
+        self._mapping.drop_attributes(tree, warn=warn)
+
+
+class ScopedDecision(DecisionTable):
+    """A decision table over a message."""
+
+    def __init__(self, decision: Decision, services: ScopeServices) -> None:
+        self.name = decision.name
+        self.every = decision.match == "all"
+        self.columns = decision.columns
+        self._uses = services.row_counters[f"decision.{decision.name}"]
+        self._when = [services.expression(text).program for text in decision.when.values()]
+        finder = RuleFinder(decision, services.format, services.zone)
+        self._rules = TableRules(decision, ("decision", decision.name), self._when, finder)
+        self._services = services
+        self._evaluate = value_or_null if services.format.applies("no value in tables") else Compiled.evaluate
+
+    def matching_rules(self, message: Message, /) -> Iterator[Rule]:
+        """Yields the rules that are true for the message, in order."""
+        scope = self._services.scope(message)
+        values = [operand_text(self._evaluate(program, scope)) for program in self._when]
+        for rule in self._rules.matching(values, scope):
+            self._uses.count(rule.text)
+            yield rule
