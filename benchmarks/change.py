@@ -26,7 +26,7 @@ from esb.engine.bus import open_bus
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import compile_planners
 from esb.engine.routing.route_compiler import RouteCompiler
-from esb.engine.staged.part_reader import stored_message
+from esb.engine.staged.resume import stored_message
 from esb.engine.store.reader import open_reader
 from esb.engine.store.records import NewBody
 from esb.engine.store.staged.open_messages import read_newest, stored_messages

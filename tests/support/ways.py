@@ -23,7 +23,7 @@ from esb_plugins.formats.xml.simple_reader import NotSimple, SimpleReader
 
 from esb.engine.ingress import plan_runner, preparer
 from esb.engine.routing import placement, planner
-from esb.engine.staged import alike_rows, part_reader
+from esb.engine.staged import alike_rows, part_reader, split_body
 from esb.engine.store.sqlite import body_files
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.message.csv.csv_reader import CsvReader
@@ -68,7 +68,7 @@ def _learn_at_once(reader: SimpleReader, body: bytes) -> Any:
 
 
 _IN_A_FILE = [(preparer, "MAX_INLINE_BYTES", 0), (body_files, "MAX_INLINE_BYTES", 0)]
-_IN_SMALL_PIECES = [(part_reader, "READ_BYTES", 7), (element_stream, "_DECLARATION_BYTES", 1)]
+_IN_SMALL_PIECES = [(split_body, "READ_BYTES", 7), (element_stream, "_DECLARATION_BYTES", 1)]
 _LARGE_XML = [(xml_codec, "LARGE_BYTES", 0), (editor, "LARGE_BYTES", 0)]
 _LARGE_HL7 = [
     (hl7_blocks, "_NARROW_BYTES", 20),
@@ -78,7 +78,7 @@ _LARGE_HL7 = [
 
 PLAIN = Way("plain", (planner.Planner, "plan"))
 WAYS = (
-    Way("streamed", (part_reader.PartReader, "_stream"), is_proof=bool, streams=True),
+    Way("streamed", (split_body.SplitBody, "_stream"), is_proof=bool, streams=True),
     Way("streamed from a file", (BodyFile, "pieces"), [*_IN_A_FILE, *_IN_SMALL_PIECES], streams=True),
     Way("whole from a file", (BodyFile, "read"), _IN_A_FILE),
     Way("in a batch", (plan_runner.PlanRunner, "_plan_stepwise"), is_batch=True),

@@ -32,7 +32,7 @@ from esb.admin.store_access import StoreAccess
 from esb.config.contracts.waivers import FINDING_CODES, broken_rules, rule_name
 from esb.config.model import Config, RouteSpec
 from esb.config.sections.part_keys import part_once
-from esb.engine.staged.part_reader import TooManyBadParts
+from esb.engine.staged.bad_parts import TooManyBadParts
 from esb.engine.store.outbox.newer_values import Outdated
 from esb.engine.store.records import file_name
 from esb.errors import BodyDamaged

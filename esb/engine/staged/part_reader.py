@@ -1,22 +1,22 @@
-"""Splits one body into parts and plans each of them. The body is streamed in constant memory when the codec can do
-so."""
+"""Makes a message of each part of a split, and plans these messages a chunk at a time.
+
+Begin with `PartReader.start` and `PartReader.next_chunk`. The parts come from `split_body.py`.
+"""
 
 from __future__ import annotations
 
 import re
-from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from io import BytesIO
-from itertools import chain, islice, pairwise
+from itertools import islice
 from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
-from esb.config.contracts.waivers import RULE_PREFIX, broken_rules, waivers_of
+from esb.config.contracts.waivers import waivers_of
 from esb.config.sections.part_keys import part_size
-from esb.engine.routing.compiled_route import all_steps
 from esb.engine.routing.decimal_marks import marks_of
 from esb.engine.routing.message_keys import content_digest
 from esb.engine.routing.plan_context import DecisionLog, PlanListener
@@ -26,49 +26,33 @@ from esb.engine.routing.stored_types import encode_types
 from esb.engine.routing.stored_variables import source_with_variables
 from esb.engine.routing.xml_copies import list_possible_losses, list_written_losses, with_possible_losses
 from esb.engine.staged.alike_rows import AlikeRows, treats_rows_alike
-from esb.engine.staged.carry import Carried, Carry, branches
-from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS as MAX_CHUNK_PARTS
+from esb.engine.staged.bad_parts import MAX_BAD, BadParts
+from esb.engine.staged.carry import Carried
+from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS
 from esb.engine.staged.part_doubts import PartDoubts
 from esb.engine.staged.pooled_parts import LocalParts, PooledParts
 from esb.engine.staged.resume import (
     decisions_of,
-    message_at_stop,
     part_variables,
     read_step,
-    step_index,
-    stored_message,
 )
 from esb.engine.staged.row_likeness import DESCRIBED_ROWS, LikenessDigests, Rows, describe_cells
 from esb.engine.staged.row_parts import PlannedRows, Row, read_row
-from esb.engine.staged.typed_parts import typed_parts, types_of_parts
-from esb.engine.store.outbox.rows import unpack_values
+from esb.engine.staged.split_body import READ_BYTES, SplitBody
 from esb.engine.store.records import NewBody, NewMessage, file_name
 from esb.engine.store.staged.faulty_files import DIGEST_BYTES, Cell
 from esb.engine.store.staged.stages import OpenMessage
-from esb.errors import DecodeError, MessageError, Problem
-from esb.message.bodies.content_type import ContentType
-from esb.message.csv.joined_rows import name_part
+from esb.errors import MessageError
 from esb.message.guesses import WORK, Work, call_with, ignore_guess, without_guesses
 from esb.message.ids import NumberedUids
 from esb.message.message import PROBE_HEADER, BadPart, Message, Part
-from esb.message.time_limit import suppress_bad_data
-from esb.message.trees.absent_list import check_absent_list
-from esb.message.trees.tree_types import TreeTypes
-from esb.message.values.typed_values import tree_for, tree_from
+from esb.message.values.typed_values import tree_from
 from esb.message.xml.xml_losses import Losses
 from esb.plugin.codecs import Codec
 from esb.plugin.members import CodecMembers, StepMembers
 from esb.plugin.watchdog import Watchdog
 
 T = TypeVar("T")
-
-MAX_BAD: Final = "max_bad"
-"""The name under which an operator waives the limit for one message."""
-_MAX_TREE_BYTES = 16_384
-_MAX_FIRST_TREE_BYTES = 1_000_000
-_MAX_SIGN_BYTES: Final = 200
-_NAMED_PARTS: Final = 10
-_NAMED_FINDINGS: Final = 3
 _RETURNED_NAME: Final = re.compile(r"\.bad\.\w+$", re.IGNORECASE)
 """Rejected parts without cells are returned as they came, so only the name of their file shows what they are."""
 
@@ -82,53 +66,7 @@ LONG_CHUNK_ROWS = 2000
 BATCH_PARTS = 50
 """Parts that pass one step before the next. The results of that step are in memory for all of them."""
 
-READ_BYTES = 262_144
-"""Bytes read from a body's file at a time."""
-
 MOVED_PARTS = "the edited message must begin with the parts that are made already; they are not sent again"
-
-
-class TooManyBadParts(MessageError):
-    code = "M920"
-
-
-class BadParts:
-    """Counts the parts of a message that would be quarantined, for the `max_bad` of a split. It also keeps the place
-    and cause of the first invalid parts. A cause has no value, which might be hidden."""
-
-    def __init__(self) -> None:
-        self.total = 0
-        self.bad = 0
-        self._named: list[str] = []
-        self._findings: list[str] = []
-
-    def add(self, parts: Iterable[NewMessage]) -> None:
-        for part in parts:
-            self.total += 1
-            if part.state == "quarantined":
-                self.bad += 1
-                if self.bad <= _NAMED_PARTS:
-                    self._named.append(_describe(part))
-                    self._findings += _findings(part)[:1]
-
-    def error(self) -> TooManyBadParts:
-        more = ", ..." if self.bad > _NAMED_PARTS else ""
-        counts = f"{self.bad} of {self.total} rows are invalid ({self.bad / self.total:.1%})"
-        text = f"held back whole by {MAX_BAD}: {counts}: {', '.join(self._named)}{more}"
-        text = "; ".join([text, *list(dict.fromkeys(self._findings))[:_NAMED_FINDINGS]])
-        return TooManyBadParts(text, errors=[Problem(TooManyBadParts.code, f"{RULE_PREFIX}{MAX_BAD}")])
-
-
-def _describe(part: NewMessage) -> str:
-    decisions = unpack_values(part.trace)
-    causes = [*filter(None, broken_rules(decisions)), part.reason.partition(" ")[0]]
-    return f"{name_part(part.part, part.trace)} ({causes[0]})"
-
-
-def _findings(part: NewMessage) -> list[str]:
-    """The findings of a field list without their values. Any other error can quote a value anywhere in its text."""
-    errors = [item for item in unpack_values(part.trace).get("errors", ()) if item.get("code") == "M370"]
-    return [f"{item['place']} {item['message'].partition('; it is ')[0]}" for item in errors]
 
 
 class PartReader:
@@ -150,26 +88,18 @@ class PartReader:
         self._json = json
         self._watchdog = watchdog
         self._listener = listener
-        self._message = stored_message(row, row.body or b"")
-        split_at = planner.route.split_index
-        assert split_at is not None
-        self._split: Any = planner.route.steps[split_at].step
-        self._unwrapping = planner.route.steps[: split_at - 1] if planner.route.streaming else ()
-        if self._unwrapping:
-            self._message = self._message.with_(media_type=read_step(planner).codec.media_type)
-        self._doubts = PartDoubts(planner.doubts, self._message)
+        self.body = SplitBody(planner, row, json, watchdog)
+        self._split = self.body.split
+        self._doubts = PartDoubts(planner.doubts, self.body.message)
         self._work = planner.work_on(row.uid, self._doubts.keep)
         self._rereading = planner.work_on(row.uid, ignore_guess)
         self._index = 0
         self._uids = NumberedUids(row.uid, "part")
         self._parts: Iterator[tuple[Part | BadPart, bool]] = iter(())
-        self._streams: list[Iterable[Any]] = []
         self._count: int | None = None
-        self._raw_json = False
         self._shared_losses: Losses = ()
-        self._shares_origin = False
-        self._pattern = self._message  # the values that all parts share
-        self._whole_source = self._message.source
+        self._pattern = self.body.message  # the values that all parts share
+        self._whole_source = self.body.message.source
         self._about: Mapping[str, Any] = {}
         self._is_file = bool(file_name(row.source)) and row.made == "source" and PROBE_HEADER not in row.headers
         self._alike: AlikeRows | None = None
@@ -203,9 +133,7 @@ class PartReader:
         """Ends the streams of the codec that are not read to their end."""
         self._parts = iter(())
         self._alike = None
-        while self._streams:
-            if isinstance(stream := self._streams.pop(), Generator):
-                stream.close()
+        self.body.close()
 
     def _guard(self, work: Work, call: Callable[..., T], *arguments: Any) -> T:
         """Calls a function within the time limit. The `work` gets its guesses."""
@@ -215,23 +143,16 @@ class PartReader:
     def _read_returned(self) -> bytes | None:
         if _RETURNED_NAME.search(file_name(self._row.source)):
             return self.read_head(READ_BYTES)
-        is_returned = CodecMembers.of(self._message.codec).is_returned
-        return head if is_returned is not None and is_returned(head := self.read_head(READ_BYTES)) else None
+        is_returned = CodecMembers.of(self.body.message.codec).is_returned
+        if is_returned is None:
+            return None
+        head = self.read_head(READ_BYTES)
+        return head if is_returned(head) else None
 
     def add_source(self, fields: Mapping[str, Any]) -> None:
         """Gives all parts these source fields, after `start`."""
         self._whole_source = {**fields, **self._whole_source}
         self._renew_pattern(self._about)
-
-    def may_be_cut(self) -> bool:
-        """Whether the body is lines of cells, of which the last has no line end, and nothing else shows its end."""
-        route = self._planner.route
-        read = next(step for step in route.steps if step.effect.body != "same")
-        has_cells = read.effect.body == "read" and "delimited" in read.codec_traits
-        if route.has_trigger or not has_cells or CodecMembers.of(read.step.codec).whole:
-            return False
-        tail = b"".join(deque(_chunks(self._row), maxlen=2))
-        return not tail.rstrip(b"\0\x1a").endswith((b"\n", b"\r"))  # UTF-16, and the end mark of DOS
 
     def _is_waived(self) -> bool:
         return any(waiver.rule == MAX_BAD for waiver in waivers_of(self._row.source))
@@ -239,9 +160,9 @@ class PartReader:
     def _require_few_bad(self, allows_bad: Callable[[int, int], bool]) -> None:
         """Plans all parts and keeps none. Raises MessageError when too many are invalid, or the input breaks off."""
         trial = PartReader(self._planner, self._row, self._json, self._watchdog)
-        trial._streams = self._streams
+        trial.body.streams = self.body.streams
         trial._count = self._count
-        trial._message = self._message
+        trial.body.message = self.body.message
         self._guard(trial._work, trial._start, 0)
         parts = BadParts()
         is_finished = False
@@ -260,7 +181,7 @@ class PartReader:
     def _read_sample(self, size: int) -> list[Any]:
         trees = []
         with suppress(MessageError):
-            for part in self._source(carries=False):
+            for part in self.body.read_parts(carries=False):
                 size -= len(part.raw) + 1
                 if size < 0:
                     break
@@ -271,23 +192,25 @@ class PartReader:
     def _read_to_end(self) -> None:
         """Counts the parts, and keeps their `about`, which is complete now. The time limit holds for each part, as it
         does when the parts are made."""
-        parts = iter(self._guard(self._rereading, partial(self._source, carries=False)))
+        parts = iter(self._guard(self._rereading, partial(self.body.read_parts, carries=False)))
         count = 0
         about = self._about
         work = self._planner.work_on(self._row.uid, self._doubts.keep_early)
         while (part := self._guard(work, next, parts, None)) is not None:
-            count, about = count + 1, part.about if isinstance(part, Part) else about
+            count += 1
+            if isinstance(part, Part):
+                about = part.about
         self._count = count
         if self._is_end_needed_by_codec():
-            self._message = self._message.with_(source={**self._message.source, **about})
+            self.body.message = self.body.message.with_(source={**self.body.message.source, **about})
 
     def _start(self, skip: int) -> None:
-        self._parts = with_last(self._doubts.follow(self._source(), self._read_ahead))
+        self._parts = with_last(self._doubts.follow(self.body.read_parts(), self.body.read_ahead))
         self._inherit_doubts()
-        self._message = whole = self._message.with_(source=source_with_variables(self._message))
+        self.body.message = whole = self.body.message.with_(source=source_with_variables(self.body.message))
         self._whole_source = whole.source
         self._shared_losses = list_possible_losses(whole, whole.local) + list_written_losses(whole)
-        codec = self._json if self._raw_json and whole.codec is None else whole.codec
+        codec = self._json if self.body.raw_json and whole.codec is None else whole.codec
         self._pattern = replace(
             whole,
             changed=False,
@@ -296,12 +219,12 @@ class PartReader:
             joining="",
             plain=False,
             codec=codec,
-            raw_is_json=self._raw_json,
+            raw_is_json=self.body.raw_json,
             parent={},
         )
-        self._pattern = replace(self._pattern, types=self._part_types())
+        self._pattern = replace(self._pattern, types=self.body.part_types())
         is_followed = self._listener or self._planner.listener or PROBE_HEADER in self._row.headers
-        if not (is_followed or self._raw_json or self._split.carry) and treats_rows_alike(self._planner.route):
+        if not (is_followed or self.body.raw_json or self._split.carry) and treats_rows_alike(self._planner.route):
             self._alike = AlikeRows(self._planner, self._to_message)
         call = self._watchdog.thread_call
         for _ in range(skip):
@@ -310,28 +233,11 @@ class PartReader:
                 raise MessageError(MOVED_PARTS, code="M283")
             self._index += 1
 
-    def _read_ahead(self, sign: bytes) -> bool:
-        """Lets the codec see all rows, if the body has the sign. An error is reported when the parts get there."""
-        with suppress_bad_data():
-            pieces = pairwise(chain([b""], self._read_again()))
-            if not any(re.search(sign, before[-_MAX_SIGN_BYTES:] + piece) for before, piece in pieces):
-                return False
-            parts = read_step(self._planner).codec.parts(self._read_again(), self._split.path)
-            deque(self._closed_at_end(parts), maxlen=0)
-        return True
-
     def _inherit_doubts(self) -> None:
         """Finds the parts that the steps before the split have made of doubtful rows."""
         for doubt in decisions_of(self._row).doubts:
             if doubt.rows is not None and not self._planner.route.streaming:
-                self._doubts.add_differing(doubt, self._list_items)
-
-    def _list_items(self) -> list[Any]:
-        before = self._message_at_split()
-        return list(self._split.items(before.body, before.format))
-
-    def _part_types(self) -> TreeTypes | None:
-        return types_of_parts(self._message.types_of_body, self._message.codec, self._split.path)
+                self._doubts.add_differing(doubt, self.body.list_items)
 
     def _digest(self, part: Part | BadPart) -> bytes:
         values = (part.tree, b"") if type(part) is Part and not self._split.carry else self._values(part, 1)
@@ -347,20 +253,8 @@ class PartReader:
     def read_head(self, size: int) -> bytes:
         """The first bytes of the body, or of its text when the format is packed."""
         with suppress(MessageError):  # reported with the first part
-            return self._guard(self._rereading, self._read_head, size)
+            return self._guard(self._rereading, self.body.read_head, size)
         return b""
-
-    def _read_head(self, size: int) -> bytes:
-        preview = CodecMembers.of(self._message.codec).preview
-        with closing(self._content()) as chunks:
-            return (next(chunks, b"") if preview is None else preview(chunks))[:size]
-
-    def _content(self) -> Generator[bytes, None, None]:
-        """The body in pieces, behind the steps that unwrap it for a streamed split."""
-        chunks: Iterable[bytes] = _chunks(self._row)
-        for step in self._unwrapping:
-            chunks = step.step.unwrap(chunks)
-        yield from chunks
 
     def read_rows(self, limit: int | None = None) -> Rows:
         """Reads the body once more, after `start`. Describes its first parts, up to an error."""
@@ -369,7 +263,7 @@ class PartReader:
         likeness = LikenessDigests()
         cells: list[list[Cell]] = []
         with suppress(MessageError):
-            parts = islice(self._guard(self._rereading, self._source), limit)
+            parts = islice(self._guard(self._rereading, self.body.read_parts), limit)
             while (part := self._guard(self._rereading, next, parts, None)) is not None:
                 values = self._values(part, 0)
                 digests.write(self._digest(part))
@@ -378,69 +272,6 @@ class PartReader:
                     cells.append(describe_cells(values))
         return Rows(digests.getvalue(), likenesses.getvalue(), cells)
 
-    def _require_list(self) -> None:
-        """Raises MessageError when a body without parts has its list under another name. Before a `gather` it must
-        have a list: it would pass as complete."""
-        keys = list(filter(None, self._split.path.split(".")))
-        is_required = self._planner.route.rejoin_index() is not None and keys != ["rows"] and not self._has_elements()
-        try:
-            tree = self._whole_message().body
-        except MessageError:
-            if is_required:
-                raise
-            return  # a stream can accept more, such as a body over max_size
-        check_absent_list(tree, keys, is_file=bool(file_name(self._row.source)))
-        self._planner.steps.watch.lists.check_empty(tree, tuple(keys), self._message.tree_rules, is_record=False)
-        if not is_required:
-            return
-        for value in branches(tree, tuple(keys[:-1])) if keys else [tree]:
-            for key in keys:
-                value = value.get(key) if isinstance(value, dict) else None
-            if value is None:
-                place = f"body.{self._split.path}".rstrip(".")
-                text = f"{place} is null or missing, and would be gathered as an empty message"
-                raise MessageError(text, code="M283", place=place)
-
-    def _learn_names(self) -> None:
-        """Shows a document with parts to the watch. A stream has no tree, so a small one is read again. Of larger ones
-        only the first is."""
-        path = self._split.path
-        rules = self._message.tree_rules
-        find_outers = CodecMembers.of(self._message.codec).outers
-        is_table = path == "rows" and find_outers is None
-        if not path or is_table or rules.numbered:
-            return
-        lists = self._planner.steps.watch.lists
-        keys = tuple(path.split("."))
-        is_first = not lists.partner(keys).has_list
-        is_small = self._row.size <= (_MAX_FIRST_TREE_BYTES if is_first else _MAX_TREE_BYTES) and not self._unwrapping
-        if is_small or type(self._message.body) is not bytes:
-            lists.learn(self._whole_message().body, keys)
-        elif is_first and find_outers is not None and not rules.xml:  # XML gives only the fields that are asked for
-            for outer in islice(find_outers(self._read_again, path, ()) or (), 1):
-                lists.learn(outer, keys)
-
-    def _has_elements(self) -> bool:
-        """Whether the body was read in a format with elements, which cannot tell an empty list from a missing one."""
-        steps = all_steps(self._planner.route)
-        return any("elements" in step.codec_traits and step.step.format == self._message.format for step in steps)
-
-    def _whole_message(self) -> Message:
-        """The message as its read would give it, also where the split streams."""
-        if type(self._message.body) is not bytes:
-            return self._message
-        read = read_step(self._planner)
-        body = b"".join(self._content())
-        decoded = read.codec.decode(self._media().to_utf_8(body) if read.follows_charset else body)
-        types = StepMembers.of(read).tree_types
-        decoded = decoded if types is None else types.give(decoded)
-        raw = b"".join(_chunks(self._row)) if self._unwrapping else body
-        return self._message.with_(body=decoded.tree, raw=raw, memory=decoded.memory, origin=decoded)
-
-    def _media(self) -> ContentType:
-        """The media type of the content; that of an unwrapped one is not known."""
-        return ContentType.parse("" if self._unwrapping else self._row.media)
-
     def _needs_end(self) -> bool:
         """Whether the body is read to its end before any part is used."""
         return self._split.whole or self._planner.route.counts_parts or self._is_end_needed_by_codec()
@@ -448,120 +279,6 @@ class PartReader:
     def _is_end_needed_by_codec(self) -> bool:
         """The end of a file may have control totals, or a foot that the parts get."""
         return self._planner.route.streaming and CodecMembers.of(read_step(self._planner).codec).whole
-
-    def _source(self, *, carries: bool = True) -> Iterable[Part | BadPart]:
-        """The parts: streamed from the bytes when only a read precedes the split, else taken from the tree. With
-        `carries`, and a split that has `carry`, the `outer` of each is its `Carried`."""
-        carries = carries and bool(self._split.carry)
-        if not self._planner.route.streaming:
-            self._message = _without_charset(self._message_at_split())
-        elif type(self._message.body) is bytes and (parts := self._stream()) is not None:
-            return self._with_carry(parts, is_stream=True) if carries else parts
-        found = self._parts_of_tree(self._message)
-        return self._with_carry(iter(found), is_stream=False) if carries else found
-
-    def _with_carry(self, parts: Iterator[Part | BadPart], *, is_stream: bool) -> Iterator[Part | BadPart]:
-        carry = Carry(self._split, self._message, self._json)
-        if self._is_divided():
-            return carry.of_own_outer(parts)
-        if is_stream:
-            return self._closed_at_end(carry.of_stream(parts, self._read_again, self._whole_message))
-        return carry.of_tree(parts)
-
-    def _stream(self) -> Iterator[Part | BadPart] | None:
-        """The parts from the bytes. None when the codec cannot stream them, because the path leads through a list;
-        the message has its tree then."""
-        read = read_step(self._planner)
-        self._message = self._message.with_(format=read.format, codec=read.codec, types=StepMembers.of(read).tree_types)
-        if read.follows_charset:
-            self._message = _without_charset(self._message)
-        parts = typed_parts(self._closed_at_end(read.codec.parts(self._text(), self._split.path)), self._part_types())
-        try:
-            return chain(list(islice(parts, 1)), parts)
-        except MessageError as error:
-            return None if error.code == "M219" and self._read_nested_lists() else _failing(error)
-
-    def _read_nested_lists(self) -> bool:
-        """Gives the message its tree, if that has a list above the parts, or the read makes a list of a single part."""
-        read = self._planner.route.steps[(self._planner.route.split_index or 0) - 1]
-        if self._split.path in ("", "rows") or not {"rows", "elements"}.isdisjoint(read.codec_traits):
-            return False
-        with suppress_bad_data():
-            whole = self._whole_message()
-            is_nested = next(branches(whole.body, tuple(self._split.path.split(".")[:-1])), None) is not whole.body
-            if is_nested or (whole.types is not None and whole.types.makes_lists):
-                self._message = whole
-                return True
-        return False
-
-    def _text(self) -> Iterable[bytes]:
-        """The content as the codec gets it."""
-        follows_charset = read_step(self._planner).follows_charset
-        return self._media().chunks_to_utf_8(self._content) if follows_charset else self._content()
-
-    def _read_again(self) -> Iterator[bytes]:
-        """The content for a reader that runs ahead of the parts. Each piece has a time limit of its own."""
-        for chunk in self._closed_at_end(self._text()):
-            self._watchdog.thread_call.renew(self._row.size)
-            yield chunk
-
-    def _closed_at_end(self, stream: Iterable[T]) -> Iterator[T]:
-        self._streams.append(stream)
-        return iter(stream)
-
-    def _message_at_split(self) -> Message:
-        data = self._row.body or b""
-        if self._row.body is None and self._row.body_file is not None:
-            data = self._row.body_file.read()
-        return message_at_stop(self._planner, self._row, data, self._json, step_index(self._row.stage))
-
-    def _is_divided(self) -> bool:
-        """Whether the parts are more than the items of a list."""
-        divides = CodecMembers.of(self._message.codec).divides
-        is_read = self._planner.route.streaming or type(self._message.body) is not bytes
-        return is_read and divides is not None and divides(self._split.path)
-
-    def _parts_of_tree(self, before: Message) -> Iterable[Part | BadPart]:
-        if self._is_divided():
-            parts = self._parts_of_bytes(before)
-            with suppress(DecodeError):
-                if before.codec is read_step(self._planner).codec:  # a stored part is read again by that codec
-                    return parts
-            items = [_tree_of(part) for part in parts]
-        else:
-            items = self._split.items(before.body, before.format)
-            if (written := self._parts_with_bytes(before, items)) is not None:
-                return written
-        self._raw_json = True
-        self._shares_origin = before.origin is not None and before.origin.annotate is not None
-        trees = map(before.annotated, items) if self._shares_origin and before.changed else items
-        found_mark = "" if before.origin is None else before.origin.found_mark
-        make_part = partial(Part, outer=before.body, count=len(items), found_mark=found_mark)
-        return [make_part(item, self._json.encode(item)) for item in trees]
-
-    def _parts_of_bytes(self, before: Message) -> Iterator[Part | BadPart]:
-        """The parts that the codec reads from the body, after it has written it."""
-        data = before.codec.encode(tree_for(before.codec, before.untyped_body()), before.memory)
-        parts = before.codec.parts([data], self._split.path)
-        return typed_parts(self._closed_at_end(parts), self._part_types())
-
-    def _parts_with_bytes(self, before: Message, items: Sequence[Any]) -> list[Part] | None:
-        """The messages of a body with their own bytes, when the route writes them in their format again and their trees
-        hold no spelling. None when the bytes do not give exactly these items."""
-        route = self._planner.route
-        origin = before.origin
-        if not self._split.path or self._split.path != before.tree_rules.messages or origin is None or origin.annotate:
-            return None
-        later = route.steps[(route.split_index or 0) + 1 :]
-        writes = (step for step in later if step.effect.body == "written" and step.condition is None)
-        if getattr(getattr(next(writes, None), "step", None), "format", None) != before.format:
-            return None
-        with suppress_bad_data():
-            if before.codec is read_step(self._planner).codec:  # a stored part is read again by that codec
-                parts: list[Any] = list(self._parts_of_bytes(before))
-                if [part.tree if type(part) is Part else None for part in parts] == items:
-                    return [replace(part, count=len(items)) for part in parts]
-        return None
 
     def next_chunk(
         self, *, only_one: bool = False, most_rows: int = 0
@@ -630,12 +347,12 @@ class PartReader:
                 renewed_s = meter.used_s
                 call.renew(self._row.size)
         if not self._index:
-            self._require_list()
+            self.body.require_list()
             self._doubts.require_none()
         elif last and parts:
             call.renew(self._row.size)
             with suppress(MessageError):  # a stream can accept more than a read
-                without_guesses(self._learn_names)
+                without_guesses(self.body.learn_names)
         return last, room
 
     def _to_row(self, part: Part | BadPart, last: bool) -> Row | Unplanned:
@@ -673,17 +390,19 @@ class PartReader:
         renew(0)
 
     def _to_message(self, part: Part | BadPart, last: bool, index: int = 0) -> Unplanned:
-        index, pattern, raw = index or self._index, self._pattern, part.raw
+        index = index or self._index
+        pattern = self._pattern
+        raw = part.raw
         uid = self._uids.uid(index)
         place = (self._row.uid, index, last)
         begin = self._planner.begin_part
         body = NewBody(data=raw, size=len(raw), media=pattern.media_type)
         count = self._count or (part.count if isinstance(part, Part) else None)
         decisions = DecisionLog(part=(index, count, last, part.line), doubts=self._doubts.of_parts.get(index, ()))
-        if self._raw_json:
+        if self.body.raw_json:
             decisions.raw_json = True
             decisions.format = pattern.format
-            decisions.marks = marks_of(self._message)
+            decisions.marks = marks_of(self.body.message)
             decisions.types = encode_types(part.tree, decisions.marks), b""
             if pattern.documents:
                 decisions.xml_losses = self._shared_losses + list_possible_losses(pattern, part.tree)
@@ -701,7 +420,7 @@ class PartReader:
                 return begin(self._bad_message(part, uid), body, place, decisions, error)
             pattern = replace(pattern, parent=carried)
         variables = part_variables(decisions)
-        origin = pattern.origin if self._shares_origin else part
+        origin = pattern.origin if self.body.shares_origin else part
         tree = tree_from(pattern.codec, part.tree)
         message = replace(pattern, uid=uid, body=tree, raw=raw, part=variables, memory=part.memory, origin=origin)
         if decisions.xml_losses and self._split.carry:
@@ -718,25 +437,7 @@ class PartReader:
 
     def _bad_message(self, part: Part | BadPart, uid: str) -> Message:
         fields = part.raw if part.tree is None else part.tree
-        return self._message.with_(uid=uid, body=fields, raw=part.raw, changed=False, memory=None, tree=None)
-
-
-def _failing(error: MessageError) -> Iterator[Part | BadPart]:
-    """A stream that ends with this error before its first part."""
-    yield from ()
-    raise error
-
-
-def _tree_of(part: Part | BadPart) -> Any:
-    if isinstance(part, BadPart):
-        raise part.error
-    return part.tree
-
-
-def _without_charset(message: Message) -> Message:
-    """The parts of a message do not keep its charset, unless that is UTF-8."""
-    media = ContentType.parse(message.media_type)
-    return message if media.encoding == "utf-8" else message.with_(media_type=media.without_charset)
+        return self.body.message.with_(uid=uid, body=fields, raw=part.raw, changed=False, memory=None, tree=None)
 
 
 def with_last(items: Iterator[Part | BadPart]) -> Iterator[tuple[Part | BadPart, bool]]:
@@ -756,11 +457,3 @@ def with_last(items: Iterator[Part | BadPart]) -> Iterator[tuple[Part | BadPart,
             raise
         yield item, False
         item = following
-
-
-def _chunks(row: OpenMessage) -> Iterator[bytes]:
-    if row.body is not None:
-        yield row.body
-        return
-    assert row.body_file is not None
-    yield from row.body_file.pieces(READ_BYTES)

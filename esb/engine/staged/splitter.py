@@ -19,10 +19,11 @@ from msgspec.structs import replace
 from esb.engine.cluster import Cluster
 from esb.engine.routing.log_extras import about_message
 from esb.engine.routing.planner import Planner
+from esb.engine.staged.bad_parts import TooManyBadParts
 from esb.engine.staged.chunk_writer import ChunkWriter
 from esb.engine.staged.corrected_ages import CorrectedAges
 from esb.engine.staged.corrected_files import Correction, find_correction
-from esb.engine.staged.part_reader import LONG_CHUNK_ROWS, PartReader, TooManyBadParts
+from esb.engine.staged.part_reader import LONG_CHUNK_ROWS, PartReader
 from esb.engine.staged.pooled_parts import choose_part_planning
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.resume import plan_released, plan_unsplit, to_progress

@@ -12,7 +12,7 @@ from msgspec import Struct
 from esb.clock import Clock
 from esb.engine.planner_pool.plan_pool import PlanPool
 from esb.engine.routing.planner import Planner
-from esb.engine.staged.part_reader import MAX_CHUNK_PARTS
+from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS
 from esb.engine.store.outbox.facts import Stage, StageKind
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, MAX_UNEXPLAINED_CRASHES

@@ -22,7 +22,8 @@ from esb.config.sections.waivers import GUESS_WARNING
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledTarget
 from esb.engine.routing.plan_context import DecisionLog
 from esb.engine.routing.planner import Planner
-from esb.engine.staged.part_reader import PartReader, TooManyBadParts
+from esb.engine.staged.bad_parts import TooManyBadParts
+from esb.engine.staged.part_reader import PartReader
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.resume import decode_part, stored_message
 from esb.engine.staged.row_parts import PlannedRows, Row, read_row, with_any_key
@@ -116,7 +117,7 @@ class _ListWriter:
             counts = f"{self._held_count} of {self.rows} rows are invalid"
             reason = f"nothing is replaced, because {counts}: {'; '.join(self._held)}"
             raise TooManyBadParts(reason, errors=list(self._doubts.values()))
-        if await thread.run(self.reader.may_be_cut):
+        if await thread.run(self.reader.body.may_be_cut):
             yield _line("unended", ())
 
     def _next_piece(self) -> tuple[bytes, bool]:

@@ -9,7 +9,8 @@ import pytest
 from support import held_items
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.engine.staged.part_reader import MAX_CHUNK_PARTS, PartReader
+from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS
+from esb.engine.staged.part_reader import PartReader
 from esb.engine.staged.stage_context import StageContext
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 from esb_plugins.formats.xml.codec import XmlCodec
 
-from esb.engine.staged.part_reader import MAX_CHUNK_PARTS, PartReader
+from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS
+from esb.engine.staged.part_reader import PartReader
 from esb.testing.harness import open_harness
 
 CONFIG = """
