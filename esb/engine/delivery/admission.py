@@ -24,12 +24,7 @@ from esb.engine.store.records import Settlement, StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.errors import StoreError, describe
 from esb.message.caller_rules import CALLER_HEADER
-from esb.message.delivery_marks import (
-    STALE_KEY,
-    UNREADABLE_KEY,
-    UNSTORED_KEY,
-    why_unreadable,
-)
+from esb.message.delivery_marks import STALE_KEY, UNREADABLE_KEY, UNSTORED_KEY, why_unreadable
 from esb.plugin.targets import NotAttempted
 from esb.plugin.unsent_attempts import POOLED_ATTEMPT, PooledAttempt
 

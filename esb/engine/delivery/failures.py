@@ -42,10 +42,7 @@ from esb.engine.store.records import AttemptRecord, Settlement, StoredDelivery
 from esb.errors import BodyDamaged, DeliveryError, Rejected, describe
 from esb.message.caller_rules import CALLER_HEADER, ONLY_READS, is_callers_fault, refuses_value
 from esb.message.causes import Cause
-from esb.message.delivery_marks import (
-    LISTED_KEY,
-    UNDELETED_KEY,
-)
+from esb.message.delivery_marks import LISTED_KEY, UNDELETED_KEY
 from esb.message.exchange import Exchange
 from esb.message.masking import Mask, searchable_text
 from esb.plugin.targets import NotAttempted, Occupied, Reply

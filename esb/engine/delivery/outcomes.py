@@ -28,11 +28,7 @@ from esb.engine.routing.reply_correlation import delivered_reply, encode_reply, 
 from esb.engine.store.records import Settlement, StoredDelivery
 from esb.errors import Rejected, Throttled
 from esb.message.caller_rules import CALLER_HEADER, ONLY_READS, asks_for_retry
-from esb.message.delivery_marks import (
-    MAY_MISS_KEY,
-    RESPONSE_ROUTE_KEY,
-    STALE_KEY,
-)
+from esb.message.delivery_marks import MAY_MISS_KEY, RESPONSE_ROUTE_KEY, STALE_KEY
 from esb.message.exchange import Exchange
 from esb.message.guesses import note_guess
 from esb.plugin.remote_steps import Answer

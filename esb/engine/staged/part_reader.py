@@ -31,11 +31,7 @@ from esb.engine.staged.carry import Carried
 from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS
 from esb.engine.staged.part_doubts import PartDoubts
 from esb.engine.staged.pooled_parts import LocalParts, PooledParts
-from esb.engine.staged.resume import (
-    decisions_of,
-    part_variables,
-    read_step,
-)
+from esb.engine.staged.resume import decisions_of, part_variables, read_step
 from esb.engine.staged.row_likeness import DESCRIBED_ROWS, LikenessDigests, Rows, describe_cells
 from esb.engine.staged.row_parts import PlannedRows, Row, read_row
 from esb.engine.staged.split_body import READ_BYTES, SplitBody

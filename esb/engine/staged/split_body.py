@@ -18,12 +18,7 @@ from msgspec.structs import replace
 from esb.engine.routing.compiled_route import all_steps
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.carry import Carry, branches
-from esb.engine.staged.resume import (
-    message_at_stop,
-    read_step,
-    step_index,
-    stored_message,
-)
+from esb.engine.staged.resume import message_at_stop, read_step, step_index, stored_message
 from esb.engine.staged.typed_parts import typed_parts, types_of_parts
 from esb.engine.store.records import file_name
 from esb.engine.store.staged.stages import OpenMessage

@@ -4,13 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from esb.engine.store.outbox.rows import (
-    DELIVERY_CELLS,
-    HELD_STATES,
-    MESSAGE_CELLS,
-    Draft,
-    fingerprint,
-)
+from esb.engine.store.outbox.rows import DELIVERY_CELLS, HELD_STATES, MESSAGE_CELLS, Draft, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageState, Stored
 from esb.engine.store.sqlite import body_table

@@ -14,10 +14,7 @@ from esb.engine.store.outbox.idempotency.draft_edits import (
     set_uid,
 )
 from esb.engine.store.outbox.idempotency.ledger import ScopedKey, find_entry, key_scope, save_key, stored_payload
-from esb.engine.store.outbox.rows import (
-    Draft,
-    HandoverKey,
-)
+from esb.engine.store.outbox.rows import Draft, HandoverKey
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Original
 from esb.engine.store.sqlite import uid_index

@@ -38,10 +38,7 @@ from esb.engine.store.outbox.idempotency.ledger import (
     stored_payload,
 )
 from esb.engine.store.outbox.idempotency.source_ids import SOURCE_ID_LIFETIME_S, find_row_key, find_row_keys, row_key
-from esb.engine.store.outbox.rows import (
-    MESSAGE_CELLS,
-    Draft,
-)
+from esb.engine.store.outbox.rows import MESSAGE_CELLS, Draft
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import HOP_ID_PREFIX, Acceptance, FirstElsewhere, Stored
 from esb.engine.store.sqlite import cursor_table, uid_index

@@ -12,9 +12,7 @@ from collections.abc import Iterable, Sequence
 
 from esb.engine.store.encryption.key_names import SOURCE_ID_SCOPE, stored_names
 from esb.engine.store.outbox.idempotency.ledger import ScopedKey
-from esb.engine.store.outbox.rows import (
-    unpack_values,
-)
+from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Acceptance
 from esb.engine.store.sqlite import uid_index
