@@ -19,11 +19,15 @@ import msgspec
 from msgspec import NODEFAULT, Struct
 from msgspec.structs import fields
 
-from esb.config import model
 from esb.config.policies import alerts, retry
 from esb.config.sections.access.logins import LOGIN_KEYS, missing_login_keys
 from esb.config.sections.tables.decisions import DecisionOptions
 from esb.config.sections.tables.lookups import LookupOptions
+from esb.config.specs.access import GroupSpec, UserSpec
+from esb.config.specs.bus import BusSettings, Canary, Listener, OutboxLimits, TlsOptions, Tracing
+from esb.config.specs.components import OutcomeSpec
+from esb.config.specs.routes import Defaults, PolicySpec, Retention, TemplateParameter, TemplateSpec, TopicSpec
+from esb.config.specs.targets import AskFirst, BatchSpec
 from esb.config.tools.words import read_words
 from esb.network.tls import Tls
 from esb.plugin import option_types as units
@@ -59,19 +63,19 @@ _UNITS: Final = {
     bool: "true or false",
     type(None): "",
     Any: "anything",
-    model.OutcomeSpec: "outcome",
+    OutcomeSpec: "outcome",
 }
 SECTIONS: Final[Mapping[str, type[Struct]]] = {
-    "bus": model.BusSettings,
-    "bus.outbox": model.OutboxLimits,
-    "bus.tracing": model.Tracing,
-    "bus.canary": model.Canary,
-    "defaults": model.Defaults,
-    "retain": model.Retention,
-    "batch": model.BatchSpec,
-    "ask_first": model.AskFirst,
-    "listener": model.Listener,
-    "listener.tls": model.TlsOptions,
+    "bus": BusSettings,
+    "bus.outbox": OutboxLimits,
+    "bus.tracing": Tracing,
+    "bus.canary": Canary,
+    "defaults": Defaults,
+    "retain": Retention,
+    "batch": BatchSpec,
+    "ask_first": AskFirst,
+    "listener": Listener,
+    "listener.tls": TlsOptions,
     "tls": Tls,
     "retry.transient": retry.TransientPolicy,
     "retry.throttled": retry.ThrottledPolicy,
@@ -79,17 +83,17 @@ SECTIONS: Final[Mapping[str, type[Struct]]] = {
     "retry.permanent": retry.PermanentPolicy,
     "retry.unknown": retry.UnknownPolicy,
     "retry.fault": retry.FaultPolicy,
-    "user": model.UserSpec,
-    "group": model.GroupSpec,
+    "user": UserSpec,
+    "group": GroupSpec,
     "alert": alerts.AlertSpec,
     "alert.escalate": alerts.Escalation,
     "notify": alerts.Channel,
     "lookup": LookupOptions,
     "decision": DecisionOptions,
-    "policy": model.PolicySpec,
-    "topic": model.TopicSpec,
-    "template": model.TemplateSpec,
-    "template.params": model.TemplateParameter,
+    "policy": PolicySpec,
+    "topic": TopicSpec,
+    "template": TemplateSpec,
+    "template.params": TemplateParameter,
 }
 """The sections of words.toml whose types and defaults are those of a Struct."""
 BLOCK: Final = re.compile(r"<!-- keys: (.+?) -->\n.*?<!-- end -->", re.DOTALL)
@@ -129,7 +133,7 @@ def format_default(value: Any) -> str:
             return ""
         case bool():
             return f"`{str(value).lower()}`"
-        case model.OutcomeSpec():
+        case OutcomeSpec():
             return f'`"{value.kind}"`'
         case Struct():
             return "the defaults of its keys"

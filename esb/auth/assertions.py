@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.auth.secret_texts import Resolve, SecretTexts
-from esb.config.model import AuthSpec
+from esb.config.specs.access import AuthSpec
 from esb.errors import Unauthorized
 
 if TYPE_CHECKING:

@@ -26,8 +26,8 @@ from esb.auth.token_session import TokenSession
 from esb.clock import Clock, SystemClock
 from esb.config.key_files import ApiKey, parse_expiry, read_key_lines
 from esb.config.locations import bus_data_folder
-from esb.config.model import AuthSpec
 from esb.config.sealed_files import TOKENS_FOLDER
+from esb.config.specs.access import AuthSpec
 from esb.errors import Busy, ConfigError, NoCredentials, Problem, SecretMissing, Unauthorized
 from esb.message.config_format import ConfigFormat
 from esb.network.callers.certificates import ClientCertificates

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final, cast
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
-from esb.config.model import AuthSpec
+from esb.config.specs.access import AuthSpec
 from esb.errors import Unauthorized
 from esb.network.addresses import is_loopback
 from esb.redaction import one_line

@@ -22,9 +22,9 @@ from msgspec import Struct
 from esb.auth.oauth2 import renewal_time
 from esb.auth.secret_texts import Resolve, SecretTexts, without_secrets
 from esb.clock import Clock
-from esb.config.model import AuthSpec
 from esb.config.policies.logins import RESPONSE_VARIABLES
 from esb.config.sections.option_values import leaves
+from esb.config.specs.access import AuthSpec
 from esb.errors import DeliveryError, ExpressionError, MissingField, Unauthorized, Unavailable
 from esb.expressions import Environment
 from esb.expressions.secret_references import REFERENCE

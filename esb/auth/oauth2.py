@@ -20,8 +20,8 @@ from esb.auth.assertions import JWT_CLIENT, JWT_GRANT, has_scope_in_assertion, s
 from esb.auth.secret_texts import Resolve, SecretTexts, without_secrets
 from esb.clock import Clock
 from esb.config.durable_write import fsync_folder, try_lock
-from esb.config.model import AuthSpec
 from esb.config.sealed_files import read_sealed, seal_for
+from esb.config.specs.access import AuthSpec
 from esb.errors import DeliveryError, StoreError, Unauthorized, Unavailable
 from esb.plugin.context import LoginGuard, PostForm
 from esb.redaction import MIN_SECRET_CHARS, one_line

@@ -87,7 +87,7 @@ def _names_other_address(head: ConfigHead) -> bool:
 
 def _has_only_known_keys(file: Path) -> bool:
     """With a mistyped `admin_tls` the command would send its key in plain text."""
-    from esb.config.model import BusSettings
+    from esb.config.specs.bus import BusSettings
 
     environment = current_environment()
     files = [file, overlay_path(file, environment)] if environment else [file]

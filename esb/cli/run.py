@@ -34,9 +34,9 @@ from esb.cli.logging_setup import configure_logging, log_written_names
 from esb.cli.options import config_option
 from esb.cli.output import CommandError, as_command_errors
 from esb.cli.terminal import print_line, print_text
-from esb.config.file_paths import data_folder, find_config
+from esb.config.file_paths import LOCAL_ADMIN, data_folder, find_config
 from esb.config.locations import rejection_reason, save_last_good
-from esb.config.model import LOCAL_ADMIN, Config
+from esb.config.model import Config
 from esb.config.rules import Verdict, check_rules, find_rules
 from esb.config.tools.describe import describe_inputs
 from esb.engine import process_memory

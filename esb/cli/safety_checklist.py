@@ -11,9 +11,13 @@ from typing import Final, NamedTuple
 
 from esb.cli.cli_part import list_doctor_checks
 from esb.clock import SystemClock
+from esb.config.file_paths import LOCAL_ADMIN
 from esb.config.lint.remotes import escapes_egress, remotes_of
-from esb.config.model import LOCAL_ADMIN, Config, SourceSpec, TargetSpec, TlsOptions
+from esb.config.model import Config
 from esb.config.rules import find_rules
+from esb.config.specs.bus import TlsOptions
+from esb.config.specs.components import SourceSpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.encryption.key_records import NO_KEY, read_keys
 from esb.engine.store.reader import open_reader

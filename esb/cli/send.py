@@ -19,7 +19,8 @@ from esb.redaction import printable
 if TYPE_CHECKING:
     from esb.admin.messages.inject import Injected
     from esb.admin.serializers import BodyJson
-    from esb.config.model import Config, TestSpec
+    from esb.config.model import Config
+    from esb.config.specs.checks import TestSpec
 
 
 START_TIMEOUT_S = 15.0
@@ -84,7 +85,7 @@ def _print_accepted(response: Injected) -> None:
 
 def dry_run_spec(config: Config, route: str, headers: dict[str, str], file_name: str) -> TestSpec:
     """A test that sends a file and expects nothing. Ends with 2 for an unknown route."""
-    from esb.config.model import TestSpec
+    from esb.config.specs.checks import TestSpec
 
     require_known("route", route, config.routes)
     given = {"header": headers, "source": {"name": file_name}}

@@ -10,8 +10,11 @@ from collections.abc import Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.model import Config, RouteSpec, SourceSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
+from esb.config.specs.components import SourceSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.ways import receivers_of, requests_of, with_linked_targets
 from esb.config.writes import target_may_change
 

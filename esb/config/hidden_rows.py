@@ -7,8 +7,9 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, RouteSpec
+from esb.config.model import Config
 from esb.config.sections.tables.case_file import find_compared
+from esb.config.specs.routes import RouteSpec
 from esb.message.masking import Mask
 
 

@@ -16,19 +16,7 @@ from esb.config.file_paths import overlay_path
 from esb.config.lint.kept_addresses import warn_of_kept_addresses
 from esb.config.lint.linter import Linter
 from esb.config.lint.row_parts import with_parts_for_lists
-from esb.config.model import (
-    BusSettings,
-    Config,
-    ConnectionSpec,
-    Defaults,
-    GroupSpec,
-    Listener,
-    OutcomeSpec,
-    Place,
-    TargetSpec,
-    TemplateSpec,
-    UserSpec,
-)
+from esb.config.model import Config
 from esb.config.names.former_names import check_former_names
 from esb.config.policies.retry import RetryPolicy
 from esb.config.sections import settings
@@ -65,6 +53,11 @@ from esb.config.sections.tests import read_probes, read_tests
 from esb.config.sections.topics import read_topics
 from esb.config.sections.unavailable import find_stopped_routes
 from esb.config.sections.waivers import read_waiver
+from esb.config.specs.access import GroupSpec, UserSpec
+from esb.config.specs.bus import BusSettings, Listener
+from esb.config.specs.components import ConnectionSpec, OutcomeSpec, Place
+from esb.config.specs.routes import Defaults, TemplateSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.store_key import note_store_key
 from esb.config.stored_tables import describe_unfit_edits, read_kept_tables, read_stored_tables
 from esb.config.toml import keys, syntax

@@ -30,8 +30,9 @@ from esb.config.file_paths import (
     relative_name,
     snapshot_name,
 )
-from esb.config.model import BusSettings, Config
+from esb.config.model import Config
 from esb.config.sections.files.config_files import compute_hashes, is_format
+from esb.config.specs.bus import BusSettings
 from esb.config.stored_tables import read_kept_tables, read_stored_tables
 from esb.config.toml import syntax
 from esb.errors import ConfigError

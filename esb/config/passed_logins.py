@@ -9,9 +9,11 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from esb.config.model import Config, RouteSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.option_values import leaves
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.ways import targets_of, with_linked_targets
 from esb.config.writes import ONWARD_EDGES
 from esb.message.caller_rules import LoginOwner

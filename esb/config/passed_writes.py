@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from esb.config.model import Config, TargetSpec
+from esb.config.model import Config
 from esb.config.reading_routes import passes_on
+from esb.config.specs.targets import TargetSpec
 from esb.config.tools.affected_routes import routes_by_target
 
 

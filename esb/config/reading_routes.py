@@ -10,9 +10,11 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.model import Config, RouteSpec, StepSpec
+from esb.config.model import Config
 from esb.config.passed_logins import passed_headers
 from esb.config.route_graph import RouteGraph
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.ways import BY_STEPS, requests_of, steps_of
 from esb.config.writes import ONWARD_EDGES, may_change, target_may_change
 from esb.plugin.remote_steps import requested_route

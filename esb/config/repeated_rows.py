@@ -5,10 +5,13 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from esb.config.model import Config, RouteSpec, SourceSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.overwrites import takes_repeats
 from esb.config.sections.part_keys import part_once
+from esb.config.specs.components import SourceSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.ways import BY_TARGETS, targets_of
 
 _WEEK_S: Final = 7 * 86400

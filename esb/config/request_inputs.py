@@ -11,8 +11,10 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.config.lint.fields.variables import route_readings
-from esb.config.model import Config, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.passed_logins import called_routes, called_targets, listed_headers
+from esb.config.specs.components import StepSpec
+from esb.config.specs.targets import TargetSpec
 from esb.groups import group_pairs
 from esb.message.delivery_marks import source_fields
 from esb.message.message import REQUEST_HEADER

@@ -8,7 +8,7 @@ from typing import Final, Literal, get_args
 
 from msgspec import Struct
 
-from esb.config.model import RouteSpec
+from esb.config.specs.routes import RouteSpec
 from esb.message.topic_names import topic_matches
 
 Edge = Literal["handover", "response", "dead", "dead copy", "call", "topic"]

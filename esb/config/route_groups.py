@@ -14,12 +14,15 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from msgspec import Struct
 
 from esb.config.double_reading import find_double_readings
-from esb.config.model import Config, RouteSpec, SourceSpec, TargetSpec, TopicSpec
+from esb.config.model import Config
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.sections.callable_routes import has_answers_step
 from esb.config.sections.overwrites import find_overwritten
 from esb.config.sections.part_keys import has_order, part_once
 from esb.config.sections.stateful import is_stateful
+from esb.config.specs.components import SourceSpec
+from esb.config.specs.routes import RouteSpec, TopicSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.ways import BY_TARGETS, OUTSIDE_TO, requests_of, steps_of, targets_of
 from esb.config.writes import may_change
 from esb.plugin.remote_steps import requested_route

@@ -9,9 +9,12 @@ from fnmatch import fnmatchcase
 
 from msgspec import Struct
 
-from esb.config.model import Config, RouteSpec, SourceSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.route_graph import Edge, RouteGraph
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import SourceSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.tools.affected_routes import places_of_route
 from esb.config.ways import OUTSIDE_TO, targets_of

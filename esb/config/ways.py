@@ -10,7 +10,10 @@ from typing import Final, Literal, NamedTuple, Protocol, Self, TypeVar
 
 from msgspec.structs import replace
 
-from esb.config.model import CaseSpec, Config, RecipientSpec, RouteSpec, StepSpec, TargetSpec
+from esb.config.model import Config
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import CaseSpec, RecipientSpec, RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.plugin.effects import StepEffect
 
 Link = Literal["to", "copy", "request", "member", "question"]

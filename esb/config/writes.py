@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from esb.config.model import Config, RouteSpec, StepSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.ways import OUTSIDE_TO, receivers_of, requests_of
 from esb.plugin.remote_steps import requested_route
 

@@ -10,8 +10,9 @@ from typing import Any
 from msgspec import Struct, field
 
 from esb.config.contracts.waivers import Waiver
-from esb.config.model import Config, TargetSpec
+from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
+from esb.config.specs.targets import TargetSpec
 from esb.config.writes import describe_changes, describe_handovers
 from esb.dry_run.explain_lines import ExplainLine, ExplainWriter
 from esb.dry_run.field_findings import FieldFindings, builds_body

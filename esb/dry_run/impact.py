@@ -15,9 +15,10 @@ from typing import Final
 from msgspec import Struct, field
 
 from esb.clock import SystemClock
-from esb.config.model import Config, Place
+from esb.config.model import Config
 from esb.config.pseudonyms import build_mask, with_secret_variables
 from esb.config.route_graph import RouteGraph
+from esb.config.specs.components import Place
 from esb.dry_run.changed_fields import MAX_FIELDS
 from esb.dry_run.differences import DifferenceKind, PlanComparison, PlanDifference, TargetChange
 from esb.dry_run.replan import Replanner, ReplanResult, open_replanner

@@ -10,9 +10,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from esb.config.map_fields import Computed, Fixed, MapEntry, MapSpec
-from esb.config.model import Config, RecipientSpec, RouteSpec, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.config.sections.overwrites import find_overwritten
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import RecipientSpec, RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.routing.held_row_keys import with_fewer_types
 from esb.plugin.option_types import Expression, Template
 

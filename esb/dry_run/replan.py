@@ -11,8 +11,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.clock import Clock
-from esb.config.model import Config, RouteSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
+from esb.config.specs.routes import RouteSpec
 from esb.dry_run.replayed_requests import Output, RecordedReplies, output_of, replay_requests
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.guesses.guess_places import MadeGuess, add_origin

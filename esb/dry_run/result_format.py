@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
-from esb.config.model import Config, StepSpec
+from esb.config.model import Config
+from esb.config.specs.components import StepSpec
 from esb.config.ways import ways_of
 from esb.errors import EsbError
 from esb.message.bodies.comparison import DocumentFormat, read_document

@@ -15,10 +15,14 @@ from typing import Any, Final, TypeVar
 from msgspec import Struct
 from msgspec.structs import fields
 
+from esb.config import specs
 from esb.config.locations import read_companion_files
-from esb.config.model import ComponentSpec, Config, Place, RouteSpec, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
+from esb.config.specs.components import ComponentSpec, Place, StepSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.tools.affected_routes import used_places
 from esb.config.tools.hot_reload_rules import NO_RESTART
 from esb.config.ways import steps_of, with_inner_steps
@@ -334,11 +338,16 @@ def _content(value: object) -> str:
     return repr(list(_values(value)))
 
 
+def _is_section(value: Struct) -> bool:
+    package, _, _ = type(value).__module__.rpartition(".")
+    return package == specs.__name__ or isinstance(value, Config)
+
+
 def _values(value: Any, path: Place = ()) -> Iterator[tuple[Place, object]]:
     """Like `leaves`, without the places and remarks of the configuration's own sections."""
     if isinstance(value, ComponentSpec):
         yield (*path, value.component.name), None
-    if isinstance(value, Struct) and type(value).__module__ == Config.__module__:
+    if isinstance(value, Struct) and _is_section(value):
         for name in value.__struct_fields__:
             if name not in _NO_EFFECT and name != "component":
                 yield from _values(getattr(value, name), (*path, name))

@@ -13,7 +13,9 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from esb.config.model import ReplySpec, RouteSpec, SourceSpec, TargetSpec
+from esb.config.specs.components import ReplySpec, SourceSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LaneSource
 from esb.engine.delivery.outbox_relay import PrefetchWindow

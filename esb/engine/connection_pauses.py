@@ -7,7 +7,8 @@ import logging
 from collections.abc import Mapping, Sequence
 
 from esb.clock import Clock, sleep_or_event
-from esb.config.model import Config, Place
+from esb.config.model import Config
+from esb.config.specs.components import Place
 from esb.engine.delivery.connection_switch import ConnectionPause
 from esb.engine.delivery.flow_control import BY_TIME
 from esb.engine.delivery.lane import Lane

@@ -9,8 +9,10 @@ from functools import partial
 from msgspec.structs import replace
 
 from esb.config.earlier_groups import find_home_groups
-from esb.config.model import Config, ReplySpec, RouteSpec, SourceSpec
+from esb.config.model import Config
 from esb.config.route_groups import chosen_node, is_read_at_home
+from esb.config.specs.components import ReplySpec, SourceSpec
+from esb.config.specs.routes import RouteSpec
 from esb.engine.cluster import Cluster
 from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.ingress.forwarding import NoForwarding

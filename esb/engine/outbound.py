@@ -10,8 +10,9 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, TargetSpec
+from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
+from esb.config.specs.targets import TargetSpec
 from esb.engine.cluster import Cluster
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LaneContext

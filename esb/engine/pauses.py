@@ -9,7 +9,9 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
-from esb.config.model import Config, RouteSpec, TargetSpec
+from esb.config.model import Config
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.connection_pauses import ConnectionPauses
 from esb.engine.delivery.flow_control import BY_TIME, Pause
 from esb.engine.delivery.lane import Lane

@@ -13,8 +13,10 @@ from msgspec import Struct
 from esb.config.lint.component_files import check_component_files
 from esb.config.lint.missing_features import find_missing_features
 from esb.config.lint.remotes import find_unlisted_hosts
-from esb.config.model import Config, RouteSpec, SourceSpec
+from esb.config.model import Config
 from esb.config.passed_writes import find_unrepeated
+from esb.config.specs.components import SourceSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.tools.hot_reload_rules import find_restart_problems, same_source, targets_to_open
 from esb.engine.bus import Bus
 from esb.engine.delivery.lane import Lane

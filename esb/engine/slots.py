@@ -9,7 +9,8 @@ from typing import TypeVar
 from msgspec import Struct, field
 
 from esb.clock import Clock
-from esb.config.model import Config, TargetSpec
+from esb.config.model import Config
+from esb.config.specs.targets import TargetSpec
 from esb.engine.cluster import Cluster, ClusterContext, Workers
 from esb.engine.delivery.grouping import Grouping
 from esb.engine.delivery.lane import Lane, Question

@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from pathlib import Path
 
 from esb.clock import Clock
-from esb.config.model import TargetSpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.cluster import Cluster, ClusterContext
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LaneSource, LocalOutcomes

@@ -14,8 +14,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, Place
+from esb.config.model import Config
 from esb.config.sections.waivers import first_not_waived
+from esb.config.specs.components import Place
 from esb.engine.routing.guesses.guess_places import MadeGuess, list_lines, locate_guess
 from esb.engine.routing.guesses.guess_settings import hash_settings
 from esb.engine.running_config import RunningConfig

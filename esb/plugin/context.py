@@ -307,7 +307,7 @@ class Context(Struct, frozen=True, kw_only=True):
         return self.services.function(reference)
 
     def listener(self, name: str = "default") -> Any:
-        """The `[listener.NAME]` settings (esb.config.model.Listener)."""
+        """The `[listener.NAME]` settings (esb.config.specs.bus.Listener)."""
         return self.services.listener(name)
 
     def namespaces(self) -> Mapping[str, str]:

@@ -20,7 +20,8 @@ from esb.clock import Clock, VirtualClock
 from esb.config.file_paths import optional_environment
 from esb.config.loader import load
 from esb.config.locations import write_files
-from esb.config.model import Config, RouteSpec
+from esb.config.model import Config
+from esb.config.specs.routes import RouteSpec
 from esb.engine.bus import Bus, open_bus
 from esb.engine.delivery.lane import Lane
 from esb.engine.maintenance import MAINTENANCE_INTERVAL_S

@@ -14,7 +14,7 @@ import pytest
 
 from esb.auth.auths import new_key, open_auth, parse_keys
 from esb.clock import VirtualClock
-from esb.config.model import AuthSpec
+from esb.config.specs.access import AuthSpec
 from esb.errors import Busy, ConfigError, MaybeSent, SecretMissing, Unauthorized, Unavailable
 from esb.plugin.context import Auth
 

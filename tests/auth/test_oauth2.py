@@ -21,7 +21,7 @@ from support.ports import free_port
 from esb import Auth, Delivery, MaybeSent, Tls, Unauthorized, Unavailable, access_token
 from esb.auth.auths import finish_auth, for_component, open_auth
 from esb.clock import VirtualClock
-from esb.config.model import AuthSpec
+from esb.config.specs.access import AuthSpec
 
 TOKEN = answer(200, '{"access_token":"t"}')
 

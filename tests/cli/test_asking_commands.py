@@ -27,7 +27,7 @@ from esb.cli import GROUPS, bus_config, config_files, esb
 from esb.cli.config_files import load_config
 from esb.config.head import HeadSettings, equals_snapshot, read_config_head
 from esb.config.locations import save_last_good
-from esb.config.model import BusSettings
+from esb.config.specs.bus import BusSettings
 
 CONFIG = """esb = 2
 include = ["parts/*.toml"]
@@ -72,7 +72,15 @@ WORDS = {
     "tables download": ["articles.csv articles.csv"],
 }
 """Arguments that the test cannot derive from the parameters of a command."""
-HEAVY = ("esb.config.model", "esb.plugin.registry", "esb.engine.bus", "esb.public_names", "esb_plugins", "aiohttp")
+HEAVY = (
+    "esb.config.model",
+    "esb.config.specs",
+    "esb.plugin.registry",
+    "esb.engine.bus",
+    "esb.public_names",
+    "esb_plugins",
+    "aiohttp",
+)
 RUN_ALL = f"""
 import json, shlex, sys
 from click.testing import CliRunner

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from esb.config.loader import load
-from esb.config.model import SourceSpec
+from esb.config.specs.components import SourceSpec
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 

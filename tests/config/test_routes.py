@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from support.small_configs import BEGIN, HEAD, errors, lint_messages, loaded, registry
 
-from esb.config.model import OutcomeSpec, ReplySpec
+from esb.config.specs.components import OutcomeSpec, ReplySpec
 from esb.plugin.component import Component
 from esb.plugin.option_types import Duration, Rate
 from esb.plugin.registry import PluginFile, Registry, load_plugins

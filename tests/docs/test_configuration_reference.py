@@ -18,8 +18,8 @@ from support.workbooks import workbook
 
 from esb.cli import COMMANDS, GROUPS, esb
 from esb.config.loader import load_with_problems
-from esb.config.model import ProbeSpec, Waiver
 from esb.config.sections.access.logins import LOGIN_KEYS
+from esb.config.specs.checks import ProbeSpec, Waiver
 from esb.config.toml import keys
 from esb.config.tools.words import read_words
 from esb.plugin.component import RESERVED_KEYS

@@ -14,8 +14,9 @@ from support.users import USERS, user_section
 from esb.admin.changes.config_plan import impact_json
 from esb.admin.changes.impact_words import describe_impact
 from esb.config.loader import load
-from esb.config.model import RouteSpec, TargetSpec
 from esb.config.route_graph import Edge
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.tools.affected_routes import affected_routes
 from esb.dry_run.impact import impact_on
 from esb.dry_run.touched_parts import TouchedParts

@@ -10,7 +10,12 @@ from support.source_rules import Source, apply_rule, list_sources
 
 STORE = "esb/engine/store/"
 MAX_FORMAT_SKIPS = 40
-OWNERS_OF_WAYS = {"esb/config/model.py", "esb/config/ways.py", "esb/config/route_graph.py"}
+OWNERS_OF_WAYS = {
+    "esb/config/specs/routes.py",
+    "esb/config/specs/targets.py",
+    "esb/config/ways.py",
+    "esb/config/route_graph.py",
+}
 WALK_IN_ORDER = {
     "esb/admin/changes/config_view.py",
     "esb/admin/changes/lost_protection.py",

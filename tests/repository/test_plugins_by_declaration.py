@@ -113,7 +113,7 @@ def test_the_main_option_has_one_accessor() -> None:
         and ast.unparse(node).startswith("getattr(")
         and "component.main" in ast.unparse(node)
     }
-    assert calls == {"esb/config/model.py"}
+    assert calls == {"esb/config/specs/components.py"}
 
 
 def test_every_shipped_source_target_and_step_is_trusted() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import convert
 from msgspec.structs import fields
 
-from esb.config.model import StepSpec
+from esb.config.specs.components import StepSpec
 from esb.plugin.option_types import decode_option
 from esb.testing.plugin_checks.examples import Example
 

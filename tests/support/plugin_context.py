@@ -14,7 +14,7 @@ from msgspec import Struct
 from support.skipping_clock import SkippingClock
 
 from esb.clock import Clock, SystemClock
-from esb.config.model import Listener
+from esb.config.specs.bus import Listener
 from esb.errors import OptionError, SecretMissing
 from esb.expressions import Environment
 from esb.network.callers.gate import Gate

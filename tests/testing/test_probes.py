@@ -23,7 +23,7 @@ from esb.admin.monitoring.scheduled_probes import ProbeResult, ProbeResults, run
 from esb.admin.monitoring.status import check_accounting, read_status
 from esb.admin.store_access import writable_access
 from esb.clock import VirtualClock
-from esb.config.model import Retention
+from esb.config.specs.routes import Retention
 from esb.engine.store.journeys import list_deliveries
 from esb.plugin.option_types import Duration
 from esb.testing.config_tests.wanted_files import with_wanted_files

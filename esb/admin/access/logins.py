@@ -16,7 +16,7 @@ from msgspec import Struct
 from esb.admin.access.providers import Accounts, Answer, Ask, Question
 from esb.clock import Clock
 from esb.config.credentials import PasswordHash, ScryptCost, hash_key
-from esb.config.model import UserSpec
+from esb.config.specs.access import UserSpec
 from esb.errors import Busy, EsbError, Unauthorized
 from esb.network.callers.gate import MAX_WAIT_S, REFUSAL_DELAY_S, Slowdown
 from esb.plugin.callers import Caller, Credentials

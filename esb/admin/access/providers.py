@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from esb.auth.auths import OpenIdLogin
 from esb.config.credentials import hash_key
-from esb.config.model import Config, GroupSpec, UserSpec
+from esb.config.model import Config
 from esb.config.person_names import comparable_person, has_typed_names, ignores_capitals
+from esb.config.specs.access import GroupSpec, UserSpec
 from esb.engine.bus import Bus
 from esb.errors import Busy, NoCredentials, Unauthorized
 from esb.network.callers.claims import is_caller_id

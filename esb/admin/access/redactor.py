@@ -19,9 +19,11 @@ from esb.admin.serializers import BodyJson, body_json, to_plain, with_media
 from esb.admin.store_access import BEGINNING_BYTES, StoreAccess
 from esb.auth.auths import ApiKeyFile
 from esb.clock import SystemClock
-from esb.config.model import Config, RouteSpec, StepSpec
+from esb.config.model import Config
 from esb.config.pseudonyms import build_mask, with_secret_variables
 from esb.config.sections.part_keys import part_keys, part_once
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.ways import steps_of
 from esb.engine.routing.masked_text import may_have_renamed_values
 from esb.engine.store.journal_chain import OperatorAction, log_action

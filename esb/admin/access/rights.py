@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from esb.admin.access.route_scope import ALL_ROUTES, PAYLOADS_WITHIN, WITHIN, matches
 from esb.admin.endpoints import Endpoint
 from esb.admin.request_parsing import WITHHELD, Forbidden
-from esb.config.model import Grant, Right, Role
+from esb.config.specs.access import Grant, Right, Role
 from esb.errors import Unauthorized
 
 ROLES: Final[tuple[Role, ...]] = get_args(Role)

@@ -14,7 +14,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import ONLY_ROUTES, WITHHELD, Forbidden
 from esb.admin.serializers import to_plain
 from esb.admin.store import message_queries
-from esb.config.model import Right
+from esb.config.specs.access import Right
 from esb.config.tools.affected_routes import routes_by_target
 from esb.message.part_names import NO_NAMES, Names
 

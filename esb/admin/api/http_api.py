@@ -70,8 +70,9 @@ from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import to_plain
 from esb.clock import SystemClock
 from esb.config.durable_write import only_for_owner
+from esb.config.file_paths import LOCAL_ADMIN
 from esb.config.head import bus_time_zone
-from esb.config.model import LOCAL_ADMIN, Config
+from esb.config.model import Config
 from esb.engine.bus import Bus
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, Problem, describe

@@ -24,10 +24,13 @@ from esb.admin.request_types import ConfigTextRequest, EarlierRequest, Named, No
 from esb.config.file_paths import plugins_folder
 from esb.config.hidden_rows import hide_rows
 from esb.config.locations import decode_companion_files, differs_from_disk, restore_config
-from esb.config.model import BusSettings, ComponentSpec, Config, RecipientSpec, StepSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.rules import find_rules
 from esb.config.sections.topics import retention_by_name
+from esb.config.specs.bus import BusSettings
+from esb.config.specs.components import ComponentSpec, StepSpec
+from esb.config.specs.routes import RecipientSpec
 from esb.config.tools import describe
 from esb.config.tools.diff import PartChange, compare_configs, compare_files
 from esb.config.tools.effective_toml import format_config

@@ -11,11 +11,12 @@ from typing import Any, Final, get_args
 
 from esb.config.lint.remotes import list_secret_names
 from esb.config.loader import load
-from esb.config.model import Config, Place
+from esb.config.model import Config
 from esb.config.names.renames import find_later_names
 from esb.config.sections.access.users import is_person
 from esb.config.sections.files.config_files import ConfigFiles
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import Place
 from esb.config.toml import syntax
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
 from esb.config.toml.positions import Positions

@@ -14,9 +14,11 @@ from typing import Any, NamedTuple
 
 from esb.admin.changes.new_routes import RouteNote
 from esb.config.locations import read_companion_files
-from esb.config.model import Config, RouteSpec, StepSpec
+from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import map_expressions
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.ways import with_inner_steps, with_linked_targets
 from esb.expressions import Environment, ExpressionProblems
 from esb.expressions.program import fields_of

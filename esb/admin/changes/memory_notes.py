@@ -9,8 +9,9 @@ from typing import Final, get_args
 from esb.admin.changes.new_routes import RouteNote
 from esb.admin.changes.store_moves import plan_left_stores
 from esb.config.locations import bus_data_folder
-from esb.config.model import Config, Grant, Right, Role
+from esb.config.model import Config
 from esb.config.names.renames import find_renames, list_parts
+from esb.config.specs.access import Grant, Right, Role
 from esb.engine.register.left_behind import find_left_behind
 from esb.engine.register.matching import Register
 from esb.engine.register.name_matching import list_names

@@ -13,8 +13,9 @@ from esb.clock import SystemClock
 from esb.config.file_paths import relative_name
 from esb.config.lint.feedback import Readers
 from esb.config.lint.remotes import list_login_uses, remotes_of
-from esb.config.model import ComponentSpec, Config, Place, SourceSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import build_environment
+from esb.config.specs.components import ComponentSpec, Place, SourceSpec
 from esb.config.tools.describe import describe_value
 from esb.config.ways import targets_of
 from esb.engine.routing.component_services import BusServices

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from esb.admin.changes.new_routes import RouteNote
-from esb.config.model import Config, RouteSpec
+from esb.config.model import Config
+from esb.config.specs.routes import RouteSpec
 from esb.engine.register.matching import RouteSources
 from esb.engine.register.naming import read_register
 from esb.engine.register.source_marks import match_config

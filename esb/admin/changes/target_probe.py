@@ -11,7 +11,9 @@ from typing import Final
 from msgspec import Struct
 
 from esb.admin.changes.new_routes import list_new_sources
-from esb.config.model import ComponentSpec, Config, TargetSpec
+from esb.config.model import Config
+from esb.config.specs.components import ComponentSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.tools.hot_reload_rules import targets_to_open
 from esb.engine.bus import Bus
 from esb.engine.delivery.outage import NOT_CONNECTED

@@ -15,7 +15,7 @@ from esb.admin.api.name_fields import NameMark, translate_names
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, NotFound, check_unicode
 from esb.admin.request_types import NoParameters
-from esb.config.model import Role
+from esb.config.specs.access import Role
 
 Handler = Callable[[ControlBus, Any], Awaitable[Mapping[str, object]]]
 """Takes the request type of its endpoint and returns a TypedDict."""

@@ -30,8 +30,9 @@ from esb.admin.store.dead_letter_queries import DeadLetterBody, DeadLetterRecord
 from esb.admin.store.failed_calls import FailedCall
 from esb.admin.store_access import StoreAccess
 from esb.config.contracts.waivers import FINDING_CODES, broken_rules, rule_name
-from esb.config.model import Config, RouteSpec
+from esb.config.model import Config
 from esb.config.sections.part_keys import part_once
+from esb.config.specs.routes import RouteSpec
 from esb.engine.staged.bad_parts import TooManyBadParts
 from esb.engine.store.outbox.newer_values import Outdated
 from esb.engine.store.records import file_name

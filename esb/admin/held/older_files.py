@@ -18,8 +18,8 @@ from typing import Final, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from esb.admin.held.overwritten_places import MAX_WRITES, OverwrittenPlaces
-from esb.config.model import RouteSpec
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
+from esb.config.specs.routes import RouteSpec
 from esb.engine.bus import Bus
 from esb.engine.routing.guesses.doubts import Doubt
 from esb.engine.routing.guesses.guess_places import add_origin

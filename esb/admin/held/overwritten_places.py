@@ -12,8 +12,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from esb.config.model import RouteSpec
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
+from esb.config.specs.routes import RouteSpec
 from esb.config.ways import BY_STEPS, steps_of
 from esb.dry_run.key_routes import reduce_to_keys
 from esb.dry_run.replan import Replanner, ReplanResult, open_replanner

@@ -15,9 +15,10 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.file_contents import FileContents
 from esb.admin.held.passed_calls import warn_of_passed_work
 from esb.admin.store.dead_letter_queries import DeadLetter, read_by_row
-from esb.config.model import Config, RouteSpec
+from esb.config.model import Config
 from esb.config.repeated_rows import expects_repeats, find_doubling_age, list_file_routes
 from esb.config.route_graph import RouteGraph
+from esb.config.specs.routes import RouteSpec
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageState

@@ -13,8 +13,8 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, check_name
 from esb.admin.request_types import InjectRequest, TryRequest
 from esb.admin.serializers import BodyJson, WithNext, body_json
-from esb.config.model import ScenarioSpec
 from esb.config.sections.tests import KEYS_BY_TARGET, stand_in_conflicts
+from esb.config.specs.checks import ScenarioSpec
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError, MessageError, describe
 from esb.plugin.sources import Incoming

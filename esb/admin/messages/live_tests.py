@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.store.dead_letters import ActionResult, discard_deliveries, discard_messages
-from esb.config.model import ScenarioSpec
+from esb.config.specs.checks import ScenarioSpec
 from esb.engine.bus import Bus
 from esb.engine.routing.probe_mark import NOT_SENT, ProbeMark
 from esb.engine.store.journal_chain import OperatorAction

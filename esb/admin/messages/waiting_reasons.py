@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from esb.admin.messages.next_steps import delivery_next_step
 from esb.admin.serializers import format_time, to_text
-from esb.config.model import TargetSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.tools.error_pages import read_error_page
 from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
 from esb.engine.store.outbox.facts import Stage, is_slip

@@ -11,8 +11,9 @@ from typing import Final
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.connections import list_adapters
 from esb.admin.serializers import InformationJson, ProblemJson
-from esb.config.model import ComponentSpec, Config
+from esb.config.model import Config
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import ComponentSpec
 from esb.config.ways import steps_of_config
 from esb.errors import EsbError, join_first
 from esb.groups import group_pairs

@@ -15,7 +15,7 @@ from msgspec import Struct
 from esb.admin.monitoring.backlog_trend import MAX_SAMPLES
 from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.serializers import InformationJson
-from esb.config.model import TargetSpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.bus import Bus
 from esb.engine.delivery.lane import Lane
 from esb.message.part_names import Names

@@ -9,7 +9,8 @@ from esb.admin.api.merge_rules import Identity, Latest
 from esb.admin.api.name_fields import PartName
 from esb.admin.control_bus import ControlBus
 from esb.admin.plain_values import format_time
-from esb.config.model import ComponentSpec, Config
+from esb.config.model import Config
+from esb.config.specs.components import ComponentSpec
 from esb.config.tools.affected_routes import used_places
 from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import sources_of

@@ -13,7 +13,7 @@ from msgspec import Struct
 from esb.admin.monitoring.backlog_trend import shrinkage_per_s
 from esb.auth.auths import with_login_guard
 from esb.clock import Clock
-from esb.config.model import SourceSpec
+from esb.config.specs.components import SourceSpec
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.running_config import RunningConfig
 from esb.engine.tasks import Tasks

@@ -23,7 +23,8 @@ from esb.admin.store.route_figures import read_repair_counts
 from esb.admin.store_access import Query
 from esb.config.head import bus_time_zone
 from esb.config.lint.review_days import is_review_overdue
-from esb.config.model import Config, RouteSpec
+from esb.config.model import Config
+from esb.config.specs.routes import RouteSpec
 from esb.config.ways import BY_TARGETS, receivers_of
 from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import SourceState

@@ -9,7 +9,7 @@ import logging
 from msgspec import Struct
 
 from esb.clock import sleep_or_event
-from esb.config.model import ProbeSpec
+from esb.config.specs.checks import ProbeSpec
 from esb.engine.bus import Bus
 from esb.engine.routing.component_services import Health
 from esb.errors import EsbError, describe

@@ -7,8 +7,9 @@ from typing import TypedDict
 from esb.admin.api.merge_rules import Earliest, Identity
 from esb.admin.serializers import ProblemJson, format_time
 from esb.admin.store_access import Query
-from esb.config.model import Config, TopicSpec
+from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions, remote_subscriptions, show_subscription
+from esb.config.specs.routes import TopicSpec
 from esb.engine.bus import Bus
 from esb.engine.store.staged import topic_events
 from esb.message.topic_names import topic_matches

@@ -21,7 +21,8 @@ from esb.admin.store import route_figures, target_figures
 from esb.clock import SystemClock
 from esb.config.head import bus_time_zone
 from esb.config.hidden_rows import hide_rows
-from esb.config.model import Config, RouteSpec
+from esb.config.model import Config
+from esb.config.specs.routes import RouteSpec
 from esb.config.tools.describe import describe_value, non_default_fields
 from esb.config.tools.graph import RouteLinks, System, build_graph
 from esb.config.tools.systems import SystemMap, build_systems

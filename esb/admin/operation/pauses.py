@@ -15,7 +15,8 @@ from esb.admin.monitoring.connections import read_connections
 from esb.admin.request_parsing import BadRequest, NotFound, check_name, parse_action, parse_time
 from esb.admin.request_types import Action, PauseRequest, ResumeRequest
 from esb.admin.serializers import WithNext
-from esb.config.model import RouteSpec, TargetSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
 from esb.engine.ingress.stored_problems import acknowledge_problem
 from esb.engine.store.notice_table import acknowledge_notice

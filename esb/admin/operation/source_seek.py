@@ -19,7 +19,7 @@ from esb.admin.serializers import WithNext
 from esb.admin.store.source_positions import read_all_positions
 from esb.clock import SystemClock
 from esb.config.locations import bus_data_folder
-from esb.config.model import SourceSpec
+from esb.config.specs.components import SourceSpec
 from esb.config.with_plugins import load_config_plugins
 from esb.engine.ingress.source_runner import sources_of
 from esb.engine.routing.component_services import BusServices

@@ -17,7 +17,8 @@ from esb.admin.request_types import ResetSourceRequest, Withholding
 from esb.admin.serializers import WithNext
 from esb.admin.store import source_positions
 from esb.config.locations import bus_data_folder
-from esb.config.model import Config, SourceSpec
+from esb.config.model import Config
+from esb.config.specs.components import SourceSpec
 from esb.engine.ingress.source_runner import sources_of
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox import positions

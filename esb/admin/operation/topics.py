@@ -10,8 +10,8 @@ from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_parsing import BadRequest, check_name, parse_action, parse_past_time
 from esb.admin.request_types import NoParameters, ReplayEventsRequest
 from esb.admin.serializers import WithNext, format_time
-from esb.config.model import TopicSpec
 from esb.config.sections.topics import local_subscriptions, publications, show_subscription
+from esb.config.specs.routes import TopicSpec
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.staged import topic_events

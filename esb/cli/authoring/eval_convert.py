@@ -26,7 +26,9 @@ from esb.cli.terminal import print_document, print_json, print_line, print_text
 from esb.clock import SystemClock
 from esb.config.file_paths import find_config
 from esb.config.locations import read_format_and_zone
-from esb.config.model import BusSettings, Config, Defaults
+from esb.config.model import Config
+from esb.config.specs.bus import BusSettings
+from esb.config.specs.routes import Defaults
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, EncodeError, EsbError
 from esb.expressions import ExpressionProblems, Finding

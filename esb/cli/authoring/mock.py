@@ -16,8 +16,9 @@ from esb.cli.options import config_option
 from esb.cli.output import CommandError, as_command_errors, require_known
 from esb.cli.terminal import print_line, print_text
 from esb.clock import SystemClock
-from esb.config.model import Config, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.tests import TARGET_ANSWER, TARGET_ANSWER_HINT
+from esb.config.specs.targets import TargetSpec
 from esb.plugin.registry import Registry
 from esb.redaction import printable
 from esb.testing.harness import Script

@@ -19,8 +19,9 @@ from esb.cli.output import CommandError, as_command_errors, format_next, print_r
 from esb.cli.terminal import print_line
 from esb.config.durable_write import write_whole
 from esb.config.loader import load
-from esb.config.model import Config, TemplateParameter, TemplateSpec
+from esb.config.model import Config
 from esb.config.sections.files.templates import format_template_route
+from esb.config.specs.routes import TemplateParameter, TemplateSpec
 from esb.config.toml import syntax
 from esb.config.toml.diagnostics import suggest_name
 from esb.errors import ConfigError

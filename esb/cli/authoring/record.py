@@ -18,8 +18,9 @@ from esb.cli.options import config_option
 from esb.cli.output import CommandError, print_next
 from esb.cli.terminal import print_line
 from esb.clock import SystemClock
-from esb.config.model import Config, StepSpec
+from esb.config.model import Config
 from esb.config.pseudonyms import build_mask, load_key
+from esb.config.specs.components import StepSpec
 from esb.config.ways import ways_of
 from esb.engine.register.naming import bind_offline
 from esb.engine.routing.component_services import BusServices

@@ -11,7 +11,8 @@ from esb.cli.output import require_known
 from esb.cli.send import STATE_NAMES
 from esb.cli.terminal import print_json, print_line, print_lines, print_text
 from esb.clock import SystemClock
-from esb.config.model import Config, TestSpec
+from esb.config.model import Config
+from esb.config.specs.checks import TestSpec
 from esb.dry_run.explain import example_message, find_failed_items
 from esb.dry_run.replan import open_watched_replanner
 from esb.dry_run.result_format import find_result_format

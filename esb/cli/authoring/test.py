@@ -18,7 +18,8 @@ from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_explanation, print_response, require_known
 from esb.cli.terminal import print_line, print_lines
-from esb.config.model import Config, TestSpec
+from esb.config.model import Config
+from esb.config.specs.checks import TestSpec
 from esb.errors import Closing, ConfigError, EncodeError, counted
 from esb.groups import group_pairs
 from esb.plugin.registry import Registry

@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.config.maps.text_template import template_tokens
-from esb.config.model import Place
+from esb.config.specs.components import Place
 from esb.errors import OptionError
 from esb.expressions import ExpressionProblems
 from esb.expressions.syntax.macros import LOOP_FORMS

@@ -14,9 +14,11 @@ from msgspec.structs import replace
 from esb.config.columns.origins import NO_ROW, ColumnCollector, Origin, any_of, row_of
 from esb.config.contracts.folder import ContractFolder
 from esb.config.map_fields import Computed, Each, Fixed
-from esb.config.model import ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec
+from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import each_of_step
+from esb.config.specs.components import ComponentSpec, Place, StepSpec
+from esb.config.specs.routes import RecipientSpec, RouteSpec
 from esb.config.ways import steps_of_routes
 from esb.errors import OptionError
 from esb.message.csv.column_names import SetName, UsedColumns

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from esb.config.contracts.field_list import Field, FieldLine, FieldList, FieldSpec, Rule, RuleSpec, root_of
 from esb.config.contracts.value_types import Kind, Range, parse_range
-from esb.config.model import Place
+from esb.config.specs.components import Place
 from esb.config.toml import structs as values
 from esb.config.toml import syntax
 from esb.config.toml.date_formats import check_date_format

@@ -12,10 +12,12 @@ from esb.config.lint.reading_requests import check_reading_requests, is_unmarked
 from esb.config.lint.route_order import written_keys
 from esb.config.lint.targets import accepts_status
 from esb.config.lint.unstored_requests import check_unstored_requests
-from esb.config.model import Config, Place, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker, Scope
 from esb.config.sections.option_values import leaves
 from esb.config.sections.overwrites import may_name_many
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import steps_of
 from esb.config.writes import may_change

@@ -8,7 +8,8 @@ from functools import partial
 from msgspec.structs import replace
 
 from esb.config.lint.linter import locate_option_error
-from esb.config.model import ComponentSpec, Config, SourceSpec
+from esb.config.model import Config
+from esb.config.specs.components import ComponentSpec, SourceSpec
 from esb.errors import OptionError, Problem
 from esb.plugin.context import Context
 from esb.plugin.sources import AcceptedFormat

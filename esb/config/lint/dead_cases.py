@@ -6,8 +6,9 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from esb.config.model import CaseSpec, Config, RouteSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
+from esb.config.specs.routes import CaseSpec, RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.expressions.checks.unreachable_cases import EarlierCases, is_never_true
 from esb.expressions.syntax.syntax_tree import Constant

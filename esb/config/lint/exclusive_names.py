@@ -8,7 +8,9 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from esb.config.model import ComponentSpec, Config, Place, ReplySpec, TargetSpec
+from esb.config.model import Config
+from esb.config.specs.components import ComponentSpec, Place, ReplySpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.network.options import LISTENER_PREFIX, PORT_PREFIX, PortOptions
 

@@ -12,8 +12,11 @@ from typing import Final, NamedTuple
 from msgspec.structs import fields
 
 from esb.config.lint.exclusive_names import patterns_overlap
-from esb.config.model import ComponentSpec, Config, RouteSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph, shortest_paths
+from esb.config.specs.components import ComponentSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import targets_of
 from esb.errors import OptionError

@@ -8,13 +8,9 @@ from typing import NamedTuple
 from esb.config.double_reading import find_double_readings
 from esb.config.earlier_groups import find_home_groups, find_remembering
 from esb.config.file_paths import overlay_path
-from esb.config.model import Config, Place, SourceSpec
-from esb.config.route_groups import (
-    RouteGroup,
-    chosen_node,
-    find_groups_of_several_nodes,
-    find_related,
-)
+from esb.config.model import Config
+from esb.config.route_groups import RouteGroup, chosen_node, find_groups_of_several_nodes, find_related
+from esb.config.specs.components import Place, SourceSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.network.addresses import is_loopback
 from esb.plugin.remote import Remote

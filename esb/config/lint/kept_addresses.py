@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from esb.config.model import Place
 from esb.config.sections.files.overlay import ComponentNames
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.plugin.remote import Remote
 

@@ -56,7 +56,7 @@ from esb.config.lint.values.secret_names import SecretNames
 from esb.config.lint.values.spelt_values import check_spelt_values
 from esb.config.lint.whole_lists import check_whole_lists
 from esb.config.map_fields import Computed, Fixed
-from esb.config.model import ComponentSpec, Config, Place, RouteSpec, SourceSpec, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.passed_writes import list_unrepeated_targets
 from esb.config.sections.access.logins import check_reference
 from esb.config.sections.batches import check_batches
@@ -70,6 +70,9 @@ from esb.config.sections.stateful import check_stateful
 from esb.config.sections.target_references import check_slip_stops, check_target_names
 from esb.config.sections.topics import check_topics
 from esb.config.sender_properties import check_sender_properties
+from esb.config.specs.components import ComponentSpec, Place, SourceSpec, StepSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml import keys
 from esb.config.toml.date_formats import check_date_format
 from esb.config.toml.diagnostics import Diagnostics, message_prefix

@@ -6,10 +6,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from esb.config.model import CaseSpec, Config, RecipientSpec, RouteSpec, StepSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.stateful import runs_from_store
 from esb.config.sections.topics import local_subscriptions
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import CaseSpec, RecipientSpec, RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.expressions.case_list import literal_comparison
 from esb.message.topic_names import topic_matches

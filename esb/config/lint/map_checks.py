@@ -7,10 +7,12 @@ from collections.abc import Mapping
 from typing import Final
 
 from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec, expressions_of, item_variables
-from esb.config.model import Config, Place, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import MESSAGE_VARIABLES, ExpressionChecker, Scope
 from esb.config.sections.map_forms import OBJECT_TYPES
 from esb.config.sections.unavailable import each_of_step, used_maps
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.config.ways import steps_of_config
 from esb.expressions import Program

@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import Final
 
 from esb.config.file_paths import overlay_path
-from esb.config.model import ComponentSpec, Config, Place
+from esb.config.model import Config
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import ComponentSpec, Place
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.ways import steps_of_routes
 from esb.errors import Problem

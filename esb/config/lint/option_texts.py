@@ -4,12 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from esb.config.model import (
-    ComponentSpec,
-    Place,
-    TargetSpec,
-)
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import ComponentSpec, Place
+from esb.config.specs.targets import TargetSpec
 from esb.plugin.option_types import Expression, RequestMap, Template
 
 

@@ -8,8 +8,9 @@ from functools import partial
 from typing import Any, Final
 
 from esb.config.lint.fields.table_columns import table_of
-from esb.config.model import Config, StepSpec
+from esb.config.model import Config
 from esb.config.sections.short_forms import parse_or_report, parse_outcome
+from esb.config.specs.components import StepSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.plugin.steps import OUTCOME_WORDS, is_outcome
 

@@ -9,10 +9,12 @@ from itertools import chain
 from typing import Final
 
 from esb.config.lint.fields.given_fields import GivenFields
-from esb.config.model import CaseSpec, Config, RecipientSpec, RouteSpec, StepSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.part_keys import find_split, is_streamed
 from esb.config.sections.stateful import joins_parts
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import CaseSpec, RecipientSpec, RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import with_inner_steps
 from esb.expressions.checks.unreachable_cases import is_never_true

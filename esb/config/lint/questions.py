@@ -8,9 +8,11 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from esb.config.lint.option_texts import expressions_in
-from esb.config.model import AskFirst, Config, Place, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.unavailable import map_expressions
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.targets import AskFirst, TargetSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.plugin.effects import StepEffect
 from esb.plugin.option_types import Duration, RequestMap, Template

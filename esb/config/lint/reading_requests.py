@@ -6,8 +6,10 @@ from typing import Final
 
 from esb.config.lint.route_order import written_keys
 from esb.config.lint.unstored_requests import stores_nothing
-from esb.config.model import Config, RouteSpec, SourceSpec
+from esb.config.model import Config
 from esb.config.reading_routes import find_reading
+from esb.config.specs.components import SourceSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.writes import target_may_change
 

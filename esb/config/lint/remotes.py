@@ -10,10 +10,11 @@ from typing import Final
 import msgspec
 
 from esb.config.lint.trial_open import distinct_steps
-from esb.config.model import ComponentSpec, Config, Place, StepSpec
+from esb.config.model import Config
 from esb.config.policies.alerts import PAGERDUTY_URL
 from esb.config.sections.option_values import leaves
 from esb.config.sections.tables.lookups import POSTGRES_PREFIXES, postgres_servers
+from esb.config.specs.components import ComponentSpec, Place, StepSpec
 from esb.config.toml.diagnostics import message_prefix
 from esb.errors import ConfigError, Problem
 from esb.expressions.secret_references import REFERENCE

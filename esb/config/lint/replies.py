@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from esb.config.lint.outcome_words import step_outcomes
-from esb.config.model import Config, Place, RecipientSpec, ReplySpec, RouteSpec, SourceSpec, StepSpec
+from esb.config.model import Config
 from esb.config.route_graph import Edge, RouteGraph
 from esb.config.sections.callable_routes import has_answers_step, has_reply_step
 from esb.config.sections.expressions import ExpressionChecker
@@ -20,6 +20,8 @@ from esb.config.sections.stateful import (
     joins_parts,
     runs_from_store,
 )
+from esb.config.specs.components import Place, ReplySpec, SourceSpec, StepSpec
+from esb.config.specs.routes import RecipientSpec, RouteSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_after_do, steps_of, targets_of, with_inner_steps
 from esb.expressions.program import root_of

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, RouteSpec
+from esb.config.model import Config
 from esb.config.repeated_rows import expects_repeats, find_doubling_targets, graph_without_once, list_file_routes
 from esb.config.sections.part_keys import find_split, part_size, steps_before_split
 from esb.config.sections.stateful import joins_parts
+from esb.config.specs.routes import RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
 
 

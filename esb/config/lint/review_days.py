@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import date, datetime
 
-from esb.config.model import Config, RouteSpec
+from esb.config.model import Config
+from esb.config.specs.routes import RouteSpec
 from esb.errors import Problem
 from esb.plugin.sources import SUNSET_NOTICE
 

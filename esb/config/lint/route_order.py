@@ -10,11 +10,14 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.model import Config, Place, RouteSpec, SourceSpec, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.sections.overwrites import MESSAGE_ID, find_overwritten, key_values, place_of
 from esb.config.sections.part_keys import find_split, has_order
 from esb.config.sections.stateful import joins_parts
+from esb.config.specs.components import Place, SourceSpec, StepSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import ways_aside, ways_of, with_inner_steps
 from esb.groups import group_pairs

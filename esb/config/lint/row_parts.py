@@ -6,9 +6,12 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, RouteSpec, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.part_keys import find_split, has_order, part_size
 from esb.config.sections.stateful import runs_from_store
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import BY_STEPS, OUTSIDE_TO, receivers_of, steps_of, targets_of, with_inner_steps
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import re
 
-from esb.config.model import Config, RouteSpec, StepSpec
+from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.config.sections.part_keys import body_fields, find_split, is_streamed, steps_before_split
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from esb.config.model import RouteSpec, StepSpec
 from esb.config.sections.part_keys import find_split, is_streamed, keeps_all_parts, steps_before_split
 from esb.config.sections.stateful import can_refuse_late, first_stored_step, joins_parts
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 
 

@@ -7,10 +7,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from esb.config.lint.option_texts import expressions_in, option_place
-from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
 from esb.config.sections.target_references import order_origin, slip_stops
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.routes import RecipientSpec, RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import Way, ways_aside, ways_of, with_inner_steps
 from esb.errors import ExpressionError

@@ -8,8 +8,9 @@ from typing import Final
 
 from esb.config.head import bus_time_zone
 from esb.config.lint.fields.variables import route_readings
-from esb.config.model import ComponentSpec, Config
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
+from esb.config.specs.components import ComponentSpec
 from esb.errors import OptionError
 from esb.expressions.checks.time_checks import is_utc
 

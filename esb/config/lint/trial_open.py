@@ -13,8 +13,9 @@ from esb.config.lint.fields.unknown_fields import doubts_about_reads
 from esb.config.lint.fields.variables import unset_in_step
 from esb.config.lint.linter import locate_option_error
 from esb.config.lint.values.spelt_values import doubts_about
-from esb.config.model import ComponentSpec, Config, StepSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import warnings_of_written
+from esb.config.specs.components import ComponentSpec, StepSpec
 from esb.config.toml.diagnostics import message_prefix
 from esb.config.ways import steps_of, with_inner_steps
 from esb.errors import ConfigError, OptionError, Problem

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from esb.config.lint.route_order import written_keys
-from esb.config.model import Config, RouteSpec, SourceSpec, StepSpec
+from esb.config.model import Config
 from esb.config.passed_logins import named_logins, passed_logins, used_targets
 from esb.config.reading_routes import find_reading
 from esb.config.route_groups import chosen_node
+from esb.config.specs.components import SourceSpec, StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import OUTSIDE_TO, links_of_step, steps_of, targets_of
 

@@ -10,10 +10,11 @@ from esb.config.contracts import openapi
 from esb.config.contracts.contract import SCHEMATRON_SUFFIXES
 from esb.config.contracts.schema_expander import is_contract
 from esb.config.contracts.versions import upcast_maps
-from esb.config.model import Config, Place, StepSpec
+from esb.config.model import Config
 from esb.config.sections.inherited_keys import NOT_INHERITED
 from esb.config.sections.topics import publications
 from esb.config.sections.unavailable import used_maps
+from esb.config.specs.components import Place, StepSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import OUTSIDE_TO, links_of_step, receivers_of, steps_of_config, steps_of_routes
 from esb.errors import Problem

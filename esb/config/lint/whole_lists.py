@@ -9,9 +9,12 @@ from typing import Final
 
 from esb.config.lint.route_order import ONE_NODE_HINT, meet_at_one_node
 from esb.config.lint.row_parts import Obstacle, obstacles_of_route, obstacles_of_target
-from esb.config.model import Config, Place, RouteSpec, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import find_split, has_order, steps_before_split
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import BY_STEPS, OUTSIDE_TO, links_of_step, receivers_of, steps_of, targets_of, with_inner_steps
 

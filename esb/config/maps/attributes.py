@@ -8,7 +8,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from esb.config.model import CaseSpec, RecipientSpec, StepSpec, TargetSpec
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import CaseSpec, RecipientSpec
+from esb.config.specs.targets import TargetSpec
 
 _NAMES_ATTRIBUTE: Final = re.compile(r"""["'.]@""")
 

@@ -10,20 +10,13 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from esb.config.model import (
-    CaseSpec,
-    ComponentSpec,
-    Config,
-    ProbeSpec,
-    RecipientSpec,
-    ReplySpec,
-    RouteSpec,
-    SourceSpec,
-    StepSpec,
-    TargetSpec,
-)
+from esb.config.model import Config
 from esb.config.policies.alerts import Alert
 from esb.config.sections.tests import KEYS_BY_TARGET
+from esb.config.specs.checks import ProbeSpec
+from esb.config.specs.components import ComponentSpec, ReplySpec, SourceSpec, StepSpec
+from esb.config.specs.routes import CaseSpec, RecipientSpec, RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.message.part_names import Names, PartKind
 
 V = TypeVar("V")

@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator
 
-from esb.config.model import Config, Place
+from esb.config.model import Config
 from esb.config.names.renames import find_renames
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import Place
 from esb.config.tools.affected_routes import targets_behind, used_places
 from esb.config.ways import targets_of
 from esb.message.part_names import FIELDS_WITH_NAMES, PartKind

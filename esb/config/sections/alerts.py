@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, Place, RouteSpec
+from esb.config.model import Config
 from esb.config.person_names import listed_names, without_provider
 from esb.config.policies.alerts import CHANNEL_KINDS, CONDITIONS, Alert, AlertSpec, Channel, mail_addresses
 from esb.config.route_graph import RouteGraph
@@ -18,6 +18,8 @@ from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.section_reader import SectionReader
 from esb.config.sections.tables.table_uses import find_table_uses
 from esb.config.sections.windows import read_window
+from esb.config.specs.components import Place
+from esb.config.specs.routes import RouteSpec
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.config.ways import OUTSIDE_TO, receivers_of, targets_of

@@ -7,10 +7,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from esb.config.model import BATCH_FORMS, BatchSpec, Config, Place, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker, Scope
 from esb.config.sections.option_values import leaves
 from esb.config.sections.parse_context import ParseContext
+from esb.config.specs.components import Place
+from esb.config.specs.targets import BATCH_FORMS, BatchSpec, TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_word
 from esb.expressions.secret_references import BRACED_REFERENCE
 from esb.message.bodies.batch_envelope import BatchEnvelope

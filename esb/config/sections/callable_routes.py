@@ -6,10 +6,12 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from esb.config.model import Config, Place, RouteSpec, StepSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.stateful import is_stateful, joins_messages
 from esb.config.sections.unavailable import required_places
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import BY_STEPS, steps_of, with_inner_steps
 from esb.plugin.remote_steps import ROUTE_PREFIX

@@ -13,9 +13,11 @@ from msgspec.structs import asdict, replace
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.contracts.folder import ContractFolder
 from esb.config.contracts.sensitive_fields import contract_classes
-from esb.config.model import ClassRetention, Config, Retention, RouteSpec, StepSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph, shortest_paths
 from esb.config.sections.topics import limit_retention, publications
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import ClassRetention, Retention, RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import BY_STEPS, OUTSIDE_TO, receivers_of, steps_of, ways_aside, with_inner_steps
 from esb.errors import EsbError

@@ -7,8 +7,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.config.model import Place
 from esb.config.sections.parse_context import ParseContext
+from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Diagnostics
 from esb.plugin.remote_steps import ROUTE_PREFIX, requested_route
 

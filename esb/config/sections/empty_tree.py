@@ -6,10 +6,10 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from esb.config.model import RouteSpec
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.steps import read_steps
+from esb.config.specs.routes import RouteSpec
 from esb.config.ways import ways_of, with_inner_steps
 
 

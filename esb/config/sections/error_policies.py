@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from esb.config.model import Place, PolicySpec
+from esb.config.specs.components import Place
+from esb.config.specs.routes import PolicySpec
 from esb.config.toml import keys
 from esb.config.toml.diagnostics import Diagnostics, Expansion, suggest_name
 

@@ -14,9 +14,10 @@ from esb.config.lint.fields.step_reads import StepReads
 from esb.config.lint.fields.table_columns import missing_in_calls
 from esb.config.lint.values.constants import check_calculated, is_digits_and_signs
 from esb.config.lint.values.lost_values import lost_values
-from esb.config.model import Config, Place
+from esb.config.model import Config
 from esb.config.sections.tables.holidays import holidays_in
 from esb.config.sections.tables.lookups import expression_functions
+from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.toml.writer import format_key, format_value
 from esb.expressions import Environment, ExpressionProblems, Finding, Program, TemplateProgram

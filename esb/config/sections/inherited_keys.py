@@ -8,8 +8,8 @@ from typing import Any, Final
 
 import msgspec
 
-from esb.config.model import Place
 from esb.config.sections.files.overlay import ComponentNames, without_replaced_adapter
+from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Diagnostics, Expansion, SourceMap, suggest_name
 from esb.config.toml.keys import CONNECTION, struct_keys
 from esb.config.toml.structs import fields_of

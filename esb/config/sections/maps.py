@@ -9,9 +9,9 @@ from decimal import Decimal
 from typing import Any, Final, TypeGuard
 
 from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec
-from esb.config.model import Place
 from esb.config.sections.map_forms import COPY_KEY, LET_KEY, may_be_copied, uses_named_values
 from esb.config.sections.parse_context import ParseContext
+from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.toml.writer import format_key, format_value
 from esb.message.config_format import ConfigFormat

@@ -8,8 +8,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.targets import DEFAULT_PARTITIONS
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.expressions import Environment
 from esb.expressions.secret_references import BRACED_REFERENCE

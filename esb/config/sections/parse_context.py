@@ -10,10 +10,11 @@ from typing import Any, NamedTuple, TypeVar
 from msgspec import Struct
 
 from esb.config.map_fields import MapSpec
-from esb.config.model import Defaults, OutcomeSpec, Place
 from esb.config.sections import short_forms as forms
 from esb.config.sections.component_options import ComponentReader
 from esb.config.sections.section_reader import SectionReader
+from esb.config.specs.components import OutcomeSpec, Place
+from esb.config.specs.routes import Defaults
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.toml.structs import convert
 from esb.plugin.option_types import Template

@@ -9,7 +9,8 @@ from itertools import takewhile
 
 from msgspec.structs import replace
 
-from esb.config.model import RouteSpec, StepSpec
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.errors import MessageError
 from esb.plugin.option_types import Template
 

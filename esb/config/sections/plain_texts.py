@@ -9,8 +9,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.toml.writer import format_value
 from esb.message.config_format import ConfigFormat

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, RouteSpec, SourceSpec, TopicSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import has_order
+from esb.config.specs.components import SourceSpec
+from esb.config.specs.routes import RouteSpec, TopicSpec
 from esb.config.ways import BY_TARGETS, targets_of
 
 

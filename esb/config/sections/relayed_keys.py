@@ -7,10 +7,13 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from esb.config.model import ComponentSpec, Config, RouteSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.target_references import slip_stops
 from esb.config.sections.targets import DEFAULT_PARTITIONS
+from esb.config.specs.components import ComponentSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import BY_STEPS, receivers_of, steps_of
 from esb.message.config_format import ConfigFormat

@@ -10,7 +10,6 @@ from typing import Any, Final, Literal
 
 from msgspec.structs import replace
 
-from esb.config.model import CaseSpec, OutcomeSpec, Place, ReplySpec, Retention, RouteSpec, SourceSpec
 from esb.config.sections import short_forms as forms
 from esb.config.sections.callable_routes import can_end_route, has_reply_step
 from esb.config.sections.empty_tree import with_empty_tree
@@ -21,6 +20,8 @@ from esb.config.sections.steps import read_steps
 from esb.config.sections.tables.case_file import read_case_file
 from esb.config.sections.targets import read_recipients
 from esb.config.sections.windows import read_window
+from esb.config.specs.components import OutcomeSpec, Place, ReplySpec, SourceSpec
+from esb.config.specs.routes import CaseSpec, Retention, RouteSpec
 from esb.config.tables.decision import Decision
 from esb.config.toml import keys
 from esb.config.toml import structs as values

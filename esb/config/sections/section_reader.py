@@ -7,8 +7,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb.config.model import Place
 from esb.config.policies.circuit_breaker import OpenAfter
+from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_word
 from esb.config.toml.structs import suggest_value
 from esb.plugin.option_types import Duration, Rate, Size, Template, check_time_limit

@@ -13,13 +13,16 @@ from zoneinfo import ZoneInfo
 
 from msgspec import Struct
 
+from esb.config.file_paths import LOCAL_ADMIN
 from esb.config.head import is_host_and_port
-from esb.config.model import LOCAL_ADMIN, BusSettings, Canary, Config, Listener, Place
+from esb.config.model import Config
 from esb.config.policies.canary_limits import parse_limit
 from esb.config.policies.retry import RetryPolicy
 from esb.config.sections.access.logins import check_reference
 from esb.config.sections.access.users import check_groups, check_rights, check_users
 from esb.config.sections.expressions import ExpressionChecker
+from esb.config.specs.bus import BusSettings, Canary, Listener
+from esb.config.specs.components import Place
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.network.egress import EgressRule

@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar, cast
 
 from msgspec.structs import replace
 
-from esb.config.model import OutcomeSpec, Place, ReplySpec
+from esb.config.specs.components import OutcomeSpec, Place, ReplySpec
 from esb.config.toml.diagnostics import Diagnostics, closest_name, message_prefix, suggest_word
 from esb.errors import OptionError
 from esb.plugin.option_types import Duration, Rate, check_time_limit

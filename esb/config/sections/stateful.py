@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from esb.config.model import Config, RouteSpec, StepSpec
+from esb.config.model import Config
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import steps_after_do, ways_aside, with_inner_steps
 from esb.plugin.remote_steps import requested_route

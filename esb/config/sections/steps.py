@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from esb.config.model import ComponentSpec, OutcomeSpec, Place, StepSpec
 from esb.config.sections import short_forms as forms
 from esb.config.sections.maps import read_request_map
 from esb.config.sections.option_values import leaves
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.section_reader import SectionReader
+from esb.config.specs.components import ComponentSpec, OutcomeSpec, Place, StepSpec
 from esb.config.toml import keys
 from esb.config.toml.diagnostics import message_prefix, suggest_word
 from esb.plugin.option_types import RequestMap

@@ -5,7 +5,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from esb.config.model import ComponentSpec, Config, Place, RouteSpec, TargetSpec
+from esb.config.model import Config
+from esb.config.specs.components import ComponentSpec, Place
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.config.ways import steps_of_config
 

@@ -7,7 +7,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from esb.config.model import AskFirst, Place, RecipientChoice, RecipientSpec, StepSpec, TargetBacklog, TargetSpec
 from esb.config.policies.circuit_breaker import OpenAfter
 from esb.config.sections import short_forms as forms
 from esb.config.sections.batches import read_batch
@@ -18,6 +17,9 @@ from esb.config.sections.section_reader import SectionReader
 from esb.config.sections.steps import read_steps
 from esb.config.sections.topics import TOPIC_NAME_HINT
 from esb.config.sections.windows import read_window
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.routes import RecipientChoice, RecipientSpec
+from esb.config.specs.targets import AskFirst, TargetBacklog, TargetSpec
 from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import message_prefix, suggest_word

@@ -6,8 +6,10 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
-from esb.config.model import Place, ProbeSpec, RouteSpec, ScenarioSpec, TestSpec
 from esb.config.sections.parse_context import ParseContext
+from esb.config.specs.checks import ProbeSpec, ScenarioSpec, TestSpec
+from esb.config.specs.components import Place
+from esb.config.specs.routes import RouteSpec
 from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, suggest_name, suggest_word

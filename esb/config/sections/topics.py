@@ -8,8 +8,10 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from esb.config.model import ClassRetention, Config, Place, RecipientSpec, Retention, RouteSpec, SourceSpec, TopicSpec
+from esb.config.model import Config
 from esb.config.sections.parse_context import ExpressionText, ParseContext
+from esb.config.specs.components import Place, SourceSpec
+from esb.config.specs.routes import ClassRetention, RecipientSpec, Retention, RouteSpec, TopicSpec
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics
 from esb.message.config_format import ConfigFormat

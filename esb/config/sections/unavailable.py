@@ -6,8 +6,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from esb.config.map_fields import Computed, Each, MapSpec
-from esb.config.model import Place, RouteSpec, StepSpec, TargetSpec
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.ways import AnyStep, links_of, steps_of, with_inner_steps
 from esb.message.part_names import NO_NAMES, Names
 from esb.message.topic_names import TOPIC_PREFIX

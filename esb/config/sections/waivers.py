@@ -7,7 +7,9 @@ from collections.abc import Mapping, Sequence
 from datetime import date
 from typing import Any, Final, NamedTuple
 
-from esb.config.model import Config, Place, Waiver
+from esb.config.model import Config
+from esb.config.specs.checks import Waiver
+from esb.config.specs.components import Place
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics
 from esb.errors import Problem

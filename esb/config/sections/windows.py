@@ -7,12 +7,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from esb.config.model import Place
 from esb.config.policies.opening_hours import HolidayOptions, OpeningHours, parse_hours
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.section_reader import SectionReader
 from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 from esb.config.sections.tables.holidays import CLOSED_DAYS_HINT, MISSING_FILE_HINT, read_closed_days
+from esb.config.specs.components import Place
 from esb.config.toml.structs import convert
 
 

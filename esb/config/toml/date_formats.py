@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from esb.config.model import Place
+from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.message.config_format import ConfigFormat
 from esb.message.dates.faults import find_fault

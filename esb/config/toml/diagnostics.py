@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from esb.config.file_paths import relative_name
-from esb.config.model import Place
+from esb.config.specs.components import Place
 from esb.config.toml.positions import Positions
 from esb.errors import Problem
 from esb.redaction import mask_login

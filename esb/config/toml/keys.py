@@ -8,7 +8,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from esb.config.model import BusSettings, Defaults, Listener, Place
+from esb.config.specs.bus import BusSettings, Listener
+from esb.config.specs.components import Place
+from esb.config.specs.routes import Defaults
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.toml.positions import KeyPath, Positions
 from esb.plugin.component import RESERVED_KEYS

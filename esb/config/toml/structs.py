@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import FieldInfo
 
-from esb.config.model import Place
+from esb.config.specs.components import Place
 from esb.config.toml import keys
 from esb.config.toml.diagnostics import Diagnostics, closest_name, message_prefix, suggest_name, suggest_word
 from esb.plugin.option_types import Secret, check_time_limit, decode_option

@@ -9,11 +9,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, Place, RouteSpec, StepSpec
+from esb.config.model import Config
 from esb.config.route_graph import DETACHED_EDGES, Edge, RouteGraph
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import required_places, used_maps
 from esb.config.sections.waivers import GUESS_WARNING
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.ways import receivers_of, steps_of, targets_of, with_inner_steps
 from esb.expressions.library.encoding_functions import SIGNING_PREFIX
 from esb.groups import group_pairs

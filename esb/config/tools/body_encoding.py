@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from esb.config.model import Config, StepSpec
+from esb.config.model import Config
+from esb.config.specs.components import StepSpec
 from esb.config.ways import ways_of
 
 

@@ -9,20 +9,12 @@ from typing import Any, Final
 from msgspec import NODEFAULT, Struct
 from msgspec.structs import fields
 
-from esb.config.model import (
-    AuthSpec,
-    CaseSpec,
-    ComponentSpec,
-    Config,
-    OutcomeSpec,
-    ProbeSpec,
-    RecipientSpec,
-    ReplySpec,
-    RouteSpec,
-    StepSpec,
-    TargetSpec,
-    UserSpec,
-)
+from esb.config.model import Config
+from esb.config.specs.access import AuthSpec, UserSpec
+from esb.config.specs.checks import ProbeSpec
+from esb.config.specs.components import ComponentSpec, OutcomeSpec, ReplySpec, StepSpec
+from esb.config.specs.routes import CaseSpec, RecipientSpec, RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.errors import join_first
 from esb.message.masking import mask
 from esb.plugin.option_types import RequestMap, Secret

@@ -9,9 +9,12 @@ from typing import Any, Final, Literal, get_args
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from esb.config.model import ClassRetention, Config, Listener, MapSpec, RouteSpec
+from esb.config.map_fields import MapSpec
+from esb.config.model import Config
 from esb.config.names.renames import find_renames, with_later_names
 from esb.config.sections.tables.lookups import read_queries
+from esb.config.specs.bus import Listener
+from esb.config.specs.routes import ClassRetention, RouteSpec
 from esb.config.tables.decision import Decision
 from esb.config.tables.lookup import Lookup
 from esb.config.tools import describe as facts

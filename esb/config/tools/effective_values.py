@@ -11,8 +11,11 @@ from msgspec import NODEFAULT, Struct
 from msgspec.structs import replace
 
 from esb.config.file_paths import relative_name
-from esb.config.model import ComponentSpec, Config, OutcomeSpec, Place, RouteSpec, SourceSpec, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.component_options import OPPOSITE_USE
+from esb.config.specs.components import ComponentSpec, OutcomeSpec, Place, SourceSpec, StepSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Location
 from esb.config.toml.structs import fields_of
 from esb.config.ways import steps_of

@@ -6,8 +6,10 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
-from esb.config.model import ComponentSpec, Config, RouteSpec, SourceSpec, StepSpec, TopicSpec
+from esb.config.model import Config
 from esb.config.sections.topics import publications
+from esb.config.specs.components import ComponentSpec, SourceSpec, StepSpec
+from esb.config.specs.routes import RouteSpec, TopicSpec
 from esb.config.ways import BY_STEPS, BY_TARGETS, links_of_step, steps_of, targets_of, ways_of
 from esb.groups import group_pairs
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches

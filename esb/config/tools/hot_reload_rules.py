@@ -7,7 +7,9 @@ from typing import Any, Final
 
 from msgspec.structs import fields, replace
 
-from esb.config.model import ComponentSpec, Config, SourceSpec, TargetSpec
+from esb.config.model import Config
+from esb.config.specs.components import ComponentSpec, SourceSpec
+from esb.config.specs.targets import TargetSpec
 from esb.errors import Problem
 
 NO_RESTART: Final = ("start", "canary", "page_url", "drafts_allow", "typed_times", "homes", "planners")

@@ -13,7 +13,6 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import fields
 
-from esb.config import model
 from esb.config.policies.alerts import AlertSpec, Channel
 from esb.config.policies.circuit_breaker import OpenAfter
 from esb.config.policies.opening_hours import HolidayOptions, OpeningHours
@@ -26,6 +25,12 @@ from esb.config.sections.access.login_requests import MAPPING_KEYS
 from esb.config.sections.tables.case_file import CaseFileOptions
 from esb.config.sections.tables.decisions import DecisionOptions
 from esb.config.sections.tables.lookups import LookupOptions
+from esb.config.specs.access import GroupSpec, UserSpec
+from esb.config.specs.bus import BusSettings, Listener
+from esb.config.specs.checks import ProbeSpec, TestSpec, Waiver
+from esb.config.specs.components import OutcomeSpec, ReplySpec, SourceSpec, StepSpec
+from esb.config.specs.routes import CaseSpec, Defaults, PolicySpec, RecipientSpec, RouteSpec, TemplateSpec, TopicSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml import keys
 from esb.config.toml.structs import NAME_PATTERN
 from esb.config.tools.words import read_words
@@ -59,12 +64,12 @@ _TYPE_SCHEMAS: Final[Mapping[Any, Schema]] = {
     HolidayOptions: {"$ref": "#/definitions/holidays"},
     date: {"type": "string", "pattern": r"^\d{4}-\d\d-\d\d"},
     Any: {},
-    model.SourceSpec: {"$ref": "#/definitions/source"},
-    model.StepSpec: {"$ref": "#/definitions/step"},
-    model.CaseSpec: {"$ref": "#/definitions/case"},
-    model.RecipientSpec: {"$ref": "#/definitions/to"},
-    model.OutcomeSpec: {"$ref": "#/definitions/outcome"},
-    model.ReplySpec: _REPLY,
+    SourceSpec: {"$ref": "#/definitions/source"},
+    StepSpec: {"$ref": "#/definitions/step"},
+    CaseSpec: {"$ref": "#/definitions/case"},
+    RecipientSpec: {"$ref": "#/definitions/to"},
+    OutcomeSpec: {"$ref": "#/definitions/outcome"},
+    ReplySpec: _REPLY,
 }
 """Types with a schema of their own."""
 _FIELD_NAMES: Final = {"from": "sources", "if": "condition"}
@@ -83,8 +88,8 @@ def build_schema(registry: Registry) -> Schema:
     properties: Schema = {
         "esb": {"enum": list(FORMATS), "description": descriptions["esb"]["about"]},
         "include": {**_one_or_list(_TEXT), "description": descriptions["include"]["about"]},
-        "bus": {**type_schema(model.BusSettings), "description": "settings of the whole bus; main file only"},
-        "defaults": type_schema(model.Defaults),
+        "bus": {**type_schema(BusSettings), "description": "settings of the whole bus; main file only"},
+        "defaults": type_schema(Defaults),
         "secrets": {"type": "object", "additionalProperties": {"type": "string", "pattern": f"^({schemes}):"}},
         "namespaces": {"type": "object", "additionalProperties": _TEXT},
         "var": {"type": "object"},
@@ -94,15 +99,15 @@ def build_schema(registry: Registry) -> Schema:
         "decision": {**named, "additionalProperties": type_schema(DecisionOptions)},
         "steps": {
             "type": "object",
-            "additionalProperties": _closed_object({"do": _one_or_list(_TYPE_SCHEMAS[model.StepSpec])}, ["do"]),
+            "additionalProperties": _closed_object({"do": _one_or_list(_TYPE_SCHEMAS[StepSpec])}, ["do"]),
         },
         "auth": {"type": "object", "additionalProperties": _closed_object(_auth_keys())},
-        "user": {**named, "additionalProperties": type_schema(model.UserSpec)},
-        "group": {**named, "additionalProperties": type_schema(model.GroupSpec)},
-        "listener": {**named, "additionalProperties": type_schema(model.Listener)},
+        "user": {**named, "additionalProperties": type_schema(UserSpec)},
+        "group": {**named, "additionalProperties": type_schema(GroupSpec)},
+        "listener": {**named, "additionalProperties": type_schema(Listener)},
         "retry": {**named, "additionalProperties": type_schema(RetryPolicy)},
         "target": {**named, "additionalProperties": {"$ref": "#/definitions/target"}},
-        "policy": {**named, "additionalProperties": type_schema(model.PolicySpec)},
+        "policy": {**named, "additionalProperties": type_schema(PolicySpec)},
         "alert": {**named, "additionalProperties": type_schema(AlertSpec)},
         "notify": {
             **named,
@@ -111,21 +116,21 @@ def build_schema(registry: Registry) -> Schema:
         "topic": {
             "type": "object",
             "propertyNames": {"pattern": f"^{TOPIC_NAME.pattern}$"},
-            "additionalProperties": type_schema(model.TopicSpec),
+            "additionalProperties": type_schema(TopicSpec),
         },
-        "template": {**named, "additionalProperties": type_schema(model.TemplateSpec)},
+        "template": {**named, "additionalProperties": type_schema(TemplateSpec)},
         "route": {
             **named,
             "additionalProperties": _closed_object(
                 {
-                    **_shared_key_schemas("route", keys.ROUTE - _TEMPLATE_KEYS.keys(), model.RouteSpec),
+                    **_shared_key_schemas("route", keys.ROUTE - _TEMPLATE_KEYS.keys(), RouteSpec),
                     **_add_descriptions("route", {**_TEMPLATE_KEYS, "cases": _cases_schema()}),
                 }
             ),
         },
-        "test": {"type": "array", "items": _array_item_schema(model.TestSpec, "test")},
-        "probe": {"type": "array", "items": _array_item_schema(model.ProbeSpec, "probe")},
-        "waive": {"type": "array", "items": _array_item_schema(model.Waiver, "waive")},
+        "test": {"type": "array", "items": _array_item_schema(TestSpec, "test")},
+        "probe": {"type": "array", "items": _array_item_schema(ProbeSpec, "probe")},
+        "waive": {"type": "array", "items": _array_item_schema(Waiver, "waive")},
     }
     return {
         "$schema": "http://json-schema.org/draft-07/schema#",
@@ -142,15 +147,15 @@ def _with_connection(schema: Schema, *further_keys: str) -> Schema:
 
 def _cases_schema() -> Schema:
     """A list of cases, or a routing table."""
-    listed = {"type": "array", "items": _TYPE_SCHEMAS[model.CaseSpec]}
+    listed = {"type": "array", "items": _TYPE_SCHEMAS[CaseSpec]}
     return {"anyOf": [listed, {"$ref": "#/definitions/case_file"}]}
 
 
 def _short_form_definitions() -> Schema:
     """The definitions of values that have a short form ("text") and a long one ({ key = value })."""
-    case = _shared_key_schemas("case", keys.CASE - {"otherwise"} - set(keys.CASE_ENDINGS), model.CaseSpec)
+    case = _shared_key_schemas("case", keys.CASE - {"otherwise"} - set(keys.CASE_ENDINGS), CaseSpec)
     ends = {key: {"$ref": "#/definitions/items"} if key == "to" else _TEXT for key in keys.CASE_ENDINGS}
-    step = {"type": "array", "items": _TYPE_SCHEMAS[model.StepSpec]}
+    step = {"type": "array", "items": _TYPE_SCHEMAS[StepSpec]}
     to = {"anyOf": [_TEXT, _closed_object({"target": _TEXT, "do": step, "response": _TEXT}, ["target"])]}
     allowed = {"type": "array", "items": to, "minItems": 1}
     choices = [
@@ -161,7 +166,7 @@ def _short_form_definitions() -> Schema:
     outcomes = sorted(forms.BAD_OUTCOMES)
     return {
         "to": {"anyOf": [*to["anyOf"], *choices]},
-        "items": _one_or_list(_TYPE_SCHEMAS[model.RecipientSpec]),
+        "items": _one_or_list(_TYPE_SCHEMAS[RecipientSpec]),
         "case": {
             **_closed_object({**case, **_add_descriptions("case", ends), "otherwise": {"type": "boolean"}}),
             "allOf": [{"oneOf": whens}, {"oneOf": [{"required": [key]} for key in keys.CASE_ENDINGS]}],
@@ -195,12 +200,12 @@ def _component_definitions(registry: Registry) -> Schema:
     """The definitions of sources, targets and steps: the options of each component and the keys that all of them
     have."""
     common = {
-        "source": _shared_key_schemas("source", keys.SOURCE, model.SourceSpec),
+        "source": _shared_key_schemas("source", keys.SOURCE, SourceSpec),
         "target": {
-            **_shared_key_schemas("target", keys.TARGET - {"policy", "like"}, model.TargetSpec),
+            **_shared_key_schemas("target", keys.TARGET - {"policy", "like"}, TargetSpec),
             **_add_descriptions("target", {"policy": _TEXT, "like": _TEXT}),
         },
-        "step": _shared_key_schemas("step", keys.STEP, model.StepSpec),
+        "step": _shared_key_schemas("step", keys.STEP, StepSpec),
     }
     rate = _TYPE_SCHEMAS[units.Rate]
     common["target"]["limit"] = {

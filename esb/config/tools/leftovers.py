@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from esb.config.model import ComponentSpec, Config, SourceSpec
+from esb.config.model import Config
 from esb.config.sections.topics import remote_subscriptions
+from esb.config.specs.components import ComponentSpec, SourceSpec
 from esb.message.masking import Mask
 from esb.plugin.leftover import Leftover
 from esb.redaction import mask_login, one_line

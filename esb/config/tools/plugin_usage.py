@@ -8,7 +8,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb.config.model import ComponentSpec, Config, RouteSpec, TargetSpec
+from esb.config.model import Config
+from esb.config.specs.components import ComponentSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.ways import steps_of, targets_of, with_inner_steps
 from esb.plugin.registry import PluginFile, Registry
 

@@ -16,7 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.lint.remotes import ContextOf, remotes_of
-from esb.config.model import ComponentSpec, Config, Place
+from esb.config.model import Config
 from esb.config.sections.tables.lookups import (
     POSTGRES_PREFIXES,
     SQLITE_PREFIX,
@@ -24,6 +24,7 @@ from esb.config.sections.tables.lookups import (
     postgres_servers,
     read_queries,
 )
+from esb.config.specs.components import ComponentSpec, Place
 from esb.errors import OptionError
 from esb.message.masking import mask
 from esb.network.options import PORT_PREFIX

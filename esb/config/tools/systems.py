@@ -14,9 +14,11 @@ from msgspec.structs import replace
 
 from esb.config.lint.feedback import Readers
 from esb.config.lint.remotes import ContextOf
-from esb.config.model import Config, Place, RouteSpec, SourceSpec
+from esb.config.model import Config
 from esb.config.route_graph import Edge, RouteGraph, shortest_paths
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import Place, SourceSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.tools.affected_routes import used_places
 from esb.config.tools.system_names import System as System
 from esb.config.tools.system_names import name_systems

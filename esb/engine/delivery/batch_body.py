@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
-from esb.config.model import BATCH_FORMS, TargetSpec
+from esb.config.specs.targets import BATCH_FORMS, TargetSpec
 from esb.errors import MessageError, Rejected
 from esb.message.bodies.batch_envelope import BatchEnvelope, xml_element
 from esb.message.bodies.body_lines import BodyLines

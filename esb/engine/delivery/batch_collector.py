@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from esb.clock import Clock, sleep_or_event
-from esb.config.model import BatchSpec
+from esb.config.specs.targets import BatchSpec
 from esb.engine.delivery.lane_context import DeliveryQueue
 from esb.engine.store.records import StoredDelivery
 

@@ -9,8 +9,8 @@ from functools import partial
 from typing import Any
 
 from esb.clock import Clock
-from esb.config.model import BatchSpec, TargetSpec
 from esb.config.policies.retry import Failure, classify
+from esb.config.specs.targets import BatchSpec, TargetSpec
 from esb.engine.delivery.batch_body import BodyJoiner, batch_id, join_deliveries
 from esb.engine.delivery.batch_collector import BatchCollector
 from esb.engine.delivery.batch_results import BatchResults, is_of_one_route

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.config.model import BatchSpec
+from esb.config.specs.targets import BatchSpec
 from esb.engine.delivery.failures import RefusedInBatch
 from esb.engine.delivery.grouping import Batch
 from esb.engine.delivery.sender import Result

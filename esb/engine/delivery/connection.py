@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coro
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
-from esb.config.model import TargetSpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.routing.request_builders import RequestBuilder
 from esb.errors import MaybeSent, Unavailable
 from esb.message.delivery_guesses import work_before_sending

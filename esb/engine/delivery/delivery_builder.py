@@ -10,7 +10,8 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from esb.config.model import ReplySpec, TargetSpec
+from esb.config.specs.components import ReplySpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.delivery_doubts import DeliveryDoubts
 from esb.engine.routing.compiled_route import fill_template
 from esb.engine.routing.reply_correlation import reply_spec_for

@@ -6,8 +6,8 @@ from collections.abc import Awaitable
 from hashlib import sha256
 from http import HTTPStatus
 
-from esb.config.model import TargetSpec
 from esb.config.policies.retry import Failure
+from esb.config.specs.targets import TargetSpec
 from esb.engine.peers import Peers
 from esb.engine.store.records import StoredDelivery
 from esb.errors import Rejected

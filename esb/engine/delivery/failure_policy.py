@@ -8,8 +8,8 @@ from typing import Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.model import TargetSpec
 from esb.config.policies.retry import Dead, Disposition, Failure, History, RetryAt, RetryPolicy, UnknownPolicy, decide
+from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.store.records import AttemptRecord, StoredDelivery
 from esb.message.caller_rules import is_idempotent

@@ -12,9 +12,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.clock import Clock, sleep_or_event
-from esb.config.model import TargetSpec
 from esb.config.policies.circuit_breaker import CircuitBreaker
 from esb.config.policies.retry import Failure, RetryPolicy
+from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.connection_switch import ConnectionSwitch
 from esb.engine.logins.login import REFUSED_LOGINS_LIMIT, Login
 from esb.engine.peers import PauseStore

@@ -17,8 +17,8 @@ from functools import partial
 from itertools import repeat
 from typing import Any, Protocol
 
-from esb.config.model import TargetSpec
 from esb.config.policies.retry import RetryPolicy
+from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.admission import Admission
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.failure_policy import LaneSettings

@@ -10,8 +10,9 @@ from typing import Any, Protocol
 from msgspec import Struct
 
 from esb.clock import Clock
-from esb.config.model import Config, ReplySpec
+from esb.config.model import Config
 from esb.config.policies.retry import RetryPolicy
+from esb.config.specs.components import ReplySpec
 from esb.engine.delivery.delivery_doubts import DeliveryDoubts
 from esb.engine.delivery.hidden_values import HiddenValues
 from esb.engine.delivery.target_limits import TargetLimits

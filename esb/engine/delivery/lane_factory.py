@@ -6,7 +6,8 @@ from collections.abc import Mapping
 from functools import partial
 
 from esb.auth.auths import with_login_guard
-from esb.config.model import Config, TargetSpec
+from esb.config.model import Config
+from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.batch_body import joiner_for
 from esb.engine.delivery.batch_deliveries import BatchDeliveries
 from esb.engine.delivery.batch_results import BatchResults

@@ -17,8 +17,8 @@ from functools import partial
 from typing import Final
 
 from esb.clock import sleep_or_event
-from esb.config.model import TargetSpec
 from esb.config.policies.retry import Failure
+from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.failure_policy import LaneSettings
 from esb.engine.delivery.flow_control import FAILURES_BEFORE_WARNING
 from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext

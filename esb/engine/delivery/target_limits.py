@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from esb.clock import Clock
-from esb.config.model import TargetSpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.flow_control import TokenBucket
 
 

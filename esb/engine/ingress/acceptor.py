@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
-from esb.config.model import ReplySpec
+from esb.config.specs.components import ReplySpec
 from esb.engine.ingress.committer import Committer
 from esb.engine.ingress.first_sender import FirstSender
 from esb.engine.ingress.ingress_context import IngressContext

@@ -12,7 +12,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from esb.clock import Clock
-from esb.config.model import SourceSpec
+from esb.config.specs.components import SourceSpec
 from esb.plugin.activity import follow_tasks, followed_by
 from esb.plugin.option_types import Duration
 from esb.plugin.progress import Progress

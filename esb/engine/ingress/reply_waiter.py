@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from esb.config.model import ReplySpec
 from esb.config.sections.callable_routes import has_answers_step
+from esb.config.specs.components import ReplySpec
 from esb.config.ways import BY_STEPS
 from esb.engine.ingress.ingress_context import IngressContext
 from esb.engine.ingress.preparer import FindPlanner

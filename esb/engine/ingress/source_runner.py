@@ -14,8 +14,10 @@ from msgspec.structs import replace
 from esb.auth.auths import with_login_guard
 from esb.clock import Clock, cancel_and_wait, sleep_or_event
 from esb.config.contracts.export import export_contract
-from esb.config.model import Config, RouteSpec, SourceSpec
+from esb.config.model import Config
 from esb.config.policies.opening_hours import OpeningHours
+from esb.config.specs.components import SourceSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.ways import BY_STEPS
 from esb.engine.delivery.connection_switch import ConnectionPause
 from esb.engine.ingress.ingress_context import ClosableAccept

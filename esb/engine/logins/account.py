@@ -10,7 +10,10 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
-from esb.config.model import AuthSpec, Config, SourceSpec, TargetSpec
+from esb.config.model import Config
+from esb.config.specs.access import AuthSpec
+from esb.config.specs.components import SourceSpec
+from esb.config.specs.targets import TargetSpec
 from esb.expressions.secret_references import REFERENCE
 from esb.plugin.context import Context
 from esb.plugin.remote import Remote

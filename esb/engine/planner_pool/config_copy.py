@@ -11,8 +11,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.maps.composed_texts import respells_numbers
-from esb.config.model import ComponentSpec, Config
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
+from esb.config.specs.components import ComponentSpec
 from esb.config.ways import steps_of, targets_of, with_inner_steps
 from esb.plugin.component import Component
 from esb.plugin.registry import PluginFile, Registry

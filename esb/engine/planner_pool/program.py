@@ -20,8 +20,9 @@ from msgspec.structs import replace
 
 from esb.clock import SystemClock
 from esb.config.file_paths import COMPANION_FOLDERS, LAST_GOOD_FOLDER
-from esb.config.model import ComponentSpec, Config
+from esb.config.model import Config
 from esb.config.sections.files.config_files import compute_hashes
+from esb.config.specs.components import ComponentSpec
 from esb.engine.planner_pool.config_copy import ConfigCopy, decode_copy
 from esb.engine.planner_pool.questions import PartRequest, PooledPlan, Question, Request, Returned, find_tallies
 from esb.engine.routing.component_services import BusServices

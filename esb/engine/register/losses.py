@@ -8,10 +8,13 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.config.model import Config, RouteSpec, SourceSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.names.name_readers import find_name_readers
 from esb.config.sections.part_keys import part_once, part_order
 from esb.config.sections.topics import local_subscriptions
+from esb.config.specs.components import SourceSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.ways import ways_of
 from esb.engine.register.matching import Register, RouteSources
 from esb.engine.register.source_marks import marks_of

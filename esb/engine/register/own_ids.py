@@ -20,7 +20,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from esb.config.model import SourceSpec
+from esb.config.specs.components import SourceSpec
 from esb.engine.ingress.ingress_context import ClosableAccept
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.register.keeper import RegisterKeeper

@@ -9,8 +9,9 @@ from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
 from esb.config.locations import bus_data_folder
-from esb.config.model import Config, SourceSpec
+from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions
+from esb.config.specs.components import SourceSpec
 from esb.engine.register.left_behind import has_shared_position
 from esb.engine.register.matching import Marks, Register
 from esb.engine.register.source_marks import marks_of

@@ -9,7 +9,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import fields, replace
 
-from esb.config.model import Config, SourceSpec
+from esb.config.model import Config
+from esb.config.specs.components import SourceSpec
 from esb.engine.register.matching import Marks, Register, match
 
 

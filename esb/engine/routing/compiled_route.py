@@ -9,17 +9,12 @@ from typing import Any, Literal
 
 from msgspec import Struct
 
-from esb.config.model import (
-    CaseSpec,
-    OutcomeSpec,
-    Place,
-    RouteSpec,
-    StepSpec,
-    TargetSpec,
-)
 from esb.config.reading_routes import ReadingRoute
 from esb.config.request_inputs import RequestInputs
 from esb.config.sender_properties import SenderProperties
+from esb.config.specs.components import OutcomeSpec, Place, StepSpec
+from esb.config.specs.routes import CaseSpec, RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.ways import Link, with_inner_steps
 from esb.engine.routing.content_router import Router
 from esb.engine.routing.held_row_keys import HeldRowKey

@@ -23,15 +23,14 @@ from esb.config.contracts.folder import ContractFolder
 from esb.config.head import bus_time_zone
 from esb.config.map_fields import Each
 from esb.config.maps.compiler import MapCompiler
-from esb.config.maps.composed_texts import (
-    respells_numbers,
-    with_composed_cells,
-)
+from esb.config.maps.composed_texts import respells_numbers, with_composed_cells
 from esb.config.maps.text_template import TextTemplate
-from esb.config.model import ComponentSpec, Config, Listener, SourceSpec
+from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
 from esb.config.sections.expressions import MESSAGE_VARIABLES, environment_of
 from esb.config.sections.tables.lookups import expression_functions
+from esb.config.specs.bus import Listener
+from esb.config.specs.components import ComponentSpec, SourceSpec
 from esb.config.tables.lookup import Lookup
 from esb.engine.logins.registry import Logins
 from esb.engine.routing.purpose import PURPOSE

@@ -7,7 +7,7 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from esb.config.model import CaseSpec, RouteSpec
+from esb.config.specs.routes import CaseSpec, RouteSpec
 from esb.engine.routing.row_use import RowCounter
 from esb.engine.routing.table_rules import RuleCases
 from esb.errors import MissingField

@@ -13,8 +13,11 @@ from msgspec.structs import replace
 
 from esb.config.map_fields import Computed, Each, MapEntry
 from esb.config.maps.compiler import MapCompiler
-from esb.config.model import Config, RouteSpec, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.part_keys import body_fields, is_streamed, reads_only_fields, steps_before_split
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.ways import OUTSIDE_TO, targets_of, ways_of
 from esb.expressions import Environment
 from esb.plugin.component import ListKey

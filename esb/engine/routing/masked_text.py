@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from itertools import takewhile
 from typing import Any
 
-from esb.config.model import RouteSpec
+from esb.config.specs.routes import RouteSpec
 from esb.engine.routing.compiled_route import CompiledRoute
 from esb.expressions import Program, TemplateProgram
 from esb.message.masking import Mask, searchable_text

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from esb.config.model import RouteSpec
+from esb.config.specs.routes import RouteSpec
 from esb.engine.store.records import BusinessKeys, PartKey, Turn
 from esb.errors import MessageError
 from esb.expressions.key_template import FilledKey, KeyTemplate

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.model import Place
+from esb.config.specs.components import Place
 from esb.engine.routing.guesses.doubts import Doubt
 from esb.message.guesses import call_with, hide_guess, noting_guesses
 from esb.message.message import Message

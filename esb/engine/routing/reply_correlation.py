@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.clock import Clock
-from esb.config.model import ReplySpec
+from esb.config.specs.components import ReplySpec
 from esb.engine.store.outbox.rows import HELD_STATES, unpack_response
 from esb.engine.store.records import AWAITED_ORIGINS, MessageOrigin, NewDelivery, NewMessage
 from esb.engine.store.staged.stages import Progress

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from esb.config.model import TargetSpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.routing.compiled_route import fill_template
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.journeys import delivery_id

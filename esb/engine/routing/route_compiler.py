@@ -17,16 +17,7 @@ from esb.config.lint.fields.step_reads import reads_of_step
 from esb.config.lint.fields.variables import Reading, route_readings
 from esb.config.maps.attributes import with_attribute_defaults
 from esb.config.maps.compiler import MapCompiler
-from esb.config.model import (
-    CaseSpec,
-    ComponentSpec,
-    Config,
-    RecipientSpec,
-    RouteSpec,
-    StepSpec,
-    TargetSpec,
-    TopicSpec,
-)
+from esb.config.model import Config
 from esb.config.passed_logins import passed_logins
 from esb.config.reading_routes import find_reading
 from esb.config.request_inputs import InputFinder
@@ -35,6 +26,9 @@ from esb.config.sections.overwrites import takes_repeats
 from esb.config.sections.part_keys import has_order, is_streamed, mentions_body, part_keys, part_once, part_order
 from esb.config.sections.topics import local_subscriptions, show_subscription
 from esb.config.sender_properties import find_sender_properties
+from esb.config.specs.components import ComponentSpec, StepSpec
+from esb.config.specs.routes import CaseSpec, RecipientSpec, RouteSpec, TopicSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.ways import BY_STEPS, BY_TARGETS, OUTSIDE_TO, links_of, reads_before_sending, requests_of, targets_of
 from esb.config.writes import ONWARD_EDGES, may_change
 from esb.engine.routing.compiled_route import (

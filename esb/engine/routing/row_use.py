@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from esb.config.model import Place
+from esb.config.specs.components import Place
 from esb.config.tables.lookup import Key, Lookup
 from esb.engine.routing.purpose import PURPOSE, MissedRow, planning_with
 

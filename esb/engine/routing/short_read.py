@@ -12,7 +12,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from esb.config.lint.fields.step_reads import StepReads
-from esb.config.model import Config, StepSpec
+from esb.config.model import Config
+from esb.config.specs.components import StepSpec
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, RecipientItem
 from esb.expressions import Environment, ExpressionProblems, Program, TemplateProgram
 from esb.expressions.body_reads import COMPUTED, Value, Variables

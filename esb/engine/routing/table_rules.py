@@ -10,7 +10,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.config.hidden_rows import name_row
-from esb.config.model import Place, RouteSpec
+from esb.config.specs.components import Place
+from esb.config.specs.routes import RouteSpec
 from esb.config.tables.decision import Condition, Decision, Rule
 from esb.config.tables.rule_finder import RuleFinder
 from esb.engine.routing.row_use import note_missed

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
-from esb.config.model import ReplySpec
+from esb.config.specs.components import ReplySpec
 from esb.engine.cluster import Cluster
 from esb.engine.routing.plan_registry import PlannerChoice
 from esb.engine.routing.reply_correlation import PendingReplies

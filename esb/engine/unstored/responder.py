@@ -11,7 +11,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from esb.config.model import ReplySpec
+from esb.config.specs.components import ReplySpec
 from esb.engine.delivery.lane import Lane
 from esb.engine.ingress.reading_requests import CHECK_INTERVAL_S, GONE, STOPPED, ReadingRequests
 from esb.engine.routing import reply_correlation as replies

@@ -21,8 +21,9 @@ from esb.admin.serializers import format_time
 from esb.admin.store import disk_usage
 from esb.admin.store.route_figures import read_volumes
 from esb.config.head import bus_time_zone
-from esb.config.model import Config, TlsOptions
+from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
+from esb.config.specs.bus import TlsOptions
 from esb.engine.routing.compiled_route import all_steps
 from esb.engine.store.outbox.accounting import HOUR_S
 from esb.features.alerts.causes import HeldCause, read_causes

@@ -8,7 +8,7 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
-from esb.config.model import AskFirst
+from esb.config.specs.targets import AskFirst
 from esb.engine.routing.component_services import BusServices
 from esb.errors import EsbError, ExpressionError
 from esb.message.bodies.diff import answer_reader

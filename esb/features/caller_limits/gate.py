@@ -14,7 +14,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from esb.config.model import RouteSpec, SourceSpec
+from esb.config.specs.components import SourceSpec
+from esb.config.specs.routes import RouteSpec
 from esb.engine.bus import Bus
 from esb.engine.ingress.committer import refuse_rest
 from esb.engine.ingress.ingress_context import ClosableAccept, IngressContext

@@ -13,7 +13,7 @@ from ipaddress import IPv6Address, IPv6Network
 from typing import Final
 
 from esb.clock import Clock, SystemClock
-from esb.config.model import SourceSpec
+from esb.config.specs.components import SourceSpec
 from esb.errors import Busy, OverLimit
 from esb.features.caller_limits.slots import Allowance, CallerSlots, Grant
 from esb.plugin.sources import Incoming

@@ -20,9 +20,11 @@ from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.store import config_history, message_queries
 from esb.config.loader import load
 from esb.config.locations import read_companion_files, restore_config
-from esb.config.model import Canary, Config, Place
+from esb.config.model import Config
 from esb.config.policies.canary_limits import Evidence
 from esb.config.rules import require_rules
+from esb.config.specs.bus import Canary
+from esb.config.specs.components import Place
 from esb.config.tools.affected_routes import affected_routes
 from esb.config.tools.diff import compare_files
 from esb.config.tools.hot_reload_rules import find_restart_problems, same_source, same_target

@@ -15,8 +15,9 @@ from msgspec import Struct
 
 from esb.admin.store.config_history import actual_plan, requested_plan
 from esb.clock import Clock
-from esb.config.model import Canary, Config
+from esb.config.model import Config
 from esb.config.policies.canary_limits import CanaryLimit, Evidence, exceeded_limit, has_enough_evidence, parse_limit
+from esb.config.specs.bus import Canary
 from esb.dry_run.impact import ComparedMessage, RepliesMissing
 from esb.dry_run.successors import is_successor, read_successors
 from esb.engine.routing.planner import Planner

@@ -13,10 +13,13 @@ from msgspec import Struct
 from esb.config.contracts.contract import Contract
 from esb.config.contracts.versions import VersionedContract
 from esb.config.lint.review_days import review_day
-from esb.config.model import ComponentSpec, Config, OutcomeSpec, RouteSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.policies.alerts import AlertSpec
 from esb.config.policies.retry import RetryPolicy
 from esb.config.sections.class_retention import find_classes
+from esb.config.specs.components import ComponentSpec, OutcomeSpec
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.tools.graph import build_graph
 from esb.config.tools.system_names import LOCALHOST, System
 from esb.config.tools.systems import SystemMap

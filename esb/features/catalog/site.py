@@ -15,9 +15,11 @@ from msgspec import Struct
 from esb.config.contracts.contract import Contract
 from esb.config.contracts.export import export_contract
 from esb.config.contracts.versions import VersionedContract
-from esb.config.model import Config, RouteSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.passed_writes import find_unrepeated
 from esb.config.route_graph import RouteGraph
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.tools.describe import describe_case, describe_route, describe_step
 from esb.config.tools.graph import RouteLinks, build_graph
 from esb.config.tools.systems import SystemMap

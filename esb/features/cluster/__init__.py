@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from esb.admin.endpoints import Endpoint
     from esb.admin.monitoring.status_part import StatusPart
     from esb.cli.cli_part import CliPart, DoctorChecks
-    from esb.config.model import Config, TargetSpec
+    from esb.config.model import Config
+    from esb.config.specs.targets import TargetSpec
     from esb.engine.bus import Bus
     from esb.engine.cluster import Cluster, ClusterContext
     from esb.engine.delivery.lane_context import LaneSource

@@ -8,8 +8,10 @@ from contextlib import asynccontextmanager
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.model import Config, RouteSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.stateful import is_stateful
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.store.staged.aggregates import GroupKey
 from esb.engine.store.staged.key_owners import KEY_OWNER_PREFIX
 from esb.plugin.component import Component

@@ -8,8 +8,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from esb.config.model import ComponentSpec, SourceSpec
 from esb.config.route_groups import is_read_at_home
+from esb.config.specs.components import ComponentSpec, SourceSpec
 from esb.engine.bus import Bus
 from esb.features.cluster.status import find_node
 from esb.plugin.remote import Remote

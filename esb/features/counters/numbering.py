@@ -13,7 +13,7 @@ from uuid import uuid4
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.model import TargetSpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.sender import Deliver, DeliverMany, Result, SendWrapper, contains_mark
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.records import StoredDelivery

@@ -7,8 +7,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from esb.config.model import RouteSpec
 from esb.config.sections.part_keys import steps_before_split
+from esb.config.specs.routes import RouteSpec
 from esb.engine.running_config import RunningConfig
 from esb.engine.store.outbox.facts import PLAN_AGAIN
 from esb.engine.store.outbox.rows import unpack_texts, unpack_values

@@ -16,10 +16,11 @@ from typing import Final
 from msgspec import Struct
 
 from esb.admin.store.purge import purge_database
-from esb.config.model import Config, RouteSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import find_split, part_keys
 from esb.config.sections.topics import local_subscriptions, remote_subscriptions
+from esb.config.specs.routes import RouteSpec
 from esb.config.ways import steps_of
 from esb.engine.outbound import Outbound
 from esb.engine.peers import Peers

@@ -17,8 +17,10 @@ from esb.config.file_paths import optional_environment
 from esb.config.loader import load
 from esb.config.locations import write_files
 from esb.config.marks import Mark
-from esb.config.model import BusSettings, Config, Defaults
+from esb.config.model import Config
 from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
+from esb.config.specs.bus import BusSettings
+from esb.config.specs.routes import Defaults
 from esb.config.toml.writer import format_value
 from esb.dry_run.explain import example_message
 from esb.dry_run.replan import ReplanResult, open_replanner

@@ -11,7 +11,8 @@ from typing import Any, Final, Literal
 from msgspec import Struct, field
 
 from esb.config.head import bus_time_zone
-from esb.config.model import Config, Place
+from esb.config.model import Config
+from esb.config.specs.components import Place
 from esb.config.toml import structs, syntax
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, suggest_name
 from esb.errors import ConfigError, Problem

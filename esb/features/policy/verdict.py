@@ -9,9 +9,12 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from esb.config.head import bus_time_zone
-from esb.config.model import ComponentSpec, Config, Place, RouteSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.rules import Rules, Verdict
 from esb.config.sections.class_retention import contracts_of, find_classes
+from esb.config.specs.components import ComponentSpec, Place
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.ways import BY_STEPS, steps_of, targets_of, with_inner_steps, with_linked_targets
 from esb.errors import ConfigError, ExpressionError, Problem
 from esb.expressions import Program

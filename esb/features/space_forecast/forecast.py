@@ -8,9 +8,10 @@ from itertools import pairwise
 from math import ceil
 from typing import TYPE_CHECKING, Final
 
-from esb.config.model import Config, Retention
+from esb.config.model import Config
 from esb.config.sections.part_keys import find_split, part_size
 from esb.config.sections.topics import retention_by_name
+from esb.config.specs.routes import Retention
 from esb.engine.bus import Bus
 from esb.engine.store.outbox.accounting import hour_of
 from esb.engine.store.retention import count_used_bytes, default_space_bytes

@@ -8,12 +8,13 @@ from decimal import Decimal
 from functools import cached_property
 from typing import Final
 
-from esb.config.model import CaseSpec, Config, RouteSpec
+from esb.config.model import Config
 from esb.config.person_names import listed_names
 from esb.config.policies.opening_hours import split_closed_days
 from esb.config.sections.tables.case_file import CASE_COLUMNS
 from esb.config.sections.tables.csv_file import CsvFile, FileForm
 from esb.config.sections.tables.table_uses import TableUse
+from esb.config.specs.routes import CaseSpec, RouteSpec
 from esb.config.stored_tables import version_of
 from esb.config.tables.csv_cells import Mark, cell_number
 from esb.errors import DecodeError

@@ -6,7 +6,9 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from esb.config.model import Config, Place, RouteSpec
+from esb.config.model import Config
+from esb.config.specs.components import Place
+from esb.config.specs.routes import RouteSpec
 from esb.config.tools.affected_routes import used_places
 from esb.config.ways import steps_of, with_inner_steps
 

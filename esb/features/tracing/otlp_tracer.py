@@ -24,7 +24,8 @@ from requests.adapters import HTTPAdapter
 from requests.utils import select_proxy
 from urllib3.util import create_urllib3_context
 
-from esb.config.model import Config, Tracing
+from esb.config.model import Config
+from esb.config.specs.bus import Tracing
 from esb.engine.peers import read_node_name
 from esb.engine.running_config import RunningConfig
 from esb.errors import Unavailable

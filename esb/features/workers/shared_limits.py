@@ -13,7 +13,7 @@ from pathlib import Path
 
 from esb.clock import Clock
 from esb.config.durable_write import try_lock
-from esb.config.model import TargetSpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.flow_control import TokenBucket
 from esb.features.workers.worker_group import WorkerGroup
 

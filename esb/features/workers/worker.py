@@ -17,7 +17,9 @@ from msgspec.structs import replace
 from esb.admin.changes.store_moves import log_left_stores
 from esb.admin.store.saved_owners import read_saved_owners
 from esb.admin.store.source_positions import read_all_positions
-from esb.config.model import Config, RouteSpec, SourceSpec
+from esb.config.model import Config
+from esb.config.specs.components import SourceSpec
+from esb.config.specs.routes import RouteSpec
 from esb.engine.bus import Bus
 from esb.engine.cluster import Cluster, ClusterContext
 from esb.engine.ingress.source_runner import SourceState

@@ -15,8 +15,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.clock import VirtualClock
-from esb.config.model import Config, TestSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
+from esb.config.specs.checks import TestSpec
 from esb.config.ways import receivers_of
 from esb.dry_run.explain import Explanation, example_message, explain
 from esb.dry_run.replan import open_watched_replanner

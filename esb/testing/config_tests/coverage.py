@@ -8,7 +8,9 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.config.contracts.folder import ContractFolder
-from esb.config.model import Config, RouteSpec, StepSpec
+from esb.config.model import Config
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.ways import BY_STEPS
 from esb.dry_run.field_findings import leaf_paths
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, all_steps

@@ -13,8 +13,9 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from esb.config.model import Config, ScenarioSpec
+from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
+from esb.config.specs.checks import ScenarioSpec
 from esb.dry_run.result_format import find_result_format
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.request_builders import RequestBuilders

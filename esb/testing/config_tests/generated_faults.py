@@ -12,7 +12,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.clock import VirtualClock
-from esb.config.model import Config, RouteSpec, TestSpec
+from esb.config.model import Config
+from esb.config.specs.checks import TestSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.toml.writer import format_value
 from esb.dry_run.field_findings import leaf_paths
 from esb.dry_run.replan import open_watched_replanner

@@ -11,7 +11,9 @@ from functools import partial
 import msgspec
 from msgspec import Struct
 
-from esb.config.model import Config, RouteSpec, ScenarioSpec, TestSpec
+from esb.config.model import Config
+from esb.config.specs.checks import ScenarioSpec, TestSpec
+from esb.config.specs.routes import RouteSpec
 from esb.engine.notices import notice_reason
 from esb.engine.store.journeys import (
     MESSAGE,

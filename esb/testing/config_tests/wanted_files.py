@@ -12,7 +12,8 @@ from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, ScenarioSpec
+from esb.config.model import Config
+from esb.config.specs.checks import ScenarioSpec
 
 T = TypeVar("T", bound=ScenarioSpec)
 

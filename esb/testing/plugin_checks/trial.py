@@ -10,7 +10,8 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from esb.config.model import ComponentSpec, Config
+from esb.config.model import Config
+from esb.config.specs.components import ComponentSpec
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, EsbError, describe, failing_line
 from esb.plugin.blocking_adapter import open_component

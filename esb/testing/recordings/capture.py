@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
 import msgspec
 from msgspec.structs import replace
 
-from esb.config.model import StepSpec
+from esb.config.specs.components import StepSpec
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox.engine_queries import body_sha256

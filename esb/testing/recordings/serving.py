@@ -11,7 +11,9 @@ from uuid import uuid4
 import msgspec
 
 from esb.clock import SystemClock, cancel_and_wait
-from esb.config.model import ComponentSpec, Config, TargetSpec
+from esb.config.model import Config
+from esb.config.specs.components import ComponentSpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.routing.component_services import BusServices
 from esb.network.options import PoolOptions, PortOptions
 from esb.plugin.component import Component

@@ -29,7 +29,7 @@ from esb.admin.endpoints import Endpoint, find_endpoint, list_endpoints, scopes
 from esb.admin.request_parsing import WITHHELD, Forbidden, NotFound
 from esb.admin.store.config_history import requested_plan
 from esb.config.loader import load
-from esb.config.model import Right, UserSpec
+from esb.config.specs.access import Right, UserSpec
 from esb.errors import ConfigError, Rejected
 from esb.features.replay.endpoints import SEE_REPLAY
 from esb.plugin.registry import load_plugins

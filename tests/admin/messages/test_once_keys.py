@@ -11,7 +11,7 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import show_held
 from esb.admin.messages.search import search_messages
 from esb.admin.request_parsing import ONLY_ROUTES
-from esb.config.model import ReplySpec
+from esb.config.specs.components import ReplySpec
 
 HEAD = """esb = 2
 defaults.owner = "it"

@@ -13,7 +13,7 @@ from support.small_configs import lint_messages, registry
 from support.step_trials import FILES, configuration
 
 from esb.config.lint.values.idle_braces import check_idle_braces
-from esb.config.model import ComponentSpec
+from esb.config.specs.components import ComponentSpec
 from esb.testing.harness import write_config
 
 SPLIT = '{ split = "body.l", carry = { n = "body.n" } }'

@@ -11,7 +11,7 @@ from support.store_builders import NOW, accept, check_books, opened, rows_of, se
 from esb.admin.store import config_history
 from esb.admin.store.part_activity import LastMessage, read_last_messages
 from esb.clock import VirtualClock
-from esb.config.model import Retention
+from esb.config.specs.routes import Retention
 from esb.engine.store import old_records
 from esb.engine.store.config_changes import Plan, read_history
 from esb.engine.store.journal_chain import OperatorAction, log_action

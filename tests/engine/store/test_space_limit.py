@@ -10,7 +10,7 @@ import pytest
 from support.store_builders import NOW, accept, check_books, opened, rows_of
 
 from esb.clock import VirtualClock
-from esb.config.model import Retention
+from esb.config.specs.routes import Retention
 from esb.engine.store import maintenance, retention, space_limit
 from esb.engine.store.sqlite.disk_reserve import DiskReserve
 from esb.engine.store.store import Store

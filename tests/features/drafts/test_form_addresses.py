@@ -2,7 +2,7 @@
 
 import pytest
 
-from esb.config.model import TemplateParameter, TemplateSpec
+from esb.config.specs.routes import TemplateParameter, TemplateSpec
 from esb.features.drafts.text.form_addresses import check_addresses
 
 

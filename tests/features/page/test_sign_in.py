@@ -17,7 +17,7 @@ from esb.admin.access.providers import Accounts
 from esb.admin.access.sessions import MAX_SESSIONS_PER_USER, SESSION_S, Sessions
 from esb.clock import VirtualClock
 from esb.config.credentials import PasswordHash, ScryptCost, hash_password
-from esb.config.model import UserSpec
+from esb.config.specs.access import UserSpec
 from esb.errors import Busy
 
 CONFIG = """

@@ -9,7 +9,7 @@ from support.small_configs import HEAD, loaded
 from support.waiting import until_tasks_wait
 
 from esb.clock import SystemClock, VirtualClock
-from esb.config.model import TargetSpec
+from esb.config.specs.targets import TargetSpec
 from esb.features.workers.shared_limits import ByteLocks, SharedLimits
 from esb.features.workers.worker_group import WorkerGroup
 

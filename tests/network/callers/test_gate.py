@@ -12,7 +12,7 @@ from support.skipping_clock import SkippingClock
 
 from esb import Busy, Caller, Credentials, EsbError, NoCredentials, ScopeMissing, TooManyRefusals, Unauthorized
 from esb.auth.auths import new_key, open_auth
-from esb.config.model import AuthSpec, CallerCheck
+from esb.config.specs.access import AuthSpec, CallerCheck
 from esb.errors import SecretMissing
 from esb.network.callers import plugin_check
 from esb.network.callers.directory import MAX_LOGINS

@@ -9,8 +9,10 @@ from msgspec.structs import replace
 from esb.config.lint.fields.body_flow import BodyFlow
 from esb.config.lint.fields.body_state import BodyState
 from esb.config.lint.fields.written_fields import Output
-from esb.config.model import Config, Place, RecipientSpec, StepSpec
+from esb.config.model import Config
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.routes import RecipientSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import links_of_step
 from esb.plugin.option_types import RequestTemplate

@@ -31,17 +31,12 @@ from esb.config.lint.fields.written_fields import Output
 from esb.config.lint.option_texts import expressions_in, option_place
 from esb.config.lint.values.two_meanings import Reading, expressions_of_map, two_meanings
 from esb.config.map_fields import Computed, Each, MapEntry, expressions_of
-from esb.config.model import (
-    Config,
-    Place,
-    RecipientSpec,
-    RouteSpec,
-    StepSpec,
-    TopicSpec,
-)
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import each_of_step
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.routes import RecipientSpec, RouteSpec, TopicSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import links_of_step, with_inner_steps
 from esb.expressions.checks.operator_types import describe_type

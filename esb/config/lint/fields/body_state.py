@@ -10,9 +10,7 @@ from msgspec.structs import replace
 from esb.config.contracts.known_fields import KnownFields
 from esb.config.lint.fields.table_columns import AddedRow
 from esb.config.lint.fields.written_fields import Output
-from esb.config.model import (
-    StepSpec,
-)
+from esb.config.specs.components import StepSpec
 
 
 class BodyState(Struct, frozen=True):

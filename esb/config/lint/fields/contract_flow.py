@@ -15,7 +15,9 @@ from esb.config.lint.fields.unknown_fields import FieldAccessChecker
 from esb.config.lint.fields.written_fields import Output, find_differences
 from esb.config.map_fields import Each
 from esb.config.marks import read_marks
-from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec
+from esb.config.model import Config
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.routes import RecipientSpec, RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.errors import ConfigError, join_first
 

@@ -11,9 +11,11 @@ from typing import Any, Final, NamedTuple
 from esb.config.contracts.waivers import WAIVED_KEY
 from esb.config.lint.fields.fields_read import FieldPath, fields_read
 from esb.config.lint.fields.variables import Reading, route_readings
-from esb.config.model import Config, Place, RouteSpec, SourceSpec, StepSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.expressions import ExpressionChecker
+from esb.config.specs.components import Place, SourceSpec, StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.toml.diagnostics import Diagnostics, closest_name, suggest_name
 from esb.config.ways import steps_of, with_inner_steps
 from esb.errors import Problem

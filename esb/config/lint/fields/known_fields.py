@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from esb.config.contracts.known_fields import KnownFields
 from esb.config.lint.fields.edited_paths import body_path
-from esb.config.model import StepSpec
+from esb.config.specs.components import StepSpec
 from esb.errors import join_first
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Field, Shape
 

@@ -7,9 +7,10 @@ from contextlib import suppress
 from typing import Final
 
 from esb.config.map_fields import Computed, Each, item_variables
-from esb.config.model import Config, StepSpec
+from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import each_of_step
+from esb.config.specs.components import StepSpec
 from esb.expressions import Environment, ExpressionProblems, Program
 from esb.expressions.body_reads import BODY, COMPUTED, Origin, Read, ReadCollector, Value, Variables
 from esb.expressions.values import type_name

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from esb.config.lint.fields.edited_paths import Advice
 from esb.config.lint.fields.fields_read import fields_read
-from esb.config.model import Config, StepSpec
+from esb.config.model import Config
+from esb.config.specs.components import StepSpec
 from esb.config.toml.diagnostics import suggest_name
 from esb.expressions.syntax.syntax_tree import Call, Constant, Select, walk
 from esb.message.trees.tree_path import TreePath

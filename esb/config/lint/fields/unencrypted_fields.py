@@ -15,9 +15,11 @@ from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.lint.fields.classified_fields import ANYWHERE, SAFE, Classified, Keys, Labels, merge
 from esb.config.lint.option_texts import expressions_in
 from esb.config.lint.remotes import ContextOf, remotes_of
-from esb.config.model import ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.unavailable import each_of_step, protects_fields
+from esb.config.specs.components import ComponentSpec, Place, StepSpec
+from esb.config.specs.routes import RecipientSpec, RouteSpec
 from esb.config.ways import steps_of, with_linked_targets
 from esb.errors import EsbError, Problem, join_first
 from esb.message.shapes.walks import places_of

@@ -18,8 +18,9 @@ from esb.config.contracts.schema_files import split_wsdl_name
 from esb.config.lint.fields.fields_read import FieldPath, fields_read, path_of
 from esb.config.lint.fields.known_fields import is_outside_codes, is_strict, list_codes, with_field
 from esb.config.lint.fields.written_fields import ResultShapes
-from esb.config.model import Config, Place, StepSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
+from esb.config.specs.components import Place, StepSpec
 from esb.config.toml.diagnostics import Diagnostics, closest_name
 from esb.config.ways import steps_of_routes
 from esb.errors import ConfigError

@@ -12,10 +12,13 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from esb.config.lint.option_texts import expressions_in
-from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import map_expressions
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.routes import RecipientSpec, RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.ways import steps_of_config, with_linked_targets
 from esb.expressions.body_reads import ANY_KEY

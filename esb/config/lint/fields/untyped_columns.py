@@ -7,9 +7,10 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from esb.config.lint.fields.variables import Reading, route_readings
-from esb.config.model import Config, StepSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import StepSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.ways import targets_of
 from esb.expressions.syntax.syntax_tree import Call, Constant, Index, Macro, Name, Select, chain_start, children

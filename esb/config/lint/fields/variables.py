@@ -8,10 +8,13 @@ from typing import Final, NamedTuple
 from esb.config.lint.fields.fields_read import fields_read
 from esb.config.lint.option_texts import expressions_in
 from esb.config.map_fields import expressions_of
-from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.part_keys import find_split
 from esb.config.sections.unavailable import each_of_step, map_expressions
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.routes import RecipientSpec, RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, suggest_name
 from esb.config.ways import with_inner_steps
 from esb.errors import OptionError

@@ -10,16 +10,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.contracts.known_fields import KnownFields
-from esb.config.lint.fields.known_fields import (
-    is_outside_codes,
-    is_strict,
-    list_codes,
-    path_keys,
-    with_field,
-)
+from esb.config.lint.fields.known_fields import is_outside_codes, is_strict, list_codes, path_keys, with_field
 from esb.config.map_fields import Computed, Each, Fixed, MapSpec
-from esb.config.model import StepSpec
 from esb.config.sections.expressions import ExpressionChecker
+from esb.config.specs.components import StepSpec
 from esb.config.toml.diagnostics import closest_name
 from esb.expressions.syntax.syntax_tree import Call, Constant, Macro, Ternary
 from esb.message.bodies.comparison import format_json

@@ -6,7 +6,7 @@ import re
 from decimal import Decimal
 from typing import Final
 
-from esb.config.model import Place
+from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.expressions import Program
 from esb.expressions.syntax.syntax_tree import Constant

@@ -8,9 +8,11 @@ from typing import Any
 
 from esb.config.lint.option_texts import expressions_in
 from esb.config.map_fields import Computed, Fixed
-from esb.config.model import ComponentSpec, Config, Place, StepSpec, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.unavailable import used_maps
+from esb.config.specs.components import ComponentSpec, Place, StepSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.ways import ways_aside, ways_of, with_inner_steps
 from esb.expressions.checks.double_escapes import ESCAPES, double_escapes

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from esb.config.model import ComponentSpec
 from esb.config.sections.expressions import MESSAGE_VARIABLES
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import ComponentSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 
 _VARIABLE: Final = rf"(?:{'|'.join(sorted(MESSAGE_VARIABLES))}|item|state|period)\b(?![,:])"

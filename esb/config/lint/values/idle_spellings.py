@@ -6,9 +6,11 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from esb.config.map_fields import Computed, Fixed
-from esb.config.model import Config, Place, RouteSpec, StepSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.unavailable import used_maps
+from esb.config.specs.components import Place, StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.ways import steps_of
 from esb.expressions.syntax.syntax_tree import Index, Name, Select

@@ -9,10 +9,11 @@ from pathlib import PurePath
 from typing import Final
 
 from esb.config.map_fields import Fixed
-from esb.config.model import ComponentSpec, Config, Place
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
 from esb.config.sections.parse_context import ParseContext
+from esb.config.specs.components import ComponentSpec, Place
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.expressions.library.encoding_functions import SIGNING_PREFIX
 from esb.expressions.secret_references import REFERENCE

@@ -11,8 +11,10 @@ from esb.config.lint.fields.body_state import BodyState
 from esb.config.lint.fields.edited_paths import Advice
 from esb.config.lint.fields.fields_read import path_of
 from esb.config.lint.fields.variables import route_readings
-from esb.config.model import Config, Place, RouteSpec
+from esb.config.model import Config
 from esb.config.sections.expressions import ExpressionChecker
+from esb.config.specs.components import Place
+from esb.config.specs.routes import RouteSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.ways import steps_of
 from esb.expressions import Program

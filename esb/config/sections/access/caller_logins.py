@@ -10,7 +10,8 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec.structs import replace
 
-from esb.config.model import AuthSpec, CallerCheck, Place
+from esb.config.specs.access import AuthSpec, CallerCheck
+from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.network.addresses import is_loopback
 from esb.network.callers.certificates import NAME_FORM, comparable_name

@@ -12,7 +12,7 @@ from urllib.parse import unquote
 import msgspec
 
 from esb.config.lint.named_files import CERTIFICATE_KEYS
-from esb.config.model import Place
+from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import SourceMap
 from esb.errors import OptionError
 from esb.plugin.component import Component

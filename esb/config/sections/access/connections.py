@@ -9,7 +9,6 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from esb.config.model import ConnectionSpec, Place
 from esb.config.sections.access.channel_connections import (
     CHANNEL_KEYS,
     CHANNEL_KIND_OF_ADAPTER,
@@ -20,6 +19,7 @@ from esb.config.sections.access.connection_paths import join_address, move_paths
 from esb.config.sections.files.overlay import ComponentNames
 from esb.config.sections.inherited_keys import NOT_INHERITED, KeyMerge, options_taking_false
 from esb.config.sections.tables.lookups import POSTGRES_PREFIXES, SQLITE_PREFIX
+from esb.config.specs.components import ConnectionSpec, Place
 from esb.config.toml import keys
 from esb.config.toml.diagnostics import Diagnostics, Expansion, message_prefix, suggest_name
 from esb.config.toml.keys import CONNECTION

@@ -9,8 +9,9 @@ from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from esb.config.contracts.field_list_parser import read_field_list
-from esb.config.model import Config, RouteSpec
+from esb.config.model import Config
 from esb.config.sections.option_values import leaves
+from esb.config.specs.routes import RouteSpec
 from esb.errors import ConfigError
 from esb.plugin.registry import Registry
 

@@ -9,9 +9,10 @@ from urllib.parse import parse_qsl
 
 from msgspec.structs import replace
 
-from esb.config.model import AuthSpec, Place
 from esb.config.policies.logins import RESPONSE_VARIABLES, LoginCall, TokenRequest
 from esb.config.sections.option_values import leaves
+from esb.config.specs.access import AuthSpec
+from esb.config.specs.components import Place
 from esb.config.toml import structs
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.expressions import Environment, ExpressionProblems

@@ -7,9 +7,10 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from esb.config.model import AuthSpec, CallerCheck, Place
 from esb.config.sections.access.caller_logins import CALLER_KEYS, STRUCTURED_KEYS, read_caller_check
 from esb.config.sections.access.login_requests import REQUEST_KEYS, with_base, with_request
+from esb.config.specs.access import AuthSpec, CallerCheck
+from esb.config.specs.components import Place
 from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name

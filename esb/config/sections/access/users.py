@@ -10,9 +10,11 @@ from typing import Any, Final, TypeVar
 from msgspec.structs import replace
 
 from esb.config.credentials import KEY_HASH, PasswordHash
-from esb.config.model import Config, Grant, GroupSpec, Place, UserSpec
+from esb.config.model import Config
 from esb.config.person_names import comparable_person, has_typed_names, ignores_capitals
 from esb.config.sections.access.caller_logins import is_distinguished_name
+from esb.config.specs.access import Grant, GroupSpec, UserSpec
+from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Diagnostics, suggest_name
 
 S = TypeVar("S", bound=Grant)

@@ -17,9 +17,9 @@ from esb.config.file_paths import (
     overlay_path,
     relative_name,
 )
-from esb.config.model import Place
 from esb.config.sections.files.environments import Overlay, missing_overlay_error
 from esb.config.sections.files.overlay import ComponentNames
+from esb.config.specs.components import Place
 from esb.config.toml import keys, syntax
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, TomlFile

@@ -9,8 +9,8 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.config.file_paths import ENVIRONMENT_VARIABLE, overlay_path
-from esb.config.model import Place
 from esb.config.sections.files.overlay import ComponentNames, overlay_values
+from esb.config.specs.components import Place
 from esb.config.toml import keys
 from esb.config.toml.diagnostics import Diagnostics, Location, TomlFile, suggest_name
 from esb.errors import ConfigError, Problem

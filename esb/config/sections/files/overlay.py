@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from esb.config.model import Place
+from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Location, SourceMap
 from esb.config.toml.keys import CONNECTION, struct_keys
 from esb.plugin.component import RESERVED_KEYS, YIELDING_KEYS, Component, Kind

@@ -9,10 +9,11 @@ from typing import Any, Final
 import msgspec
 from msgspec import NODEFAULT
 
-from esb.config.model import Place, TemplateSpec
 from esb.config.sections.access.users import is_person
 from esb.config.sections.files.overlay import ComponentNames, overlay_values
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import Place
+from esb.config.specs.routes import TemplateSpec
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, Expansion, Location, suggest_name
 from esb.config.toml.keys import TEMPLATE_KEYS

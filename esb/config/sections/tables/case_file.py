@@ -11,7 +11,6 @@ from difflib import SequenceMatcher
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple
 
-from esb.config.model import Place
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.tables.csv_file import (
     CsvFile,
@@ -23,6 +22,7 @@ from esb.config.sections.tables.csv_file import (
 from esb.config.sections.tables.decisions import DecisionOptions, build_decision, read_rules
 from esb.config.sections.tables.lookups import check_columns
 from esb.config.sections.targets import read_recipients
+from esb.config.specs.components import Place
 from esb.config.tables.csv_cells import CellType, Mark
 from esb.config.tables.decision import Decision, Rule
 from esb.config.toml import structs as values

@@ -7,7 +7,6 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final, Literal
 
-from esb.config.model import Place
 from esb.config.sections.tables.csv_file import (
     CsvFile,
     FileForm,
@@ -17,6 +16,7 @@ from esb.config.sections.tables.csv_file import (
     warn_about_thousands,
 )
 from esb.config.sections.tables.lookups import check_columns
+from esb.config.specs.components import Place
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import CellType, Mark
 from esb.config.tables.decision import Condition, Decision, Rule

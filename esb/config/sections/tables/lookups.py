@@ -14,7 +14,7 @@ from zoneinfo import available_timezones
 import msgspec
 from msgspec import Struct
 
-from esb.config.model import Config, Place
+from esb.config.model import Config
 from esb.config.sections.access.logins import check_reference
 from esb.config.sections.files.config_files import QUERY_RESULT_SUFFIX
 from esb.config.sections.tables.csv_file import (
@@ -25,6 +25,7 @@ from esb.config.sections.tables.csv_file import (
     warn_about_cells,
     warn_about_thousands,
 )
+from esb.config.specs.components import Place
 from esb.config.tables.csv_cells import CellType, Mark
 from esb.config.tables.lookup import Key, Lookup, index_spellings, lookup_function
 from esb.config.toml import structs as values

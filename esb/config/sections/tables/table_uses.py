@@ -8,11 +8,12 @@ from typing import Any, Literal
 
 from msgspec import Struct
 
-from esb.config.model import Config, Place
+from esb.config.model import Config
 from esb.config.sections.access.users import check_listed_names, is_person
 from esb.config.sections.option_values import leaves
 from esb.config.sections.tables.holidays import FUNCTION, is_named
 from esb.config.sections.tables.lookups import read_queries
+from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Diagnostics, suggest_name
 
 TableKind = Literal["routing", "decision", "lookup", "holidays"]

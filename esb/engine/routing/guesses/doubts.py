@@ -12,8 +12,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.contracts.waivers import rule_name, waivers_of
-from esb.config.model import Config, Place
+from esb.config.model import Config
 from esb.config.sections.waivers import is_waived
+from esb.config.specs.components import Place
 from esb.engine.routing.guesses.guess_places import Lines, MadeGuess, add_origin, format_line, list_lines, locate_guess
 from esb.errors import MessageError, Problem
 from esb.message.config_format import MAX_NOTES

@@ -11,9 +11,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.file_paths import relative_name
-from esb.config.model import Config, Place
+from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.config.sections.waivers import FORMAT_WARNING, GUESS_WARNING
+from esb.config.specs.components import Place
 from esb.config.tools.affected_routes import places_of_route
 from esb.errors import Problem
 from esb.expressions.running_part import running_part

@@ -9,9 +9,10 @@ from collections.abc import Iterator
 from hashlib import sha256
 from typing import Any, Final
 
-from esb.config.model import Config, Place
+from esb.config.model import Config
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import Place
 from esb.config.tools.affected_routes import routes_planning_for, used_places
 from esb.config.ways import steps_of_config
 from esb.engine.routing.guesses.guess_places import MadeGuess

@@ -11,8 +11,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from esb.config.lint.fields.variables import Reading
-from esb.config.model import RouteSpec, StepSpec
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import StepSpec
+from esb.config.specs.routes import RouteSpec
 from esb.config.ways import links_of_step
 from esb.message.message import Message
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
-from esb.config.model import Place
+from esb.config.specs.components import Place
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, CompiledTarget, RecipientItem
 from esb.expressions import Program, TemplateProgram
 from esb.expressions.absent_fields import BodyUse, typed_reads

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from esb.config.model import Config, TargetSpec
+from esb.config.model import Config
 from esb.config.sections.overwrites import (
     MESSAGE_ID,
     find_overwritten,
@@ -26,6 +26,7 @@ from esb.config.sections.overwrites import (
     place_of,
     takes_repeats,
 )
+from esb.config.specs.targets import TargetSpec
 from esb.engine.store.outbox.ages import Age
 from esb.engine.store.outbox.moved_targets import follow_move
 from esb.engine.store.outbox.transaction import read_deliveries

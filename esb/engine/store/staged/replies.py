@@ -9,7 +9,7 @@ from typing import Protocol
 import msgspec
 from msgspec import Struct
 
-from esb.config.model import ReplySpec
+from esb.config.specs.components import ReplySpec
 from esb.engine.store.encryption.statements import any_form, opened
 from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.accounting import WAITING_STATES

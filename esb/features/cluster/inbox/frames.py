@@ -11,7 +11,7 @@ from uuid import uuid4
 import msgspec
 from msgspec import Struct
 
-from esb.config.model import ReplySpec
+from esb.config.specs.components import ReplySpec
 from esb.engine.peers import Disconnected
 from esb.engine.store.records import SenderStatus
 from esb.features.cluster.forwarded_messages import AcceptResult, ForwardedMessage

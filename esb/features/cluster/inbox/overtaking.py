@@ -15,10 +15,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, TopicSpec
+from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.route_groups import find_changed_targets
 from esb.config.sections.part_keys import has_order
+from esb.config.specs.routes import TopicSpec
 from esb.config.ways import OUTSIDE_TO, targets_of
 from esb.engine.bus import Bus
 from esb.engine.store.outbox.transaction import Transaction

@@ -17,8 +17,9 @@ from msgspec.structs import replace
 
 from esb.config.durable_write import create_whole, fsync_folder
 from esb.config.earlier_groups import find_grouped_by_main_resources, find_home_groups
-from esb.config.model import Config, TargetSpec
+from esb.config.model import Config
 from esb.config.sealed_files import DEAD_FRAMES_FOLDER, seal_for
+from esb.config.specs.targets import TargetSpec
 from esb.engine.cluster import Cluster, ClusterContext
 from esb.engine.delivery.batch_collector import BatchCollector
 from esb.engine.delivery.lane import Lane

@@ -9,7 +9,8 @@ import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from esb.clock import Clock
-from esb.config.model import ReplySpec, TargetSpec
+from esb.config.specs.components import ReplySpec
+from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.routing.reply_correlation import PendingReplies, decode_reply
 from esb.engine.standalone import reclaim_all

@@ -21,7 +21,7 @@ import aiormq
 from aio_pika.abc import AbstractChannel, AbstractConnection
 from msgspec import Struct
 
-from esb.config.model import BusSettings
+from esb.config.specs.bus import BusSettings
 from esb.errors import ConfigError, Problem, Unavailable, describe
 from esb.features.cluster.rabbitmq.closures import BrokerConnection
 from esb.message.masking.secret_search import search_for

@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 from urllib.parse import unquote
 
-from esb.config.model import TemplateSpec
 from esb.config.sections.files.templates import fill_placeholders
 from esb.config.sections.option_values import leaves
+from esb.config.specs.routes import TemplateSpec
 from esb.config.toml.keys import CONNECTION
 from esb.errors import Problem
 

@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from esb.config.model import TemplateSpec
 from esb.config.sections.files.templates import fill_placeholders
 from esb.config.sections.option_values import leaves
+from esb.config.specs.routes import TemplateSpec
 from esb.config.toml.keys import CONNECTION
 from esb.errors import Problem
 from esb.expressions.secret_references import REFERENCE

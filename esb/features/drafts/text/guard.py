@@ -16,10 +16,10 @@ from msgspec import Struct
 from esb.config.file_paths import COMPANION_FOLDERS, current_environment, data_folder, overlay_path, plugins_folder
 from esb.config.lint.named_files import CERTIFICATE_KEYS
 from esb.config.locations import library_folders
-from esb.config.model import ComponentSpec, Place
 from esb.config.sections.option_values import leaves
 from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 from esb.config.sections.tables.lookups import POSTGRES_PREFIXES, SQLITE_PREFIX
+from esb.config.specs.components import ComponentSpec, Place
 from esb.errors import ConfigError, Problem
 from esb.features.drafts.text.outline import Outline, read_outline, section_of
 from esb.plugin.reach import Reach

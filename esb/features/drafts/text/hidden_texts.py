@@ -9,8 +9,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.config.model import Place
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import Place
 from esb.config.toml import syntax
 from esb.config.toml.positions import Positions
 from esb.errors import ConfigError, Problem

@@ -11,7 +11,6 @@ from typing import Any
 from msgspec import Struct
 
 from esb.config.loader import expand_sections
-from esb.config.model import ComponentSpec, Defaults, Place
 from esb.config.sections.component_options import ComponentReader
 from esb.config.sections.files.config_files import ConfigFiles
 from esb.config.sections.parse_context import DefinedNames, ExpressionText, ParseContext
@@ -19,6 +18,8 @@ from esb.config.sections.routes import read_route
 from esb.config.sections.steps import read_steps
 from esb.config.sections.tables.case_file import find_compared
 from esb.config.sections.targets import read_target
+from esb.config.specs.components import ComponentSpec, Place
+from esb.config.specs.routes import Defaults
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
 from esb.message.config_format import ConfigFormat
 from esb.plugin.registry import Registry

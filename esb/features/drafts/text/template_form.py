@@ -6,9 +6,10 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from esb.config.model import Config, TemplateParameter, TemplateSpec
+from esb.config.model import Config
 from esb.config.sections.files.templates import format_template_route
 from esb.config.sections.option_values import leaves
+from esb.config.specs.routes import TemplateParameter, TemplateSpec
 from esb.config.toml.structs import NAME_PATTERN
 from esb.errors import ConfigError, Problem
 from esb.features.drafts.text.form_addresses import check_addresses

@@ -9,8 +9,9 @@ from typing import Any, Final
 
 from esb.config.map_fields import Each
 from esb.config.marks import read_marks
-from esb.config.model import Config, Place
+from esb.config.model import Config
 from esb.config.sections.option_values import leaves
+from esb.config.specs.components import Place
 from esb.config.toml.positions import Positions
 from esb.errors import Problem
 from esb.features.workbench.requests import Fault, FaultCase, MissedRow

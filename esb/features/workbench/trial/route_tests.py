@@ -7,7 +7,8 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, TestSpec
+from esb.config.model import Config
+from esb.config.specs.checks import TestSpec
 from esb.errors import EsbError
 from esb.features.workbench.excerpt import choose_route
 from esb.features.workbench.requests import TestRun

@@ -11,7 +11,8 @@ from typing import Any, Final
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from esb.config.model import Config, Place
+from esb.config.model import Config
+from esb.config.specs.components import Place
 from esb.config.ways import OUTSIDE_TO, steps_of, targets_of
 from esb.dry_run.explain import example_message, outcome_text
 from esb.dry_run.replan import Replanner, ReplanResult

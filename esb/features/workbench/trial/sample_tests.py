@@ -11,8 +11,8 @@ from pathlib import Path, PurePath
 from typing import Any, Final
 
 from esb.admin.request_parsing import BadRequest
-from esb.config.model import TestSpec
 from esb.config.sections.files.config_files import TEST_FILES
+from esb.config.specs.checks import TestSpec
 from esb.config.toml import syntax
 from esb.config.toml.writer import format_value
 from esb.errors import ConfigError

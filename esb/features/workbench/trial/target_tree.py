@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from esb.config.model import StepSpec
+from esb.config.specs.components import StepSpec
 from esb.config.ways import ways_of
 from esb.features.new_map.names import local_name
 from esb.features.workbench.requests import TargetField, TargetTree

@@ -16,7 +16,7 @@ from support.servers.rabbit import Rabbit
 from support.waiting import record_calls, until
 
 from esb import Incoming
-from esb.config.model import BusSettings
+from esb.config.specs.bus import BusSettings
 from esb.features.cluster.nodes import leases
 from esb.features.cluster.rabbitmq import broker as broker_module
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker

@@ -25,7 +25,7 @@ from support.waiting import until
 
 from esb import Delivery, Unauthorized
 from esb.auth.auths import open_auth
-from esb.config.model import AuthSpec
+from esb.config.specs.access import AuthSpec
 from esb.engine.delivery.sent_record import SentRecorder
 
 PASSWORD = "pässword-of-esb"

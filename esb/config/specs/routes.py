@@ -1,0 +1,222 @@
+"""Routes with their cases and recipients, and the sections that serve them: defaults, policies, topics, templates."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Literal
+
+from msgspec import Struct
+
+from esb.config.specs.components import OutcomeSpec, Place, ReplySpec, SourceSpec, StepSpec
+from esb.config.tables.decision import Decision
+from esb.message.topic_names import TOPIC_PREFIX
+from esb.plugin.option_types import Duration, DurationOrOff, Size, Template
+from esb.plugin.remote_steps import requested_route
+
+
+class RecipientChoice(Struct, frozen=True, kw_only=True):
+    """`{ from = "{CEL}", allow = [...] }` in a `to`: the message itself selects its recipients among the allowed
+    ones. With `slip` in place of `from` it visits them one after the other. `selector` gives their names."""
+
+    place: Place
+    selector: Template
+    slip: bool = False
+
+    @property
+    def key(self) -> str:
+        """The configuration key that holds the selector."""
+        return "slip" if self.slip else "from"
+
+
+class RecipientSpec(Struct, frozen=True, kw_only=True):
+    """One item of a `to`: a target, a route (`"route:NAME"`) or a topic (`"topic:NAME"`), with steps for this
+    recipient only. `choice` is set when the recipient gets only the messages that select it. `response` is the
+    route that gets the target's response, `dead_letters` the route that gets copies of its dead letters."""
+
+    place: Place
+    target: str | None = None
+    route: str | None = None
+    topic: str | None = None
+    do: tuple[StepSpec, ...] = ()
+    choice: RecipientChoice | None = None
+    response: str | None = None
+    dead_letters: str | None = None
+
+    @property
+    def name(self) -> str:
+        """The name as it is written in the configuration."""
+        if self.target is not None:
+            return self.target
+        return f"{TOPIC_PREFIX}{self.topic}" if self.route is None else f"route:{self.route}"
+
+
+class CaseSpec(Struct, frozen=True, kw_only=True):
+    """One case. `when` is None for `otherwise`. It ends either in `to` or in `outcome`.
+
+    In a route with a `decision`, `when` only describes the row. `RouteSpec.conditions` has the expressions."""
+
+    place: Place
+    name: str
+    when: str | None
+    do: tuple[StepSpec, ...] = ()
+    to: tuple[RecipientSpec, ...] = ()
+    outcome: OutcomeSpec | None = None
+    note: str = ""
+
+
+class Retention(Struct, frozen=True, forbid_unknown_fields=True):
+    """The retention of a closed message: its body, and its journey (the rows without the body)."""
+
+    body: Duration = Duration(7 * 86400)
+    journey: Duration = Duration(90 * 86400)
+    dead: Duration | None = None
+    space: Size | None = None
+    sent: DurationOrOff | None = None
+
+
+class ClassRetention(Struct, frozen=True, forbid_unknown_fields=True):
+    """The longest times of `Retention` for messages with data of one class."""
+
+    body: Duration | None = None
+    journey: Duration | None = None
+    dead: Duration | None = None
+    sent: Duration | None = None
+
+
+class RetentionByClass(Struct, frozen=True, forbid_unknown_fields=True):
+    """`[defaults] retain_by_class`."""
+
+    pii: ClassRetention | None = None
+    phi: ClassRetention | None = None
+    pci: ClassRetention | None = None
+    secret: ClassRetention | None = None
+
+
+class RouteSpec(Struct, frozen=True, kw_only=True):
+    """One `[route.NAME]`."""
+
+    name: str
+    place: Place
+    was: str | None = None
+    about: str = ""
+    owner: str = ""
+    contact: str = ""
+    runbook: str = ""
+    why: str = ""
+    review_by: str = ""
+    sources: tuple[SourceSpec, ...] = ()
+    from_route: bool = False  # whether `from` has `{ route = true }`: other routes may send to it
+    call_reply: ReplySpec = ReplySpec()  # for requests of other routes, when no `reply` step gives one
+    do: tuple[StepSpec, ...] = ()
+    cases: tuple[CaseSpec, ...] = ()
+    decision: Decision | None = None  # of a routing table with `when`: each rule belongs to the case with its index
+    to: tuple[RecipientSpec, ...] = ()  # for every message, whatever its case
+    match: Literal["first", "all"] = "first"
+    once: Template | None = None
+    once_for: Duration = Duration(7 * 86400)
+    duplicate: Literal["answer", "drop", "park"] = "answer"
+    keys: Mapping[str, Template] = {}
+    order_by: Template | None = None
+    is_unordered: bool = False  # `order_by = "none"`
+    when_stuck: Literal["block", "skip"] = "block"
+    retain: Retention = Retention()
+    expires: Duration | None = None
+    retry: str | None = None
+    bad: OutcomeSpec = OutcomeSpec("quarantine")
+    unmatched: OutcomeSpec = OutcomeSpec("park")
+    missing: OutcomeSpec | None = None
+    strict: bool = False
+    off: str | None = None
+    paused: str | None = None
+    dead_copy_routes: tuple[str, ...] = ()
+    """The routes that get the dead letters of its copies. The loader takes them from the targets."""
+
+    @property
+    def has_no_body(self) -> bool:
+        """Whether all its messages come from sources without a body."""
+        return bool(self.sources) and not self.from_route and all("no body" in item.traits for item in self.sources)
+
+    @property
+    def conditions(self) -> Mapping[Place, str]:
+        """The expressions that choose among its cases."""
+        if self.decision is not None:
+            return {(*self.place, "cases", "when", column): text for column, text in self.decision.when.items()}
+        return {(*case.place, "when"): case.when for case in self.cases if case.when is not None}
+
+    @property
+    def recipients(self) -> tuple[RecipientSpec, ...]:
+        """The items of every `to` of the route, including its cases."""
+        return (*self.to, *(to for case in self.cases for to in case.to))
+
+    @property
+    def branches(self) -> list[tuple[Sequence[StepSpec], Sequence[RecipientSpec]]]:
+        """The steps and the recipients that follow `do`: first for every message, then for each case."""
+        return [((), self.to), *((case.do, case.to) for case in self.cases)]
+
+    @property
+    def checks_versions(self) -> bool:
+        """Whether one of its own steps checks a contract without naming a version."""
+        return any(step.effect.is_check and "@" not in str(step.effect.contract) for step in self.do)
+
+    @property
+    def called_routes(self) -> tuple[str, ...]:
+        """The routes that its steps send requests to."""
+        return tuple(route for step in self.do for route in map(requested_route, step.callees) if route is not None)
+
+
+class Defaults(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`[defaults]`: values for routes and targets that set none themselves."""
+
+    owner: str = ""
+    retry: str = "patient"
+    unmatched: OutcomeSpec = OutcomeSpec("park")
+    missing: OutcomeSpec | None = None
+    strict: bool = False
+    bad: OutcomeSpec = OutcomeSpec("quarantine")
+    retain: Retention = Retention()
+    retain_by_class: RetentionByClass = RetentionByClass()
+    once_for: Duration = Duration(7 * 86400)
+    digests: str = ""
+
+
+class PolicySpec(Struct, frozen=True, forbid_unknown_fields=True):
+    """One `[policy.NAME]`: error settings for routes and targets that name it. Their own settings win."""
+
+    about: str = ""
+    bad: OutcomeSpec | None = None
+    unmatched: OutcomeSpec | None = None
+    missing: OutcomeSpec | None = None
+    retry: str | None = None
+    expires: Duration | None = None
+    when_stuck: Literal["block", "skip", "park-key"] | None = None
+
+
+class TopicSpec(Struct, frozen=True, forbid_unknown_fields=True):
+    """One `[topic."NAME"]`, which is optional. Events with the same `partition_by` keep their order."""
+
+    about: str = ""
+    owner: str = ""
+    keep: Duration = Duration(7 * 86400)
+    contract: str | None = None
+    partition_by: Template | None = None
+    shared: bool | None = None
+
+
+class TemplateParameter(Struct, frozen=True, forbid_unknown_fields=True):
+    """One parameter of a template. A route must set it when it has no default."""
+
+    type: Literal["text", "number", "boolean", "duration", "size", "list", "target"] = "text"
+    default: Any = None
+    about: str = ""
+
+
+class TemplateSpec(Struct, frozen=True, forbid_unknown_fields=True):
+    """One `[template.NAME]`: a route with placeholders (`${name}`), and the test that `esb new` writes for a route
+    made from it."""
+
+    route: Mapping[str, Any]
+    params: Mapping[str, TemplateParameter] = {}
+    about: str = ""
+    test: Mapping[str, Any] = {}
+    editors: tuple[str, ...] = ()
+    approvers: tuple[str, ...] = ()

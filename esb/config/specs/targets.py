@@ -1,0 +1,165 @@
+"""The sections `[target.NAME]`, with their batches, backlogs and questions."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct, field
+
+from esb.config.policies.circuit_breaker import OpenAfter
+from esb.config.policies.opening_hours import OpeningHours
+from esb.config.specs.components import ComponentSpec, StepSpec
+from esb.errors import OptionError
+from esb.plugin.component import OverwrittenKey
+from esb.plugin.option_types import Duration, Expression, Rate, RequestMap, RequestTemplate, Size, Template
+
+
+class TargetBacklog(Struct, frozen=True, forbid_unknown_fields=True):
+    """The backlog of one target at which its sources are refused. None: a quarter of the outbox limit."""
+
+    rows: Annotated[int, Meta(ge=1)] | None = None
+    size: Size | None = None
+
+
+BATCH_FORMS = ("json-array", "ndjson", "lines", "bulk")
+"""The ways to join bodies that need no codec."""
+
+
+class BatchSpec(Struct, frozen=True, forbid_unknown_fields=True):
+    """One batch of a target: up to `count` deliveries and `size` bytes, or everything that arrived within `wait`.
+    `each` is evaluated for every delivery on the response (`status`, `reply`) and is true when it was accepted; `i`
+    is its index in the batch, from 0. `form` is one of `BATCH_FORMS`, or a format with envelopes. With `counter`
+    the envelope gets its control numbers from a counter. `envelope` is a document in which `...` stands for the
+    bodies. `results` is the list in the response with a `result` for each delivery: in their order, or found by
+    `item_key` and `result_key`."""
+
+    count: Annotated[int, Meta(ge=1, le=1000)] = 200
+    size: Size = Size(1_000_000)
+    wait: Duration = Duration(2)
+    form: str = field(name="as", default="json-array")
+    each: Expression | None = None
+    counter: bool | None = None
+    envelope: str | None = None
+    results: Expression | None = None
+    item_key: Expression | None = None
+    result_key: Expression | None = None
+
+
+class AskFirst(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """The question that `target` answers before a delivery with an unknown outcome is repeated. `arrived`,
+    `not_arrived` and `response` are evaluated on its answer (`status`, `reply`). `after` is the time in which a request
+    can still take effect."""
+
+    target: str
+    arrived: Expression
+    not_arrived: Expression
+    body: RequestTemplate | None = field(name="with", default=None)
+    after: Duration | None = None
+    response: Expression | None = None
+
+
+MIN_DEFAULT_QUESTION_WAIT_S = 300.0
+
+
+class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
+    """One `[target.NAME]`."""
+
+    name: str
+    was: str | None = None
+    auth: str | None = None
+    limit: Rate | None = None
+    burst: int | None = None
+    concurrency: int = 8
+    has_default_concurrency: bool = False
+    order_by: Template | None = None
+    is_unordered: bool = False  # `order_by = "none"`
+    has_default_order: bool = False  # `order_by` is `Component.order_by`
+    overwrites: OverwrittenKey | None = None  # gives the order, where there is no `order_by`
+    former_overwrites: OverwrittenKey | None = None  # may have ordered the deliveries from before its `order_by`
+    partitions: int = 0  # queues on RabbitMQ, each delivered by one node at a time; 0: one for all nodes
+    when_stuck: Literal["block", "skip", "park-key"] = "block"
+    retry: str = "patient"
+    timeout: Duration = Duration(30)
+    owner: str = ""
+    about: str = ""
+    off: str | None = None
+    paused: str | None = None
+    open_after: OpenAfter | None = None
+    probe_every: Duration | None = None
+    batch: BatchSpec | None = None
+    window: OpeningHours | None = None
+    do: tuple[StepSpec, ...] = ()
+    id_header: str | None = None
+    expires: Duration | None = None
+    backlog: TargetBacklog | None = None
+    dead_letters: str | None = None  # the route that gets a copy of each
+    copies_original: bool = False  # that copy is the message as it has entered its route
+    accepts: str | None = None  # the contract of the sent body: the last step of `do` checks it
+    acknowledged_within: Duration | None = None
+    ask_first: AskFirst | None = None
+    only_reads: bool = False
+    safe_to_repeat: bool = False
+
+    @property
+    def keeps_order(self) -> bool:
+        """Whether its deliveries have order keys."""
+        return self.order_by is not None or self.overwrites is not None
+
+    @property
+    def sends_all_ready(self) -> bool:
+        """Whether a worker takes all deliveries that are ready, so that `concurrency` counts workers."""
+        return "appends" in self.traits or ("confirms" in self.traits and self.has_default_concurrency)
+
+    @property
+    def question_wait(self) -> Duration:
+        """The time between an unknown outcome and the question of `ask_first`."""
+        stated = None if self.ask_first is None else self.ask_first.after
+        return Duration(max(MIN_DEFAULT_QUESTION_WAIT_S, 2 * self.timeout)) if stated is None else stated
+
+    @property
+    def is_safe_to_repeat(self) -> bool:
+        """Whether a repeat does no harm, by its keys or by the options of the component."""
+        declared = self.component.safe_to_repeat
+        return self.only_reads or self.safe_to_repeat or (declared is not None and declared(self.options))
+
+    @property
+    def taken_fields(self) -> frozenset[str] | None:
+        """The only fields of the body that it takes besides its placeholders; None for the whole body."""
+        declared = self.component.takes_fields
+        try:
+            fields = None if declared is None else declared(self.options)
+        except OptionError:  # the check of the target reports it
+            return None
+        return None if fields is None else frozenset(fields)
+
+    @property
+    def takes_body(self) -> bool:
+        """Whether it takes more than its placeholders."""
+        return self.taken_fields != frozenset()
+
+    @property
+    def request_maps(self) -> tuple[str, ...]:
+        """The map that makes the question of `ask_first`."""
+        body = None if self.ask_first is None else self.ask_first.body
+        return (body.name,) if isinstance(body, RequestMap) else ()
+
+    @property
+    def linked_targets(self) -> tuple[str, ...]:
+        """The targets that get values of its deliveries: its members, and the one that answers its question."""
+        return self.members if self.ask_first is None else (*self.members, self.ask_first.target)
+
+    @property
+    def members(self) -> tuple[str, ...]:
+        """The member targets of a group target; () for any other target."""
+        return self.target_names
+
+    @property
+    def responds(self) -> str:
+        """`Component.responds` for its options; "" when that is unknown."""
+        return "" if self.component.responds is None else self.component.responds(self.options)
+
+    @property
+    def joins_lines(self) -> bool:
+        """Whether it writes several bodies one after the other, into a file or a batch."""
+        is_appending = self.component.heads is not None and self.component.heads(self.options)
+        return is_appending or (self.batch is not None and self.batch.form == "lines")
