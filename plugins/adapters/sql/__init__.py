@@ -1,6 +1,6 @@
 """The source and the target `sql`: read and write the rows of PostgreSQL, MariaDB, SQLite and ODBC databases.
 
-Begin with source.py and target.py. database.py is the interface of a connection; each driver has a file of its own.
+Begin with source.py and target.py. database.py is the interface of a connection, which drivers/ implements.
 Only this module, the options and their analysis are imported before a component is opened.
 """
 
