@@ -23,7 +23,7 @@ R = TypeVar("R")
 MAX_GROWTH_KB: Final = 64_000
 """An attempt during which the process has grown by more stays active while it waits: it may hold that memory."""
 
-_current: ContextVar[Follower | None] = ContextVar("activity", default=None)
+_current_follower: ContextVar[Follower | None] = ContextVar("activity", default=None)
 
 
 class Follower(Protocol):
@@ -40,7 +40,7 @@ class Activity:
 
     def __init__(self, report: Callable[[bool], None]) -> None:
         self._report = report
-        self._running = 0
+        self._running_count = 0
         self._has_ended = False
         self._lock = threading.Lock()
         self._peak_kb = _read_peak_kb()
@@ -66,17 +66,17 @@ class Activity:
 
     def call(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> R:
         """Runs active code."""
-        self._count(1)
+        self._change_running_count(1)
         try:
             return code(*arguments, **options)
         finally:
-            self._count(-1)
+            self._change_running_count(-1)
 
-    def _count(self, change: int) -> None:
+    def _change_running_count(self, change: int) -> None:
         with self._lock:
-            self._running += change
+            self._running_count += change
             if not self._has_ended:
-                self._report(self._running > 0 or _read_peak_kb() - self._peak_kb > MAX_GROWTH_KB)
+                self._report(self._running_count > 0 or _read_peak_kb() - self._peak_kb > MAX_GROWTH_KB)
 
 
 @types.coroutine
@@ -86,30 +86,30 @@ def step_through(coroutine: Coroutine[Any, Any, R], call: Callable[[Any, Any], A
     error: BaseException | None = None
     while True:
         try:
-            waited = call(coroutine.send, value) if error is None else call(coroutine.throw, error)
+            awaited = call(coroutine.send, value) if error is None else call(coroutine.throw, error)
         except StopIteration as done:
             result: R = done.value
             return result
         try:
-            value = yield waited
+            value = yield awaited
             error = None
         except BaseException as thrown:
             error = thrown
 
 
 def current_follower() -> Follower | None:
-    return _current.get()
+    return _current_follower.get()
 
 
 @contextmanager
 def followed_by(follower: Follower) -> Iterator[None]:
     """The follower gets the calls of `asyncio.to_thread` in the block, and after `follow_tasks` its new tasks."""
-    token = _current.set(follower)
+    token = _current_follower.set(follower)
     try:
         yield
     finally:
         with suppress(ValueError):  # a coroutine that is collected is closed in another context
-            _current.reset(token)
+            _current_follower.reset(token)
 
 
 def _read_peak_kb() -> int:
@@ -118,14 +118,14 @@ def _read_peak_kb() -> int:
 
 def as_followed(code: Callable[[], R]) -> Callable[[], R]:
     """The call for a thread. It counts as running for the attempt or poll that is watched here, if there is one."""
-    activity = _current.get()
-    return code if activity is None else lambda: activity.call(code)
+    follower = _current_follower.get()
+    return code if follower is None else lambda: follower.call(code)
 
 
 def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
-    if (activity := _current.get()) is None:
+    if (follower := _current_follower.get()) is None:
         return asyncio.Task(coroutine, loop=loop, **options)
-    task = asyncio.Task(activity.follow(coroutine), loop=loop, **options)
+    task = asyncio.Task(follower.follow(coroutine), loop=loop, **options)
     task.add_done_callback(lambda _: coroutine.close())  # it has not begun when the task is cancelled at once
     return task
 

@@ -51,12 +51,12 @@ class ComponentThread:
         self._closed: asyncio.Future[None] | None = None
         self._lock = threading.Lock()
         self._is_in_call = self._is_interrupted = False
-        self._thread = threading.Thread(target=self._serve, name=context.name, daemon=True)
+        self._thread = threading.Thread(target=self._run_jobs, name=context.name, daemon=True)
         self._thread.start()
 
     async def open(self) -> None:
         """Opens the component. Also after an error or a cancellation, only `close` ends the thread."""
-        await self._submit(lambda: self._run_interruptibly(self._enter))
+        await self._submit(lambda: self._run_interruptibly(self._open_in_thread))
 
     async def call(self, method: str, argument: object) -> Any:
         """Calls a method of the open component. A cancellation ends the wait, but not the call."""
@@ -69,7 +69,7 @@ class ComponentThread:
         if self._closed is None:
             self._context.stopping.set()
             timer = asyncio.get_running_loop().call_later(INTERRUPT_AFTER_S, self._interrupt)
-            self._closed = self._submit(self._exit)
+            self._closed = self._submit(self._close_in_thread)
             self._closed.add_done_callback(lambda _: timer.cancel())
             self._jobs.put(None)
         return asyncio.shield(self._closed)
@@ -79,30 +79,33 @@ class ComponentThread:
         self._jobs.put((work, future))
         return asyncio.wrap_future(future)
 
-    def _serve(self) -> None:
+    def _run_jobs(self) -> None:
         for work, future in iter(self._jobs.get, None):
-            if future.set_running_or_notify_cancel():
+            is_wanted = future.set_running_or_notify_cancel()
+            if is_wanted:
                 try:
                     future.set_result(work())
                 except BaseException as error:  # a future of asyncio refuses StopIteration
                     future.set_exception(RuntimeError("StopIteration") if isinstance(error, StopIteration) else error)
             del work, future  # an idle thread must not keep the last body in memory
 
-    def _enter(self) -> None:
+    def _open_in_thread(self) -> None:
         manager = self._component.open(self._options, self._context)
         self._opened = _run_to_end(manager.__aenter__())
         self._manager = manager
 
-    def _exit(self) -> None:
-        manager, self._manager, self._opened = self._manager, None, None
+    def _close_in_thread(self) -> None:
+        manager = self._manager
+        self._manager = None
+        self._opened = None
         try:
             if manager is not None:
                 _run_to_end(manager.__aexit__(None, None, None))
         except BaseException as error:
             self._log_failure("closing", error)
 
-    def _log_failure(self, place: str, error: BaseException) -> None:
-        self._context.logger().warning("%s: %s failed: %s", self._context.name, place, describe(error))
+    def _log_failure(self, activity: str, error: BaseException) -> None:
+        self._context.logger().warning("%s: %s failed: %s", self._context.name, activity, describe(error))
 
     def _run_interruptibly(self, call: Callable[[], Any]) -> Any:
         try:
@@ -187,12 +190,12 @@ class BlockingAccept:
         self._loop = loop
 
     async def __call__(self, message: Incoming, /) -> Accepted:
-        return self._wait(self._accept(message))
+        return self._run_on_loop(self._accept(message))
 
     async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
-        return self._wait(self._accept.many(messages))
+        return self._run_on_loop(self._accept.many(messages))
 
-    def _wait(self, accepting: Coroutine[Any, Any, R]) -> R:
+    def _run_on_loop(self, accepting: Coroutine[Any, Any, R]) -> R:
         with expected_wait():
             return asyncio.run_coroutine_threadsafe(accepting, self._loop).result()
 
@@ -207,10 +210,10 @@ class BlockingTarget:
         self._context = context
         self._threads = {first}
         self._idle = [first]
-        self._turn = asyncio.Lock()
-        self._changed = asyncio.Event()
-        self._growing: asyncio.Task[None] | None = None
-        self._grow_at = 0.0
+        self._acquire_lock = asyncio.Lock()
+        self._pool_changed = asyncio.Event()
+        self._growth_task: asyncio.Task[None] | None = None
+        self._next_growth_at = 0.0
         self._is_closed = False
 
     async def deliver(self, delivery: Delivery, /) -> Receipt | None:
@@ -224,36 +227,36 @@ class BlockingTarget:
             leaving = [thread, *self._idle]
             self._idle.clear()
             self._threads.difference_update(leaving)
-            self._changed.set()
-            await asyncio.gather(*(one.close() for one in leaving))
+            self._pool_changed.set()
+            await asyncio.gather(*(instance.close() for instance in leaving))
             raise
         finally:
             if thread in self._threads:
                 self._idle.append(thread)
-                self._changed.set()
+                self._pool_changed.set()
         return receipt
 
     async def close(self) -> None:
         """Returns when all instances of the pool are closed."""
-        if self._growing is not None:
-            self._growing.cancel()
+        if self._growth_task is not None:
+            self._growth_task.cancel()
         self._is_closed = True
-        self._changed.set()
+        self._pool_changed.set()
         await asyncio.gather(*(thread.close() for thread in self._threads))
 
     async def _acquire(self) -> ComponentThread:
         """The next idle thread, in the order of the callers. Raises a DeliveryError when none is or can be opened."""
-        async with self._turn:
+        async with self._acquire_lock:
             while not self._is_closed:
                 if self._idle:
                     return self._idle.pop()
                 if not self._threads:
                     await self._open_another()
                     continue
-                if self._growing is None and time.monotonic() >= self._grow_at:
-                    self._growing = asyncio.create_task(self._grow(), name=f"{self._context.name}: open")
-                self._changed.clear()
-                await self._changed.wait()
+                if self._growth_task is None and time.monotonic() >= self._next_growth_at:
+                    self._growth_task = asyncio.create_task(self._grow(), name=f"{self._context.name}: open")
+                self._pool_changed.clear()
+                await self._pool_changed.wait()
         raise Unavailable("it was closed in the meantime")
 
     async def _grow(self) -> None:
@@ -263,8 +266,8 @@ class BlockingTarget:
             text = "%s cannot be opened once more, and sends %d deliveries at a time: %s"
             self._context.logger().warning(text, self._context.name, len(self._threads), describe(error))
         finally:
-            self._growing = None
-            self._changed.set()
+            self._growth_task = None
+            self._pool_changed.set()
 
     async def _open_another(self) -> None:
         thread = self._new_thread()
@@ -274,7 +277,7 @@ class BlockingTarget:
                 await thread.open()
         except BaseException as error:
             self._threads.discard(thread)
-            self._grow_at = math.inf  # an opening that hangs must not be followed by more of them
+            self._next_growth_at = math.inf  # an opening that hangs must not be followed by more of them
             thread.close().add_done_callback(self._delay_growth)
             if isinstance(error, (DeliveryError, asyncio.CancelledError)):
                 raise
@@ -282,4 +285,4 @@ class BlockingTarget:
         self._idle.append(thread)
 
     def _delay_growth(self, closed: object) -> None:
-        self._grow_at = time.monotonic() + REOPEN_AFTER_S
+        self._next_growth_at = time.monotonic() + REOPEN_AFTER_S

@@ -363,9 +363,10 @@ class Context(Struct, frozen=True, kw_only=True):
     async def refused_rows(self) -> AsyncIterator[RefusedRows]:
         """For a source of files: each file of which a target has refused rows since the last call. A file comes again
         unless the loop goes on after it. Raises StoreError."""
-        found = None
-        while found := await self.services.next_refused(self.name, found):
-            yield found
+        refused = await self.services.next_refused(self.name, None)
+        while refused:
+            yield refused
+            refused = await self.services.next_refused(self.name, refused)
 
     async def message_status(self, uid: str) -> Any:
         """The status of a message for its sender: `route`, `caller`, `state`. None when the message is unknown."""

@@ -33,10 +33,14 @@ class Deadline(Struct, eq=False):
     def end(self) -> bool:
         """Ends the timeout. Returns true once, when the timeout and nothing else has cancelled the task; then the
         cancellation is taken back."""
-        first, self.ended = not self.ended, True
+        is_first_call = not self.ended
+        self.ended = True
         if self.own_timer is not None:
             self.own_timer.cancel()
-        return first and self.timed_out and self.task.uncancel() <= 0
+        if not is_first_call or not self.timed_out:
+            return False
+        other_cancellations = self.task.uncancel()
+        return other_cancellations <= 0
 
 
 class Deadlines:
@@ -57,10 +61,10 @@ class Deadlines:
             running.popleft()
         running.append(deadline)
         if self._timer is None:
-            self._timer = loop.call_at(deadline.at, self._cancel_late)
+            self._timer = loop.call_at(deadline.at, self._expire_overdue)
         return deadline
 
-    def _cancel_late(self) -> None:
+    def _expire_overdue(self) -> None:
         """Cancels the tasks whose time is over, and sets the timer for the next one."""
         self._timer = None
         running = self._running
@@ -69,7 +73,7 @@ class Deadlines:
             if not (oldest.ended or oldest.is_paused or oldest.own_timer):
                 loop = oldest.task.get_loop()
                 if loop.time() < oldest.at:
-                    self._timer = loop.call_at(oldest.at, self._cancel_late)
+                    self._timer = loop.call_at(oldest.at, self._expire_overdue)
                     return
                 oldest.expire()
             running.popleft()
@@ -79,29 +83,29 @@ class PoolWaits:
     """The waits of one target for clients. They end when it closes: an interrupted attempt has an unknown outcome."""
 
     def __init__(self) -> None:
-        self._is_unsent: dict[asyncio.Future[Any], bool] = {}
+        self._is_unsent_by_wait: dict[asyncio.Future[Any], bool] = {}
         self._is_closed = False
         self._is_paused = False
 
     @contextmanager
     def watch(self, future: asyncio.Future[Any], *, is_unsent: bool = True) -> Iterator[None]:
-        self._is_unsent[future] = is_unsent
+        self._is_unsent_by_wait[future] = is_unsent
         self._end_if_due(future)
         try:
             yield
         finally:
-            del self._is_unsent[future]
+            del self._is_unsent_by_wait[future]
 
     def close(self) -> None:
         self._is_closed = True
-        for future in self._is_unsent:
+        for future in self._is_unsent_by_wait:
             self._end_if_due(future)
 
     @contextmanager
     def paused(self) -> Iterator[None]:
         """Ends the waits of attempts that have sent nothing. A repeat of the others could double a message."""
         self._is_paused = True
-        for future in self._is_unsent:
+        for future in self._is_unsent_by_wait:
             self._end_if_due(future)
         try:
             yield
@@ -109,7 +113,7 @@ class PoolWaits:
             self._is_paused = False
 
     def _end_if_due(self, future: asyncio.Future[Any]) -> None:
-        is_due = self._is_closed or (self._is_paused and self._is_unsent[future])
+        is_due = self._is_closed or (self._is_paused and self._is_unsent_by_wait[future])
         if is_due and not future.done():
             future.set_exception(NotAttempted("the target was closed while it waited for a connection"))
 

@@ -40,7 +40,7 @@ class Partner:
         self._evidence = evidence
         self._save = save
         self._is_waived = is_waived
-        self._data_run = 0
+        self._data_responses_in_row = 0
         self._last_names: list[list[str]] | None = None
 
     @property
@@ -56,7 +56,7 @@ class Partner:
     def learn_response(self) -> None:
         """Takes a good response that `check_response` may not have seen."""
         if not self.has_responded:
-            self._keep(replace(self._evidence, kind="data"))
+            self._update_evidence(replace(self._evidence, kind="data"))
 
     def check_response(self, body: bytes, media_type: str, *, is_unread: bool = False) -> str:
         """Checks for a web page, and for a report of an error if nothing reads the response."""
@@ -66,13 +66,13 @@ class Partner:
         elif is_unread and reports_error(body):
             kind = "report of an error"
         if kind == self._evidence.kind:
-            self._data_run = 0
+            self._data_responses_in_row = 0
             return ""
         if reason := judge_kind(self._evidence, kind):
             return "" if self._is_waived() else reason
-        self._data_run += kind == "data" and bool(body)
-        if self._evidence.kind is None or self._data_run >= DATA_RUN:
-            self._keep(replace(self._evidence, kind=kind))
+        self._data_responses_in_row += kind == "data" and bool(body)
+        if self._evidence.kind is None or self._data_responses_in_row >= DATA_RUN:
+            self._update_evidence(replace(self._evidence, kind=kind))
         return ""
 
     def check_items(self, tree: Any, items: str, others: str, *, has_items: bool) -> str:
@@ -80,13 +80,13 @@ class Partner:
         paths = _find_paths(items)
         if not paths:
             return ""
-        places = [find_list(tree, path) for path in paths]
+        lists = [find_list(tree, path) for path in paths]
         if has_items:
-            self.learn(places[0])
+            self.learn(lists[0])
             return ""
-        if any(place.value is not None for place in places[1:]):
+        if any(place.value is not None for place in lists[1:]):
             return ""
-        return self.check_empty(places[0], {name for path in _find_paths(others) for name in path})
+        return self.check_empty(lists[0], {name for path in _find_paths(others) for name in path})
 
     def list_new_fields(self, tree: Any, items: str) -> list[tuple[str, Any]]:
         """The names and values that no good document had, of a page that `check_items` finds unexpected."""
@@ -110,14 +110,14 @@ class Partner:
         names = list(map(list, place.owners))
         if names != self._last_names:
             self._last_names = names if sum(map(len, names)) <= MAX_NAMES else None
-            self._keep(with_names(self._evidence, place))
+            self._update_evidence(with_names(self._evidence, place))
 
     def note_empty(self, reason: str, place: str = "") -> None:
         """Reports the running message, whose unexpected document counts as an empty list."""
         meaning = f"a document counts as empty, but is not the expected one: {reason}"
         note_guess(meaning, "get the document again, or correct the name of the list", place, is_notice=True)
 
-    def _keep(self, evidence: Evidence) -> None:
+    def _update_evidence(self, evidence: Evidence) -> None:
         if evidence != self._evidence:
             self._evidence = evidence
             self._save(evidence)
@@ -131,16 +131,16 @@ class KnownDocuments:
         self.on_change: Callable[[str], None] = lambda key: None
         self.is_waived: Callable[[str], bool] = lambda place: False
         self._lock = threading.Lock()
-        self._partner = lru_cache(MAX_PARTNERS)(self._make_partner)
+        self._cached_partner = lru_cache(MAX_PARTNERS)(self._make_partner)
 
     def partner(self, place: str, *settings: str) -> Partner:
         """The partner at a place such as `target.erp`. Other `settings`, such as a new URL, make it another one."""
-        return self._partner(place, settings)
+        return self._cached_partner(place, settings)
 
     def clear(self) -> None:
         """Forgets the evidence in memory, so that one test does not depend on another."""
         self.evidence.clear()
-        self._partner.cache_clear()
+        self._cached_partner.cache_clear()
 
     def _make_partner(self, place: str, settings: Sequence[str]) -> Partner:
         key = hashlib.sha256(ascii((place, settings)).encode()).hexdigest()[:32]

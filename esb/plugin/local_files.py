@@ -74,8 +74,10 @@ class _Importer(importlib.abc.MetaPathFinder, importlib.abc.Loader):
         if name not in self.sources:
             return None
         file = self.sources[name][0]
-        inner = [str(file.parent)] if file.name == PACKAGE_FILE else None
-        return importlib.util.spec_from_file_location(name, file, loader=self, submodule_search_locations=inner)
+        package_folders = [str(file.parent)] if file.name == PACKAGE_FILE else None
+        return importlib.util.spec_from_file_location(
+            name, file, loader=self, submodule_search_locations=package_folders
+        )
 
     def exec_module(self, module: ModuleType) -> None:
         file, code = self.sources[module.__name__]
@@ -95,9 +97,11 @@ def load_file(path: Path) -> ModuleType:
     _check_ownership(path)
     sources = _read_sources(path)
     version = _hash_sources(path, sources)
-    known = _IMPORTER.loaded.get(path.absolute())
-    if known is not None and known[0] == version and sys.modules.get(known[1].__name__) is known[1]:
-        return known[1]
+    loaded = _IMPORTER.loaded.get(path.absolute())
+    if loaded is not None:
+        loaded_version, module = loaded
+        if loaded_version == version and sys.modules.get(module.__name__) is module:
+            return module
     name = f"esb_local.{path.stem}"
     if path.is_dir():
         # Each version has modules of its own: the old one still runs, and may import more of its files.
@@ -118,8 +122,8 @@ def load_file(path: Path) -> ModuleType:
 def _import(name: str) -> ModuleType:
     spec = _IMPORTER.find_spec(name, None)
     assert spec is not None, "its source was just added"
-    for inner in [inner for inner in list(sys.modules) if inner.startswith(f"{name}.")]:
-        del sys.modules[inner]
+    for submodule in [submodule for submodule in list(sys.modules) if submodule.startswith(f"{name}.")]:
+        del sys.modules[submodule]
     module = sys.modules[name] = importlib.util.module_from_spec(spec)
     try:
         _IMPORTER.exec_module(module)
@@ -132,11 +136,11 @@ def _import(name: str) -> ModuleType:
 def _check_ownership(plugin: Path) -> None:
     files = source_files(plugin)
     folders = {folder for file in files for folder in file.parents if folder.is_relative_to(plugin)}
-    for place in (*files, *sorted(folders), plugin.parent):
-        state = place.stat()
-        if state.st_uid not in (0, os.geteuid()):
+    for path in (*files, *sorted(folders), plugin.parent):
+        status = path.stat()
+        if status.st_uid not in (0, os.geteuid()):
             raise ConfigError(
-                Problem("E133", f"{place} belongs to another user", "chown it to root or to the bus's user")
+                Problem("E133", f"{path} belongs to another user", "chown it to root or to the bus's user")
             )
-        if state.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
-            raise ConfigError(Problem("E133", f"{place} may be written by others", f"run chmod go-w {place}"))
+        if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+            raise ConfigError(Problem("E133", f"{path} may be written by others", f"run chmod go-w {path}"))

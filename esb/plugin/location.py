@@ -19,5 +19,6 @@ class Location(Struct, frozen=True):
     @classmethod
     def of_files(cls, server: str, folder: str, names: str | Sequence[str], recursive: bool = False) -> list[Location]:
         """The files with these patterns or templates in a folder, and with `recursive` in the folders below it."""
-        begin = f"{folder.rstrip('/')}{'/**' if recursive else ''}"
-        return [cls(server, f"{begin}/{name}", "/") for name in ([names] if isinstance(names, str) else names)]
+        folder_pattern = f"{folder.rstrip('/')}{'/**' if recursive else ''}"
+        patterns = [names] if isinstance(names, str) else names
+        return [cls(server, f"{folder_pattern}/{pattern}", separator="/") for pattern in patterns]

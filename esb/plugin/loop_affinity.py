@@ -67,7 +67,8 @@ def _call_on_loop(function: Callable[..., R], /, *arguments: Any, **options: Any
 @contextmanager
 def noting_affinity() -> Iterator[LoopAffinity]:
     """Yields an affinity that is bound when the block has opened or called unmarked code."""
-    token = AFFINITY.set(affinity := LoopAffinity())
+    affinity = LoopAffinity()
+    token = AFFINITY.set(affinity)
     try:
         yield affinity
     finally:

@@ -22,7 +22,8 @@ def can_give_up(frames: Sequence[FrameType], plugin_packages: Collection[str]) -
     """Whether an exception may end the code of these frames. A plugin may be filling a cache, for example, and would go
     on with half of it. A finalizer or a callback of the garbage collector is no part of the call. A call that
     has met unmarked code could not begin again in a thread."""
-    if (affinity := AFFINITY.get()) is not None and affinity.is_bound:
+    affinity = AFFINITY.get()
+    if affinity is not None and affinity.is_bound:
         return False
     callbacks = [getattr(callback, "__code__", None) for callback in gc.callbacks]
     if any(frame.f_code.co_name == "__del__" or frame.f_code in callbacks for frame in frames):
@@ -39,7 +40,7 @@ class LoopBudget:
     def __init__(self, running: Callable[[], float], on_overdue: Callable[[], None]) -> None:
         self.started = self.overdue = -1.0
         self.is_awake = False
-        self._running = running
+        self._start_of_running_call = running
         self._on_overdue = on_overdue
         self._wakeup = threading.Event()
         self._is_closed = False
@@ -56,21 +57,21 @@ class LoopBudget:
         """Checks the calls of that thread until `close`. Only its processor time counts: a quick call that waits for a
         processor stays within the budget."""
         clock = time.pthread_getcpuclockid(thread)
-        seen = -1.0
-        since = 0.0
+        seen_start = -1.0
+        used_when_seen_s = 0.0
         while self._wakeup.wait() and not self._is_closed:
-            time.sleep(BUDGET_S / 2 if seen == self._running() else BUDGET_S)
+            time.sleep(BUDGET_S / 2 if seen_start == self._start_of_running_call() else BUDGET_S)
             started = self.started
-            used = time.clock_gettime(clock)
-            if started != seen:
-                seen = started
-                since = used
-            elif started != self._running():
+            used_s = time.clock_gettime(clock)
+            if started != seen_start:
+                seen_start = started
+                used_when_seen_s = used_s
+            elif started != self._start_of_running_call():
                 self._wakeup.clear()
                 self.is_awake = False
-                if self.started != seen or self._is_closed:
+                if self.started != seen_start or self._is_closed:
                     self.wake()
-            elif used - since >= BUDGET_S:
+            elif used_s - used_when_seen_s >= BUDGET_S:
                 self.overdue = started
-                since = used
+                used_when_seen_s = used_s
                 self._on_overdue()

@@ -36,7 +36,7 @@ def _to_number(value: Any) -> int | None:
         return None
 
 
-_TRUTH: Final = Rule("True or False", lambda value: isinstance(value, int), bool)
+_BOOLEAN: Final = Rule("True or False", lambda value: isinstance(value, int), bool)
 _NUMBER: Final = Rule("a number", lambda value: isinstance(value, int | float), _to_number)
 _TEXT: Final = Rule("a string", lambda value: isinstance(value, str))
 _METHOD: Final = Rule("a method", callable)
@@ -50,8 +50,8 @@ _CONTRACT: Final = Rule("a result of context.contract()", lambda value: hasattr(
 
 
 @cache
-def _warn_once(kind: Any, name: str, fault: str) -> None:
-    log.warning("E135 %s.%s %s; correct the member in the plugin, or rename it", kind.__name__, name, fault)
+def _warn_once(opened_class: Any, name: str, fault: str) -> None:
+    log.warning("E135 %s.%s %s; correct the member in the plugin, or rename it", opened_class.__name__, name, fault)
 
 
 class _Members(Struct, frozen=True, kw_only=True):
@@ -61,21 +61,23 @@ class _Members(Struct, frozen=True, kw_only=True):
     def of(cls, opened: object) -> Self:
         """The members of an opened component; a missing one, or None, has its default. One of a wrong type is logged,
         and converted or ignored: the plugin may use the name for another purpose."""
-        found = {}
-        kind: Any = type(opened)
-        for name, field in (*OLD_NAMES.get(cls, {}).items(), *((field, field) for field in cls._rules)):
+        members = {}
+        opened_class: Any = type(opened)
+        old_names = OLD_NAMES.get(cls, {}).items()
+        present_names = ((field, field) for field in cls._rules)
+        for name, field in (*old_names, *present_names):
             rule = cls._rules[field]
             try:
                 value = getattr(opened, name, None)
                 if value is not None and not rule.is_right(value):
-                    _warn_once(kind, name, f"is of type {type(value).__name__}, and must be {rule.wanted}")
+                    _warn_once(opened_class, name, f"is of type {type(value).__name__}, and must be {rule.wanted}")
                     value = rule.convert(value)
             except Exception as error:
-                _warn_once(kind, name, f"cannot be read: {describe(error)}")
+                _warn_once(opened_class, name, f"cannot be read: {describe(error)}")
                 continue
             if value is not None:
-                found[field] = value
-        return cls(**found)
+                members[field] = value
+        return cls(**members)
 
 
 class AdapterMembers(_Members, frozen=True, kw_only=True):
@@ -86,7 +88,7 @@ class AdapterMembers(_Members, frozen=True, kw_only=True):
     receiving_members: Collection[str] | None = None
     """A group of targets: the members that accept any delivery, when not all do."""
 
-    _rules: ClassVar[Mapping[str, Rule]] = {"foreign": _TRUTH, "receiving_members": _NAMES}
+    _rules: ClassVar[Mapping[str, Rule]] = {"foreign": _BOOLEAN, "receiving_members": _NAMES}
 
 
 class CodecMembers(_Members, frozen=True, kw_only=True):
@@ -142,7 +144,7 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
         "for_paths": _METHOD,
         "outers": _METHOD,
         "keeps": _KEEPS,
-        "whole": _TRUTH,
+        "whole": _BOOLEAN,
         "personal": _NAMES,
         "encode_plain": _METHOD,
         "decimal_mark": _TEXT,
@@ -199,9 +201,9 @@ class StepMembers(_Members, frozen=True, kw_only=True):
     """A SerialStep: each `Question.name` that stays when a target is renamed."""
 
     _rules: ClassVar[Mapping[str, Rule]] = {
-        "blocking": _TRUTH,
-        "foreign": _TRUTH,
-        "stores_bodies": _TRUTH,
+        "blocking": _BOOLEAN,
+        "foreign": _BOOLEAN,
+        "stores_bodies": _BOOLEAN,
         "contract": _CONTRACT,
         "explain_result": _METHOD,
         "fields_read": _METHOD,
@@ -229,7 +231,7 @@ class FoldMembers(_Members, frozen=True, kw_only=True):
     whole: bool = False
     """With `of_parts`: the group waits until its failed parts are released."""
 
-    _rules: ClassVar[Mapping[str, Rule]] = {"needs_only_last": _TRUTH, "max_size": _NUMBER, "whole": _TRUTH}
+    _rules: ClassVar[Mapping[str, Rule]] = {"needs_only_last": _BOOLEAN, "max_size": _NUMBER, "whole": _BOOLEAN}
 
 
 OLD_NAMES[AdapterMembers] = {"takers": "receiving_members"}

@@ -22,28 +22,31 @@ class MissLog:
 
     def __init__(self, step: str) -> None:
         self._step = step
-        self._messages = 0
+        self._message_count = 0
         self._misses: Counter[str] = Counter()
 
     def count(self, message: Message, missed: Sequence[TreePath]) -> None:
         """Counts a message, with the paths that have reached nothing in it."""
-        self._messages += 1
+        self._message_count += 1
         for path in missed:
-            if (misses := self._add_miss(path.text)) > 0:
-                self._log(logging.WARNING if misses >= self._messages else logging.INFO, message, path.text)
+            misses = self._add_miss(path.text)
+            if misses > 0:
+                self._log(logging.WARNING if misses >= self._message_count else logging.INFO, message, path.text)
 
     def count_unseen(self, message: Message, hints: Mapping[str, str]) -> None:
         """Counts a message, with paths that have never reached anything, each with the end of its line. The first miss
         of a path without a hint is not logged: the next message may have it."""
-        self._messages += 1
+        self._message_count += 1
         for path, hint in hints.items():
-            if self._add_miss(path) > (0 if hint else 1):
+            misses = self._add_miss(path)
+            unlogged_misses = 0 if hint else 1
+            if misses > unlogged_misses:
                 self._log(logging.WARNING, message, path, hint)
 
     def take(self) -> MissCounts | None:
         """Returns the counts, and begins again at zero."""
-        counts = (self._messages, dict(self._misses)) if self._messages else None
-        self._messages = 0
+        counts = (self._message_count, dict(self._misses)) if self._message_count else None
+        self._message_count = 0
         self._misses.clear()
         return counts
 
@@ -56,7 +59,7 @@ class MissLog:
     def add(self, counts: MissCounts) -> None:
         """Adds the counts of another process."""
         messages, misses = counts
-        self._messages += messages
+        self._message_count += messages
         self._misses.update(misses)
 
     def _add_miss(self, path: str) -> int:
@@ -65,9 +68,9 @@ class MissLog:
         return misses if _is_power_of_ten(misses) else 0
 
     def _log(self, level: int, message: Message, path: str, hint: str = "") -> None:
-        about = {"route": message.route, "message_id": message.uid, "event": MISS_EVENT}
+        log_fields = {"route": message.route, "message_id": message.uid, "event": MISS_EVENT}
         text = "%s: %s reached nothing in %d of %d messages%s"
-        log.log(level, text, self._step, path, self._misses[path], self._messages, hint, extra=about)
+        log.log(level, text, self._step, path, self._misses[path], self._message_count, hint, extra=log_fields)
 
 
 def _is_power_of_ten(number: int) -> bool:

@@ -12,7 +12,7 @@ from esb.plugin.component import Component, Kind
 from esb.plugin.validation import HOOK_KINDS, PLUGIN_API_VERSION, Contributions
 
 Key = tuple[Kind, str]
-_HOOKS: Final = {kind: hook for hook, kind in HOOK_KINDS.items()}
+_HOOK_BY_KIND: Final = {kind: hook for hook, kind in HOOK_KINDS.items()}
 
 
 class Components(Mapping[Key, Component[Any]]):
@@ -23,7 +23,8 @@ class Components(Mapping[Key, Component[Any]]):
 
     def __getitem__(self, key: Key) -> Component[Any]:
         item = self._items[key]
-        return _load(item, key[0])[key[1]] if isinstance(item, str) else item
+        kind, name = key
+        return _import_components(item, kind)[name] if isinstance(item, str) else item
 
     def loaded(self) -> list[Component[Any]]:
         """The components of plugins that are imported at every start."""
@@ -41,12 +42,12 @@ class Components(Mapping[Key, Component[Any]]):
 
 def listed_contributions() -> dict[str, Contributions]:
     """The contributions of the plugins in `esb_plugins.ON_DEMAND` by module, without importing them."""
-    found = {}
+    contributions = {}
     for name, components in import_module("esb_plugins").ON_DEMAND.items():
         module = f"esb_plugins.{name}"
         keys = [cast("Key", tuple(component.split())) for component in components.split(",")]
-        found[module] = Contributions(dict.fromkeys(keys, module), api=PLUGIN_API_VERSION)
-    return found
+        contributions[module] = Contributions(dict.fromkeys(keys, module), api=PLUGIN_API_VERSION)
+    return contributions
 
 
 def file_reader(suffix: str) -> Callable[[bytes], Any] | None:
@@ -67,8 +68,8 @@ def table_reader(
     """The reader in `esb_plugins.TABLE_READERS` for a table of the configuration; None when there is none. It gets the
     content, a sheet, a range, the largest size and the most rows, and yields the header and the rows with their lines.
     It raises ImportError without its library, DecodeError and OptionError."""
-    found = import_module("esb_plugins").TABLE_READERS.get(suffix.lower())
-    return None if found is None else import_module(f"esb_plugins.{found[0]}").read_table
+    entry = import_module("esb_plugins").TABLE_READERS.get(suffix.lower())
+    return None if entry is None else import_module(f"esb_plugins.{entry[0]}").read_table
 
 
 def table_writer(suffix: str) -> ModuleType:
@@ -82,5 +83,5 @@ def table_extra(suffix: str) -> str:
 
 
 @cache
-def _load(module: str, kind: Kind) -> dict[str, Component[Any]]:
-    return {component.name: component for component in getattr(import_module(module), _HOOKS[kind])()}
+def _import_components(module: str, kind: Kind) -> dict[str, Component[Any]]:
+    return {component.name: component for component in getattr(import_module(module), _HOOK_BY_KIND[kind])()}

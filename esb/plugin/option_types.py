@@ -29,8 +29,8 @@ _DURATION_PART: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(ms|s|m|h|d|w)\s*")
 _SIZE_TEXT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(B|kB|MB|GB|KiB|MiB|GiB)")
 _RATE_TEXT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*/\s*(s|m|h|d)")
 _PERCENT_TEXT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*%")
-_TYPED_PART: Final = re.compile(r"\s*(?:and\s+)?(\d+(?:[.,]\d+)?)\s*([^\W\d]+)\.?\s*,?")
-_TYPED_RATE: Final = re.compile(r"(\d+(?:[.,]\d+)?)\s*(?:/|per|p|a|an)\s*([^\W\d]+)\.?")
+_LOOSE_DURATION_PART: Final = re.compile(r"\s*(?:and\s+)?(\d+(?:[.,]\d+)?)\s*([^\W\d]+)\.?\s*,?")
+_LOOSE_RATE: Final = re.compile(r"(\d+(?:[.,]\d+)?)\s*(?:/|per|p|a|an)\s*([^\W\d]+)\.?")
 _TIME_WORDS: Final = {
     "ms": ("ms", "msec", "msecs", "millis", "millisecond", "milliseconds"),
     "s": ("s", "sec", "secs", "second", "seconds"),
@@ -57,7 +57,8 @@ class Duration(float):
             raise ValueError('not a duration; write for example "30s"')
         text = value.strip()
         if re.fullmatch(f"(?:{_DURATION_PART.pattern})+", text) is None:
-            hint = f'"{right}"' if (right := _correct_duration(text)) else 'for example "30s" or "1h30m"'
+            corrected = _correct_duration(text)
+            hint = f'"{corrected}"' if corrected else 'for example "30s" or "1h30m"'
             raise ValueError(f'"{text}" is not a duration; write {hint}')
         return cls(sum(float(number) * _DURATION_UNITS_S[unit] for number, unit in _DURATION_PART.findall(text)))
 
@@ -77,26 +78,26 @@ def _correct_duration(text: str) -> str:
     """The right spelling of a duration such as `5 min` or `1,5 hours`; "" when it is not known."""
     if re.fullmatch(r"\d+([.,]\d+)?", text):
         return f"{text.replace(',', '.')}s"
-    parts = _TYPED_PART.findall(text)
+    parts = _LOOSE_DURATION_PART.findall(text)
     units = [_TIME_UNITS.get(word.lower()) for _, word in parts]
-    if not parts or None in units or re.fullmatch(f"(?:{_TYPED_PART.pattern})+", text) is None:
+    if not parts or None in units or re.fullmatch(f"(?:{_LOOSE_DURATION_PART.pattern})+", text) is None:
         return ""
     return "".join(f"{number.replace(',', '.')}{unit}" for (number, _), unit in zip(parts, units, strict=True))
 
 
 def _correct_size(text: str) -> str:
     """The right spelling of a size such as `5 mb` or `10K`; "" when it is not known."""
-    found = re.fullmatch(r"(\d+(?:[.,]\d+)?)\s*([A-Za-z]+)", text)
+    match = re.fullmatch(r"(\d+(?:[.,]\d+)?)\s*([A-Za-z]+)", text)
     units = {name.lower(): name for name in _SIZE_UNITS} | {"k": "kB", "m": "MB", "g": "GB", "byte": "B", "bytes": "B"}
-    unit = None if found is None else units.get(found[2].lower())
-    return f"{found[1].replace(',', '.')}{unit}" if found is not None and unit is not None else ""
+    unit = None if match is None else units.get(match[2].lower())
+    return f"{match[1].replace(',', '.')}{unit}" if match is not None and unit is not None else ""
 
 
 def _correct_rate(text: str) -> str:
     """The right spelling of a rate such as `50/sec` or `50 per minute`; "" when it is not known."""
-    found = _TYPED_RATE.fullmatch(text)
-    unit = None if found is None else _TIME_UNITS.get(found[2].lower())
-    return f"{found[1].replace(',', '.')}/{unit}" if found is not None and unit in ("s", "m", "h", "d") else ""
+    match = _LOOSE_RATE.fullmatch(text)
+    unit = None if match is None else _TIME_UNITS.get(match[2].lower())
+    return f"{match[1].replace(',', '.')}/{unit}" if match is not None and unit in ("s", "m", "h", "d") else ""
 
 
 def _format_seconds(seconds: float) -> str:
@@ -104,20 +105,20 @@ def _format_seconds(seconds: float) -> str:
         return "0s"
     parts = []
     remaining_ms = round(seconds * 1000)
-    for unit, size in (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)):
-        count, remaining_ms = divmod(remaining_ms, size)
+    for unit, unit_ms in (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)):
+        count, remaining_ms = divmod(remaining_ms, unit_ms)
         if count:
             parts.append(f"{count}{unit}")
     return "".join(parts) or f"{seconds * 1000:.3f}ms"
 
 
-_TIME_LIMIT: Final = re.compile(r"(.+_)?timeout|expires|max_age")
+_TIME_LIMIT_OPTION: Final = re.compile(r"(.+_)?timeout|expires|max_age")
 """Names of options that end something after a time."""
 
 
 def check_time_limit(name: str, value: object) -> None:
     """Raises ValueError for a time limit of 0. Other programs mean "no limit" by it; here everything would fail."""
-    if isinstance(value, Duration) and not value and _TIME_LIMIT.fullmatch(name):
+    if isinstance(value, Duration) and not value and _TIME_LIMIT_OPTION.fullmatch(name):
         raise ValueError('0 is no time at all, and not "no limit"; write for example "30s", or leave it out')
 
 
@@ -130,11 +131,12 @@ class Size(int):
             return value
         if isinstance(value, (int, float)) and not isinstance(value, bool):
             raise ValueError(f'a size needs its unit; write "{value}B"')
-        found = _SIZE_TEXT.fullmatch(value.strip()) if isinstance(value, str) else None
-        if found is None:
-            hint = f'"{right}"' if (right := _correct_size(str(value).strip())) else 'for example "5MB"'
+        match = _SIZE_TEXT.fullmatch(value.strip()) if isinstance(value, str) else None
+        if match is None:
+            corrected = _correct_size(str(value).strip())
+            hint = f'"{corrected}"' if corrected else 'for example "5MB"'
             raise ValueError(f'"{value}" is not a size; write {hint}')
-        return cls(round(float(found[1]) * _SIZE_UNITS[found[2]]))
+        return cls(round(float(match[1]) * _SIZE_UNITS[match[2]]))
 
     def __str__(self) -> str:
         for unit in ("GB", "MB", "kB"):
@@ -155,11 +157,12 @@ class Rate(Struct, frozen=True):
             return value
         if isinstance(value, (int, float)) and not isinstance(value, bool):
             raise ValueError(f'a rate needs its time; write "{value}/s"')
-        found = _RATE_TEXT.fullmatch(value.strip()) if isinstance(value, str) else None
-        if found is None or not float(found[1]):
-            hint = f'"{right}"' if (right := _correct_rate(str(value).strip())) else 'for example "50/s" or "300/m"'
+        match = _RATE_TEXT.fullmatch(value.strip()) if isinstance(value, str) else None
+        if match is None or not float(match[1]):
+            corrected = _correct_rate(str(value).strip())
+            hint = f'"{corrected}"' if corrected else 'for example "50/s" or "300/m"'
             raise ValueError(f'"{value}" is not a rate; write {hint}')
-        return cls(float(found[1]), _DURATION_UNITS_S[found[2]])
+        return cls(float(match[1]), _DURATION_UNITS_S[match[2]])
 
     @property
     def per_second(self) -> float:
@@ -179,10 +182,10 @@ class Percent(float):
             return value
         if isinstance(value, (int, float)) and not isinstance(value, bool):
             raise ValueError(f'a share is written with its sign; write "{value}%"')
-        found = _PERCENT_TEXT.fullmatch(value.strip()) if isinstance(value, str) else None
-        if found is None:
+        match = _PERCENT_TEXT.fullmatch(value.strip()) if isinstance(value, str) else None
+        if match is None:
             raise ValueError(f'"{value}" is not a share; write for example "20%"')
-        return cls(float(found[1]) / 100)
+        return cls(float(match[1]) / 100)
 
     def __str__(self) -> str:
         return f"{float(self) * 100:g}%"
@@ -337,12 +340,12 @@ class Encoding(str):
         ISO-2022)."""
         hint = 'write for example "utf-8", "windows-1252", "iso-8859-15" or "utf-16"'
         try:
-            found = codecs.lookup(str(value))
+            codec = codecs.lookup(str(value))
         except (LookupError, ValueError):
             raise ValueError(f'"{value}" is not a character encoding; {hint}') from None
-        if found.name.replace("_", "-").startswith(_REFUSED_ENCODINGS) or not getattr(found, "_is_text_encoding", True):
+        if codec.name.replace("_", "-").startswith(_REFUSED_ENCODINGS) or not getattr(codec, "_is_text_encoding", True):
             raise ValueError(f'"{value}" cannot be used as an encoding for messages; {hint}')
-        return cls(found.name)
+        return cls(codec.name)
 
 
 class DateFormat(str):

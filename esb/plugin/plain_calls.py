@@ -29,13 +29,13 @@ _SERVICES_WITH_VALUES: Final = ("expression", "template", "mapping", "lookup", "
 _WITHOUT_TEXTS: Final = frozenset((int, bool, bytes, float, Decimal, type(None)))
 
 
-class _Copies:
+class _PlainCopies:
     """The plain texts of one call."""
 
-    __slots__ = ("_texts", "is_used")
+    __slots__ = ("_texts_by_id", "is_used")
 
     def __init__(self) -> None:
-        self._texts: dict[int, tuple[str, TypedText]] = {}
+        self._texts_by_id: dict[int, tuple[str, TypedText]] = {}
         self.is_used = False
 
     def plain(self, value: Any, _before: Any = None) -> Any:
@@ -46,28 +46,34 @@ class _Copies:
             self.is_used = True
             text = str(value)
             if text:  # all empty texts are one object
-                self._texts[id(text)] = text, value
+                self._texts_by_id[id(text)] = text, value
             return text
         if type(value) is dict and may_repeat(value) is not None:
-            self.is_used, value = True, {str(key): item for key, item in value.items()}
-        return _with_branches(value, None, self.plain)
+            self.is_used = True
+            value = {str(key): item for key, item in value.items()}
+        return _convert_children(value, None, self.plain)
 
     def typed(self, value: Any, before: Any = None) -> Any:
         """The value with the types again. `before` is the value that was at its place."""
         if not self.is_used:
             return value
         if type(value) is str:
-            known = self._texts.get(id(value))
-            return known[1] if known else before if isinstance(before, TypedText) and value == before else value
-        value = _with_branches(value, before, self.typed)
-        if type(value) is not dict or type(before) is not dict or (repeats := may_repeat(before)) is None:
+            known = self._texts_by_id.get(id(value))
+            if known:
+                return known[1]
+            return before if isinstance(before, TypedText) and value == before else value
+        value = _convert_children(value, before, self.typed)
+        if type(value) is not dict or type(before) is not dict:
+            return value
+        repeats = may_repeat(before)
+        if repeats is None:
             return value
         is_element = may_repeat(value) is None and all(map(isinstance, value, repeat(str)))
         return with_repeat(value, repeats) if is_element else value
 
 
 def _is_plain(value: Any) -> bool:
-    """Whether a value certainly has no types. Most have none, and this is much faster than `_Copies.plain`."""
+    """Whether a value certainly has no types. Most have none, and this is much faster than `_PlainCopies.plain`."""
     kind = type(value)
     if kind is dict:
         for key, item in value.items():
@@ -86,7 +92,7 @@ def _is_plain(value: Any) -> bool:
     return kind is str or kind in _WITHOUT_TEXTS
 
 
-def _with_branches(value: Any, before: Any, convert: Callable[[Any, Any], Any]) -> Any:
+def _convert_children(value: Any, before: Any, convert: Callable[[Any, Any], Any]) -> Any:
     """The value with each branch converted, beside that of `before`; the same object when none changes."""
     kind = type(value)
     if kind is dict or kind is KeyedMap:
@@ -95,19 +101,19 @@ def _with_branches(value: Any, before: Any, convert: Callable[[Any, Any], Any]) 
             return value
         return dict(zip(map(convert, value, repeat(None)), items, strict=True))
     if kind is list or kind is tuple:
-        beside = chain(before, repeat(None)) if type(before) in (list, tuple) else repeat(before)
-        items = list(map(convert, value, beside))
+        items_before = chain(before, repeat(None)) if type(before) in (list, tuple) else repeat(before)
+        items = list(map(convert, value, items_before))
         return value if all(map(is_, items, value)) else kind(items)
     if kind is Optional and value.has_value:
         return Optional(True, convert(value.value, None))
     if not isinstance(value, Struct):
         return value
-    old = {name: getattr(value, name) for name in _FIELDS_WITH_TREES.intersection(value.__struct_fields__)}
-    new = {name: convert(item, getattr(before, name, None)) for name, item in old.items()}
-    return value if all(map(is_, new.values(), old.values())) else replace(value, **new)
+    old_fields = {name: getattr(value, name) for name in _FIELDS_WITH_TREES.intersection(value.__struct_fields__)}
+    new_fields = {name: convert(item, getattr(before, name, None)) for name, item in old_fields.items()}
+    return value if all(map(is_, new_fields.values(), old_fields.values())) else replace(value, **new_fields)
 
 
-_COPIES: Final[ContextVar[_Copies | None]] = ContextVar("copies", default=None)
+_COPIES: Final[ContextVar[_PlainCopies | None]] = ContextVar("copies", default=None)
 """Set while a step or a function of others runs."""
 
 
@@ -117,47 +123,49 @@ def for_caller(value: Any) -> Any:
     return value if copies is None else copies.plain(value)
 
 
-def _call_other(function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
+def _call_plugin(function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
     """A call of esb to code of others. The `run` of a block leads back into esb."""
-    copies = _Copies()
-    given: Sequence[Any] = arguments
+    copies = _PlainCopies()
+    plain_arguments: Sequence[Any] = arguments
     if not _is_plain(arguments):
-        given = [partial(_call_esb, one) if isinstance(one, partial) else copies.plain(one) for one in arguments]
+        plain_arguments = [
+            partial(_call_esb, item) if isinstance(item, partial) else copies.plain(item) for item in arguments
+        ]
     token = _COPIES.set(copies)
     try:
-        result = function(*given, **options)
+        result = function(*plain_arguments, **options)
     finally:
         _COPIES.reset(token)
     if not copies.is_used:
         return result
-    for message, shown in zip(arguments, given, strict=True):
+    for message, plain_message in zip(arguments, plain_arguments, strict=True):
         if type(message) is Message:
             if type(result) in (list, tuple):
-                result = type(result)(_with_own_body(after, message, shown) for after in result)
-            return copies.typed(_with_own_body(result, message, shown), message)
+                result = type(result)(_with_original_body(returned, message, plain_message) for returned in result)
+            return copies.typed(_with_original_body(result, message, plain_message), message)
     return copies.typed(result)
 
 
-def _with_own_body(after: Any, message: Message, shown: Message) -> Any:
+def _with_original_body(returned: Any, message: Message, plain_message: Message) -> Any:
     """A message that a step returns unchanged gets the body that was given."""
-    if type(after) is not Message or after.body is not shown.body or after.changed:
-        return after
-    if shown.body != message.body:
+    if type(returned) is not Message or returned.body is not plain_message.body or returned.changed:
+        return returned
+    if plain_message.body != message.body:
         raise TypeError("it changed the body in place; give message.with_body(...)")
-    return replace(after, body=message.body)
+    return replace(returned, body=message.body)
 
 
 def _call_esb(function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
     """A call of code of others to esb."""
     outer = _COPIES.get()
-    copies = outer or _Copies()
+    copies = outer or _PlainCopies()
     token = _COPIES.set(None)
     try:
         result = function(*map(copies.typed, arguments), **options)
     finally:
         _COPIES.reset(token)
     if isinstance(result, Iterator):
-        return ((outer or _Copies()).plain(item) for item in result)
+        return ((outer or _PlainCopies()).plain(item) for item in result)
     return copies.plain(result)
 
 
@@ -178,31 +186,31 @@ class _View:
         if isroutine(member) and not iscoroutinefunction(member):
             member = self._members[name] = update_wrapper(partial(self._call, member), member)
         elif type(member) is dict and self._call is _call_esb:  # the rows of a lookup
-            member = self._members[name] = _Copies().plain(member)
+            member = self._members[name] = _PlainCopies().plain(member)
         return member
 
 
-def _view(target: object, call: Callable[..., Any]) -> Any:
+def _make_view(target: object, call: Callable[..., Any]) -> Any:
     return _view_class(type(target).__name__, tuple(dir(target)))(target, call)
 
 
 @lru_cache(256)
-def _view_class(title: str, names: tuple[str, ...]) -> type:
+def _view_class(class_name: str, names: tuple[str, ...]) -> type:
     """It has the name and the members of the target, for errors and for `isinstance` with a protocol."""
     members = {name: property(methodcaller("__getattr__", name)) for name in names if not name.startswith("_")}
-    return type(title, (_View,), members)
+    return type(class_name, (_View,), members)
 
 
 def plain_step(step: object) -> Any:
     """A step of others."""
-    return _view(step, _call_other)
+    return _make_view(step, _call_plugin)
 
 
 def plain_function(function: Callable[..., Any]) -> Callable[..., Any]:
     """A function of others, with its attributes."""
     if iscoroutinefunction(function) or getattr(function, "wants_types", False):
         return function
-    return WrappedFunction(function, _call_other)
+    return WrappedFunction(function, _call_plugin)
 
 
 class PlainServices:
@@ -213,4 +221,6 @@ class PlainServices:
 
     def __getattr__(self, name: str) -> Any:
         member = getattr(self._services, name)
-        return (lambda *given: _view(member(*given), _call_esb)) if name in _SERVICES_WITH_VALUES else member
+        return (
+            (lambda *arguments: _make_view(member(*arguments), _call_esb)) if name in _SERVICES_WITH_VALUES else member
+        )

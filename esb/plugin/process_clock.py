@@ -59,17 +59,17 @@ class ProcessClock:
             return total - self._totals.get(name, 0.0)
 
         for folder in (f"{PROC}/{pid}" for pid in pids):
-            times = _read_status(folder)[11:15]  # user and system, of the process and of its ended children
+            times = _read_stat_fields(folder)[11:15]  # user and system, of the process and of its ended children
             computed_s += increase(folder, sum(map(int, times)) * _TICK_S)
             for thread in _list_threads(folder):
                 if int(thread) in self._ignored:
                     continue
                 task = f"{folder}/task/{thread}"
-                if int(thread) != threading.get_native_id() and _read_status(task)[:1] == [b"R"]:
+                if int(thread) != threading.get_native_id() and _read_stat_fields(task)[:1] == [b"R"]:
                     self._totals |= totals
                     return computed_s, float("inf")
-                queued_s += increase(task, queued_seconds(_read(f"{task}/schedstat")))
-                pids += map(int, _read(f"{task}/children").split())
+                queued_s += increase(task, queued_seconds(_read_proc_file(f"{task}/schedstat")))
+                pids += map(int, _read_proc_file(f"{task}/children").split())
         self._totals = totals
         return computed_s, queued_s
 
@@ -86,7 +86,8 @@ class ThreadClock:
         return self
 
     def __exit__(self, *error: object) -> None:
-        descriptor, self._schedstat = self._schedstat, None
+        descriptor = self._schedstat
+        self._schedstat = None
         if descriptor is not None:
             os.close(descriptor)
 
@@ -100,9 +101,9 @@ def queued_seconds(schedstat: bytes) -> float:
     return int(schedstat.split()[1]) / 1e9 if schedstat else 0.0
 
 
-def _read_status(folder: str) -> list[bytes]:
+def _read_stat_fields(folder: str) -> list[bytes]:
     """The fields of `stat` after the name, which may have blanks and brackets. The first is the state."""
-    return _read(f"{folder}/stat").rpartition(b")")[2].split()
+    return _read_proc_file(f"{folder}/stat").rpartition(b")")[2].split()
 
 
 def _list_threads(folder: str) -> list[str]:
@@ -111,7 +112,7 @@ def _list_threads(folder: str) -> list[str]:
     return []
 
 
-def _read(file: str) -> bytes:
+def _read_proc_file(file: str) -> bytes:
     """Empty when the thread has ended, or the system lacks the file. `open` would give up the interpreter lock twice as
     often."""
     with suppress(OSError):

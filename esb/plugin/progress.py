@@ -19,17 +19,17 @@ class Progress:
     the listing of a large folder needs no reports of its own."""
 
     def __init__(self) -> None:
-        self._steps = 0
+        self._step_count = 0
         self._thread_clocks: list[int] = []
         self._allowed_s: list[float] = []
-        self._calls_of_bus = 0
+        self._open_bus_calls = 0
 
     async def follow(self, coroutine: Coroutine[Any, Any, R]) -> R:
         """Awaits a coroutine of the source."""
         return await step_through(coroutine, self._resume)
 
     def _resume(self, step: Callable[[Any], Any], value: Any) -> Any:
-        self._steps += 1
+        self._step_count += 1
         return step(value)
 
     def call(self, code: Callable[[], R], /) -> R:
@@ -41,11 +41,11 @@ class Progress:
                 return code()
         finally:
             self._thread_clocks.remove(clock)
-            self._steps += 1
+            self._step_count += 1
 
     def read_mark(self) -> list[int]:
         """A value that stays the same for as long as no code runs."""
-        mark = [self._steps]
+        mark = [self._step_count]
         for clock in self._thread_clocks.copy():
             with suppress(OSError):  # the thread has just ended
                 mark.append(time.clock_gettime_ns(clock))
@@ -55,7 +55,7 @@ class Progress:
     def allowed_s(self) -> float:
         """Seconds for which the source has a reason to stand still. The bus is no reason while a thread is in a call:
         it may be copying a file from a share that hangs."""
-        if self._calls_of_bus and not self._thread_clocks:
+        if self._open_bus_calls and not self._thread_clocks:
             return math.inf
         return max(self._allowed_s, default=0.0)
 
@@ -67,17 +67,17 @@ class Progress:
             yield
         finally:
             self._allowed_s.remove(seconds)
-            self._steps += 1
+            self._step_count += 1
 
     @contextmanager
     def calling_bus(self) -> Iterator[None]:
         """The source waits for the bus in the block, for example for room or for its `limit`."""
-        self._calls_of_bus += 1
+        self._open_bus_calls += 1
         try:
             yield
         finally:
-            self._calls_of_bus -= 1
-            self._steps += 1
+            self._open_bus_calls -= 1
+            self._step_count += 1
 
 
 def expected_wait(seconds: float = math.inf) -> AbstractContextManager[None]:

@@ -90,7 +90,7 @@ class Registry(Struct, frozen=True, kw_only=True):
 
     def names(self, kind: Kind) -> list[str]:
         """The names of one kind, sorted."""
-        return sorted(name for found, name in self.components if found == kind)
+        return sorted(name for its_kind, name in self.components if its_kind == kind)
 
     def shipped_components(self) -> frozenset[str]:
         """The components of esb itself, as `target file`."""
@@ -116,9 +116,9 @@ class Registry(Struct, frozen=True, kw_only=True):
         """The functions for expressions. A function of others keeps to the event loop, unless it is blocking."""
         shipped = self.shipped_components()
         names = [name for name in self.functions if f"function {name}" not in shipped]
-        others = {name: plain_function(self.functions[name]) for name in names}
-        bound = {name: loop_bound(call) for name, call in others.items() if not getattr(call, "blocking", False)}
-        return {**self.functions, **others, **bound}
+        third_party = {name: plain_function(self.functions[name]) for name in names}
+        bound = {name: loop_bound(call) for name, call in third_party.items() if not getattr(call, "blocking", False)}
+        return {**self.functions, **third_party, **bound}
 
     def plugin_packages(self) -> set[str]:
         """The top-level names of the modules of all plugins that esb does not ship."""
@@ -128,20 +128,22 @@ class Registry(Struct, frozen=True, kw_only=True):
 
     def numberings(self) -> dict[str, Numbering]:
         """The numbering of each format that has one, by media type. No plugin is imported for it."""
-        found = self.components.loaded() if isinstance(self.components, Components) else self.components.values()
+        components = self.components.loaded() if isinstance(self.components, Components) else self.components.values()
         return {
-            item.numbering.media_type: _bound_numbering(item.numbering) if self.needs_loop(item) else item.numbering
-            for item in found
-            if item.numbering is not None
+            component.numbering.media_type: _bound_numbering(component.numbering)
+            if self.needs_loop(component)
+            else component.numbering
+            for component in components
+            if component.numbering is not None
         }
 
     def function(self, reference: str) -> Callable[..., Any]:
         """The function `MODULE:FUNCTION` in the folder of plugins. Raises OptionError."""
         file, _, name = reference.partition(":")
         module = self.modules.get(file)
-        found = getattr(module, name, None) if name and not name.startswith("_") else None
-        if callable(found):
-            return plain_function(found)
+        function = getattr(module, name, None) if name and not name.startswith("_") else None
+        if callable(function):
+            return plain_function(function)
         refused = next((plugin for plugin in self.plugins if plugin.refused and plugin.name == file), None)
         if refused is not None:
             text = f"the plugin {file} was not loaded: {refused.refused}"
@@ -150,9 +152,11 @@ class Registry(Struct, frozen=True, kw_only=True):
             text = f'file not found: "{file}.py" in the folder of [bus] plugins'
             hint = did_you_mean(file, self.modules)
         else:
-            known = [name for name, item in vars(module).items() if callable(item) and not name.startswith("_")]
+            function_names = [
+                name for name, item in vars(module).items() if callable(item) and not name.startswith("_")
+            ]
             text = f'{file}.py has no function "{name}"'
-            hint = did_you_mean(name, known)
+            hint = did_you_mean(name, function_names)
         raise OptionError("", text, hint or 'write "module:function"', code="E387")
 
     def refused_plugin(self, name: str) -> PluginFile | None:
@@ -214,48 +218,56 @@ def load_plugins(folder: Path | None = None, *, extra: Iterable[object] = ()) ->
     winner would depend on the order of loading. A fault in a shipped plugin, or in one of `extra`, raises ConfigError.
     A shipped component or function whose name is not reserved is replaced by any other plugin that uses the name.
     """
-    return _load_candidates(list(_with_unique_names(_candidates(folder, extra))))
+    return _load_candidates(list(_with_unique_names(_find_candidates(folder, extra))))
 
 
 def load_shipped_plugins() -> Registry:
     """Loads only the plugins of esb itself, so that no code of others runs."""
-    return _load_candidates([candidate for candidate in _candidates(None, ()) if candidate.is_shipped])
+    return _load_candidates([candidate for candidate in _find_candidates(None, ()) if candidate.is_shipped])
 
 
 def _load_candidates(candidates: list[Candidate]) -> Registry:
     manager = _PluginManager("esb")
     manager.add_hookspecs(esb.plugin.hookspecs)
-    listed = listed_contributions()
-    found = {
-        item.name: PluginFile(name=item.name, file=item.file) if item.name in listed else _register(manager, item)
+    on_demand = listed_contributions()
+    plugin_files = {
+        item.name: PluginFile(name=item.name, file=item.file) if item.name in on_demand else _register(manager, item)
         for item in candidates
     }
-    contributions = {name: listed.get(name, Contributions()) for name, item in found.items() if not item.refused}
+    contributions = {
+        name: on_demand.get(name, Contributions()) for name, item in plugin_files.items() if not item.refused
+    }
     for item in candidates:
-        if item.name in contributions and item.name not in listed:
+        if item.name in contributions and item.name not in on_demand:
             try:
-                _collect(manager, item, contributions)
+                _collect_once(manager, item, contributions)
             except ConfigError as error:
                 if item.trusted:
                     raise
-                found[item.name] = _refused_file(item, error.problems, contributions.pop(item.name))
+                refused = contributions.pop(item.name)
+                plugin_files[item.name] = _refused_file(item, error.problems, refused)
+
     shipped = [contributions[item.name] for item in candidates if item.is_shipped]
-    yielding = {name for offer in shipped for name in offer.names} - RESERVED_NAMES
+    yielding = {name for contributed in shipped for name in contributed.names} - RESERVED_NAMES
     replaced = {item.name: _replaced_names(item, contributions.get(item.name), yielding) for item in candidates}
-    taken = {name for names in replaced.values() for name in names}
-    for offer in shipped:
-        offer.withdraw(taken)
-    for item, problem in _name_clashes(candidates, contributions):
-        found[item.name] = _refused_file(item, (problem,), contributions.pop(item.name))
-    found = {name: replace(item, replaces=replaced[name]) for name, item in found.items()}
-    components = Components({key: one for offer in contributions.values() for key, one in offer.components.items()})
-    for name in (name for kind, name in components if kind == "codec"):
-        declare_tree_rules(name, partial(_tree_rules, components, name))
+    taken_names = {name for names in replaced.values() for name in names}
+    for contributed in shipped:
+        contributed.withdraw(taken_names)
+    for item, problem in _find_name_clashes(candidates, contributions):
+        refused = contributions.pop(item.name)
+        plugin_files[item.name] = _refused_file(item, (problem,), refused)
+    plugin_files = {name: replace(item, replaces=replaced[name]) for name, item in plugin_files.items()}
+
+    accepted = contributions.values()
+    components = Components({key: component for plugin in accepted for key, component in plugin.components.items()})
+    for kind, name in components:
+        if kind == "codec":
+            declare_tree_rules(name, partial(_tree_rules, components, name))
     return Registry(
         components=components,
-        functions={name: one for offer in contributions.values() for name, one in offer.functions.items()},
-        authenticators={name: one for offer in contributions.values() for name, one in offer.authenticators.items()},
-        secret_readers={name: one for offer in contributions.values() for name, one in offer.secret_readers.items()},
+        functions={name: function for plugin in accepted for name, function in plugin.functions.items()},
+        authenticators={name: check for plugin in accepted for name, check in plugin.authenticators.items()},
+        secret_readers={name: reader for plugin in accepted for name, reader in plugin.secret_readers.items()},
         modules={
             item.name: manager.get_plugin(item.name)
             for item in candidates
@@ -265,9 +277,9 @@ def _load_candidates(candidates: list[Candidate]) -> Registry:
             replace(item, components=contributions[name].names, api=contributions[name].api)
             if name in contributions
             else item
-            for name, item in found.items()
+            for name, item in plugin_files.items()
         ),
-        yielding=frozenset(yielding - taken),
+        yielding=frozenset(yielding - taken_names),
     )
 
 
@@ -275,52 +287,54 @@ def _tree_rules(components: Components, format: str) -> TreeRules:
     return components["codec", format].tree
 
 
-def _collect(manager: pluggy.PluginManager, item: Candidate, contributions: dict[str, Contributions]) -> None:
+def _collect_once(manager: pluggy.PluginManager, candidate: Candidate, contributions: dict[str, Contributions]) -> None:
     """Fills in the contributions of a plugin. An unchanged file is not asked again: its hooks may make new objects
     each time, which would count as a change of the configuration."""
-    file = manager.get_plugin(item.name) if item.is_local and not item.trusted else None
-    if file is not None and file in _COLLECTED:
-        contributions[item.name] = _COLLECTED[file]
+    module = manager.get_plugin(candidate.name) if candidate.is_local and not candidate.trusted else None
+    if module is not None and module in _COLLECTED:
+        contributions[candidate.name] = _COLLECTED[module]
         return
-    collect_contributions(manager, item.name, contributions[item.name])
-    if file is not None:
-        _COLLECTED[file] = contributions[item.name]
+    collect_contributions(manager, candidate.name, contributions[candidate.name])
+    if module is not None:
+        _COLLECTED[module] = contributions[candidate.name]
 
 
-def _replaced_names(item: Candidate, offer: Contributions | None, yielding: set[str]) -> tuple[str, ...]:
+def _replaced_names(candidate: Candidate, contributed: Contributions | None, yielding: set[str]) -> tuple[str, ...]:
     """The shipped names that a plugin takes. One that cannot be loaded keeps those that its text defines: its routes
     must stop, and not go on with another component."""
-    if item.is_shipped:
+    if candidate.is_shipped:
         return ()
-    if offer is not None:
-        return tuple(name for name in offer.names if name in yielding)
-    text = _read_text(item.path)
+    if contributed is not None:
+        return tuple(name for name in contributed.names if name in yielding)
+    text = _read_code(candidate.path)
     defined = {*_DEFINED_NAME.findall(text), *(_COMPONENT_NAME.findall(text) if "esb_functions" in text else ())}
     return tuple(sorted(name for name in yielding if name.partition(" ")[2] in defined))
 
 
-def _name_clashes(
+def _find_name_clashes(
     candidates: Sequence[Candidate], contributions: Mapping[str, Contributions]
 ) -> list[tuple[Candidate, Problem]]:
     """The plugins that define a name which another plugin defines too. A trusted plugin is kept, the other one is in
     the result. Raises ConfigError for two trusted ones."""
-    found: dict[str, tuple[Candidate, Problem]] = {}
+    clashes: dict[str, tuple[Candidate, Problem]] = {}
     owners: dict[str, Candidate] = {}
-    for item in candidates:
-        for name in contributions[item.name].names if item.name in contributions else ():
-            first = owners.setdefault(name, item)
-            if first is item:
+    for candidate in candidates:
+        if candidate.name not in contributions:
+            continue
+        for name in contributions[candidate.name].names:
+            owner = owners.setdefault(name, candidate)
+            if owner is candidate:
                 continue
-            kind, _, word = name.partition(" ")
-            text = f'two plugins bring a {kind} named "{word}": {first.name} and {item.name}'
+            kind, _, bare_name = name.partition(" ")
+            text = f'two plugins bring a {kind} named "{bare_name}": {owner.name} and {candidate.name}'
             problem = Problem("E131", text, "rename one of them")
-            if first.trusted and item.trusted:
+            if owner.trusted and candidate.trusted:
                 raise ConfigError(problem)
-            found |= {other.name: (other, problem) for other in (first, item) if not other.trusted}
-    return list(found.values())
+            clashes |= {other.name: (other, problem) for other in (owner, candidate) if not other.trusted}
+    return list(clashes.values())
 
 
-def _candidates(folder: Path | None, extra: Iterable[object]) -> Iterator[Candidate]:
+def _find_candidates(folder: Path | None, extra: Iterable[object]) -> Iterator[Candidate]:
     """All plugins in the order of registration, the shipped ones first."""
     for module in _shipped_modules():
         yield Candidate(name=module, file=module, load=partial(importlib.import_module, module), trusted=True)
@@ -334,25 +348,26 @@ def _candidates(folder: Path | None, extra: Iterable[object]) -> Iterator[Candid
             yield Candidate(name=path.stem, file=str(path), load=partial(load_file, path), path=path)
     for plugin in extra:
         name = getattr(plugin, "__name__", type(plugin).__name__)
-        yield Candidate(name=name, file="", load=partial(_same, plugin), trusted=True)
+        yield Candidate(name=name, file="", load=partial(_already_loaded, plugin), trusted=True)
 
 
 def is_unchanged(registry: Registry, folder: Path | None) -> bool:
     """Whether the plugin files are the same as when the registry was loaded."""
-    hashes = {str(path): hash_plugin(path) for path in ([] if folder is None else find_plugins(folder))}
+    paths = [] if folder is None else find_plugins(folder)
+    hashes = {str(path): hash_plugin(path) for path in paths}
     return hashes == {item.file: item.hash for item in registry.plugins if item.hash}
 
 
 def _with_unique_names(candidates: Iterable[Candidate]) -> Iterator[Candidate]:
     """Adds the file to the name of a second plugin with the same name."""
     seen: set[str] = set()
-    for item in candidates:
-        name = f"{item.name} ({item.file or len(seen)})" if item.name in seen else item.name
+    for candidate in candidates:
+        name = f"{candidate.name} ({candidate.file or len(seen)})" if candidate.name in seen else candidate.name
         seen.add(name)
-        yield replace(item, name=name)
+        yield replace(candidate, name=name)
 
 
-def _same(plugin: object) -> object:
+def _already_loaded(plugin: object) -> object:
     return plugin
 
 
@@ -360,64 +375,70 @@ def _module_file(entry: EntryPoint) -> Path | None:
     """The file of an installed plugin's module, found without importing it."""
     if entry.dist is None:
         return None
-    inner = entry.module.replace(".", "/")
-    places = [Path(str(entry.dist.locate_file(name))) for name in (f"{inner}.py", f"{inner}/__init__.py")]
-    return next((place for place in places if place.is_file()), None)
+    stem = entry.module.replace(".", "/")
+    files = [Path(str(entry.dist.locate_file(name))) for name in (f"{stem}.py", f"{stem}/__init__.py")]
+    return next((file for file in files if file.is_file()), None)
 
 
 @cache
 def _shipped_modules() -> Sequence[str]:
     packages = [importlib.import_module(f"esb_plugins.{name}") for name in ("adapters", "formats", "steps")]
-    return sorted(f"{p.__name__}.{module.name}" for p in packages for module in pkgutil.iter_modules(p.__path__))
+    return sorted(
+        f"{package.__name__}.{module.name}" for package in packages for module in pkgutil.iter_modules(package.__path__)
+    )
 
 
-def _register(manager: pluggy.PluginManager, item: Candidate) -> PluginFile:
+def _register(manager: pluggy.PluginManager, candidate: Candidate) -> PluginFile:
     try:
-        plugin = item.load()
-        manager.register(plugin, name=item.name)
-        check_hooks(manager, plugin, item.name)
+        plugin = candidate.load()
+        manager.register(plugin, name=candidate.name)
+        check_hooks(manager, plugin, candidate.name)
     except ConfigError as error:
         problems = error.problems
     except (Exception, SystemExit) as error:
-        if is_shipped_file(item.file):
+        if is_shipped_file(candidate.file):
             raise
-        text = f"plugin {item.name} cannot be loaded: {type(error).__name__}: {describe(error)}"
+        text = f"plugin {candidate.name} cannot be loaded: {type(error).__name__}: {describe(error)}"
         problems = (Problem("E138", text, "fix or remove it; esb plugin list shows the others"),)
     else:
-        version = str(getattr(plugin, "__version__", "")) or item.distribution.rpartition(" ")[2]
+        version = str(getattr(plugin, "__version__", "")) or candidate.distribution.rpartition(" ")[2]
         return PluginFile(
-            name=item.name, file=item.file, distribution=item.distribution, hash=item.hash, version=version
+            name=candidate.name,
+            file=candidate.file,
+            distribution=candidate.distribution,
+            hash=candidate.hash,
+            version=version,
         )
-    if manager.has_plugin(item.name):
-        manager.unregister(name=item.name)
-    return _refused_file(item, problems)
+    if manager.has_plugin(candidate.name):
+        manager.unregister(name=candidate.name)
+    return _refused_file(candidate, problems)
 
 
 def _refused_file(
-    item: Candidate, problems: Sequence[Problem], contributions: Contributions = Contributions()
+    candidate: Candidate, problems: Sequence[Problem], contributions: Contributions = Contributions()
 ) -> PluginFile:
     return PluginFile(
-        name=item.name,
-        file=item.file,
-        distribution=item.distribution,
-        hash=item.hash,
-        version=item.distribution.rpartition(" ")[2],
+        name=candidate.name,
+        file=candidate.file,
+        distribution=candidate.distribution,
+        hash=candidate.hash,
+        version=candidate.distribution.rpartition(" ")[2],
         api=contributions.api,
         refused="; ".join(f"{problem.code} {problem.message}" for problem in problems),
         problems=tuple(problems),
         possible_names=frozenset(
-            {name.partition(" ")[2] for name in contributions.names} | _mentioned_names(item.path)
+            {name.partition(" ")[2] for name in contributions.names} | _mentioned_names(candidate.path)
         ),
     )
 
 
 def _mentioned_names(path: Path | None) -> set[str]:
     """The component names in a plugin's text; all quoted words when it has none."""
-    text = _read_text(path)
+    text = _read_code(path)
     return set(_COMPONENT_NAME.findall(text)) or set(_QUOTED_WORD.findall(text))
 
 
-def _read_text(path: Path | None) -> str:
+def _read_code(path: Path | None) -> str:
     """The code of a plugin; "" when it cannot be read."""
     try:
         return "" if path is None else "\n".join(file.read_text("utf-8", "replace") for file in source_files(path))

@@ -31,12 +31,15 @@ class Remote(Struct, frozen=True):
         except ValueError:
             host = ""
             port = 0
-        return cls("" if "{" in host else host, port, scheme in _TLS_PORTS, option)
+        return cls(host="" if "{" in host else host, port=port, is_encrypted=scheme in _TLS_PORTS, option=option)
 
     @classmethod
     def of_proxy(cls, url: str | None) -> list[Remote]:
         """The server of the option `proxy`, if there is one. It counts as encrypted: the server behind it decides."""
-        return [] if url is None else [cls((found := cls.of_url(url)).host, found.port, True, "proxy")]
+        if url is None:
+            return []
+        proxy = cls.of_url(url)
+        return [cls(proxy.host, proxy.port, is_encrypted=True, option="proxy")]
 
     def __str__(self) -> str:
         host = f"[{self.host}]" if ":" in self.host else self.host or "an unknown host"

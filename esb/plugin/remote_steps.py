@@ -19,7 +19,7 @@ from esb.plugin.plain_calls import for_caller
 
 UNDO_PREFIX = "undo "
 """Prefix of the name of a request that undoes another one."""
-_THREE_PLACES = re.compile(rb"\.[0-9]{3}\s*[\"'<\]]")
+_THREE_DECIMALS_IN_TEXT = re.compile(rb"\.[0-9]{3}\s*[\"'<\]]")
 _EMPTY_STATUSES = frozenset((204, 404, 410))
 """Statuses of a reply that means "not found"."""
 
@@ -68,8 +68,8 @@ class Question(Struct, frozen=True):
     @classmethod
     def about(cls, target: str, message: Message, value: Any, json: Any) -> Question:
         """A request whose body is this value, written by the codec `json`: `{body}` in the target's options."""
-        asks = message.with_(body=value, changed=True, format="json", codec=json, memory=None, tree=None)
-        return cls(target, asks.with_(media_type=json.media_type))
+        request = message.with_(body=value, changed=True, format="json", codec=json, memory=None, tree=None)
+        return cls(target, request.with_(media_type=json.media_type))
 
     def with_content(self, content: Any, json: Any) -> Question:
         """For a SerialStep: the request with the value of a compiled template as its body, or with the `fault` that it
@@ -141,7 +141,7 @@ class Answer(Struct, frozen=True, kw_only=True):
         body = media.to_utf_8(self.body)
         if media.format == "xml" or "json" in media.name:
             tree = codec("xml" if media.format == "xml" else "json").decode(body).tree
-            return for_caller(with_decimal_mark(tree, DEFAULT_POINT)) if _THREE_PLACES.search(body) else tree
+            return for_caller(with_decimal_mark(tree, DEFAULT_POINT)) if _THREE_DECIMALS_IN_TEXT.search(body) else tree
         try:
             return body.decode()
         except UnicodeDecodeError as error:

@@ -10,9 +10,9 @@ from esb.errors import ExpressionError, OptionError
 from esb.message.message import Message
 from esb.plugin.context import Context
 
-_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
-_CONTROL: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f]")
-_RESERVED: Final = frozenset(
+_HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+_CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f]")
+_SERVER_HEADERS: Final = frozenset(
     {
         "connection",
         "content-length",
@@ -42,7 +42,7 @@ class ReplyHeaders:
         """Raises OptionError for a name that is invalid, given twice, or written by the server itself."""
         seen: set[str] = set()
         for name in names:
-            if not _NAME.fullmatch(name) or name.lower() in _RESERVED or name.lower().startswith("esb-"):
+            if not _HEADER_NAME.fullmatch(name) or name.lower() in _SERVER_HEADERS or name.lower().startswith("esb-"):
                 raise OptionError("headers", f'"{name}" is not a header that a reply may set', "remove it")
             if name.lower() in seen:
                 raise OptionError("headers", f'the header "{name}" is given twice', "keep one")
@@ -52,6 +52,6 @@ class ReplyHeaders:
         """The headers for a message, or for plain variables. Raises MessageError."""
         headers = {name: str(template.fill(given, "header")) for name, template in self._templates.items()}
         for name, text in headers.items():
-            if found := _CONTROL.search(text):
+            if found := _CONTROL_CHARACTER.search(text):
                 raise ExpressionError(f'the header "{name}" of the reply holds {found[0]!r}', code="M262", place=name)
         return headers

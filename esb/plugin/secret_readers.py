@@ -41,29 +41,31 @@ class CachedSecret:
         self._now = now
         self._value: str | None = None
         self._failure = ""
-        self._due: float | None = None
-        self._asking = threading.Lock()
+        self._renew_at: float | None = None
+        self._reader_lock = threading.Lock()
 
     def read(self) -> str:
         """Only the first call waits for the plugin. When the plugin fails later, the last value stays in use. Raises
         SecretMissing while there is none."""
-        if self._due is None:
-            with self._asking:
-                if self._due is None:
-                    self._ask()
-        elif self._now() >= self._due and self._asking.acquire(blocking=False):
-            threading.Thread(target=self._renew, name="esb-secret", daemon=True).start()
+        if self._renew_at is None:
+            with self._reader_lock:
+                if self._renew_at is None:
+                    self._call_reader()
+        elif self._now() >= self._renew_at:
+            has_lock = self._reader_lock.acquire(blocking=False)
+            if has_lock:
+                threading.Thread(target=self._renew, name="esb-secret", daemon=True).start()
         if self._value is None:
             raise SecretMissing(self._failure)
         return self._value
 
     def _renew(self) -> None:
         try:
-            self._ask()
+            self._call_reader()
         finally:
-            self._asking.release()
+            self._reader_lock.release()
 
-    def _ask(self) -> None:
+    def _call_reader(self) -> None:
         try:
             value: object = self._reader(self._reference.partition(":")[2])
             if not isinstance(value, str) or not value.strip():
@@ -75,11 +77,11 @@ class CachedSecret:
             if self._value is not None and failure != self._failure:
                 log.warning("E180 %s; its last value stays in use", failure, extra={"event": "secret.stale"})
             self._failure = failure
-            self._due = self._now() + RETRY_AFTER_S
+            self._renew_at = self._now() + RETRY_AFTER_S
         else:
             self._value = value
             self._failure = ""
-            self._due = self._now() + RENEW_AFTER_S
+            self._renew_at = self._now() + RENEW_AFTER_S
 
 
 @lru_cache(1024)
@@ -96,5 +98,5 @@ async def fetch_secrets(references: Mapping[str, str]) -> None:
         with suppress(SecretMissing):
             reference.read()
 
-    if remote := [item for item in references.values() if isinstance(item, PluginReference)]:
-        await asyncio.gather(*(asyncio.to_thread(fetch, reference) for reference in remote))
+    if of_plugins := [item for item in references.values() if isinstance(item, PluginReference)]:
+        await asyncio.gather(*(asyncio.to_thread(fetch, reference) for reference in of_plugins))

@@ -63,7 +63,9 @@ class Version(Struct, frozen=True):
 
 def dated_version(name: str, deprecated: date | None, sunset: date | None) -> Version:
     """A version that has only a sunset is deprecated `SUNSET_NOTICE` before it."""
-    return Version(name, deprecated or (sunset and max(sunset, date.min + SUNSET_NOTICE) - SUNSET_NOTICE), sunset)
+    if sunset and not deprecated:
+        deprecated = max(sunset, date.min + SUNSET_NOTICE) - SUNSET_NOTICE
+    return Version(name, deprecated, sunset)
 
 
 @renamed(claim="source_id")

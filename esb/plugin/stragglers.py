@@ -40,7 +40,7 @@ class Stragglers:
     ) -> T:
         """Awaits the work. A cancellation is passed on to it, and is raised here whatever the work does: when it has
         ended, or after the patience, which is `at_least` so many seconds."""
-        task = asyncio.create_task(_capture(work), name=f"{owner}: {activity}")
+        task = asyncio.create_task(_result_or_error(work), name=f"{owner}: {activity}")
         try:
             await asyncio.wait([task])
         except asyncio.CancelledError:
@@ -90,20 +90,20 @@ class Stragglers:
     def _give_up(self, owner: str, activity: str, task: asyncio.Task[Any]) -> None:
         self._given_up[owner][task] = activity
         task.add_done_callback(partial(self._forget, owner))
-        self._report(owner)
+        self._report_health(owner)
 
     def _forget(self, owner: str, task: asyncio.Task[Any]) -> None:
         _log_failure(owner, self._given_up[owner].pop(task), task)
-        self._report(owner)
+        self._report_health(owner)
 
-    def _report(self, owner: str) -> None:
+    def _report_health(self, owner: str) -> None:
         calls = self._given_up[owner].values()
         activity = ", ".join(sorted(set(calls)))
         reason = f"{activity} went on after its cancellation and was given up; calls that still run: {len(calls)}"
         self._health(f"plugin.{owner}", "degraded" if calls else "up", reason if calls else "")
 
 
-async def _capture(work: Coroutine[Any, Any, Any]) -> tuple[Any, BaseException | None]:
+async def _result_or_error(work: Coroutine[Any, Any, Any]) -> tuple[Any, BaseException | None]:
     """The result or the error. Raised out of a task, SystemExit would end the event loop."""
     try:
         return await work, None
@@ -123,7 +123,10 @@ async def _cancel_and_wait(task: asyncio.Task[Any], seconds: float) -> None:
 
 
 def _log_failure(owner: str, activity: str, task: asyncio.Task[Any]) -> None:
-    if not task.cancelled() and (error := task.result()[1]) is not None:
+    if task.cancelled():
+        return
+    _, error = task.result()
+    if error is not None:
         log.warning(
             "%s: %s failed after its cancellation: %s", owner, activity, describe(error), extra={"component": owner}
         )

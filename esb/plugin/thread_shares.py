@@ -32,12 +32,12 @@ _owner: ContextVar[str] = ContextVar("owner of threads", default="bus")
 @contextmanager
 def threads_of(owner: str) -> Iterator[None]:
     """Counts the calls of the block, and of the tasks that it starts, against the share of this owner."""
-    before = _owner.get()
+    previous_owner = _owner.get()
     _owner.set(owner)
     try:
         yield
     finally:
-        _owner.set(before)  # `reset` would raise when an abandoned task is closed from another one
+        _owner.set(previous_owner)  # `reset` would raise when an abandoned task is closed from another one
 
 
 class SharedThreads(ThreadPoolExecutor):
@@ -49,7 +49,7 @@ class SharedThreads(ThreadPoolExecutor):
         self._lock = threading.Lock()
         self._jobs: dict[str, deque[Job]] = {}
         self._in_use: Counter[str] = Counter()
-        self._turns: SimpleQueue[str | None] = SimpleQueue()
+        self._owners_to_serve: SimpleQueue[str | None] = SimpleQueue()
         self._started: list[threading.Thread] = []
 
     def submit(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> Future[R]:
@@ -60,19 +60,22 @@ class SharedThreads(ThreadPoolExecutor):
                 if self._in_use.total() == len(self._started):
                     self._start_thread()
                 self._in_use[owner] += 1
-                self._turns.put(owner)
-            self._jobs.setdefault(owner, deque()).append((future, as_followed(partial(code, *arguments, **options))))
+                self._owners_to_serve.put(owner)
+            jobs = self._jobs.setdefault(owner, deque())
+            call = as_followed(partial(code, *arguments, **options))
+            jobs.append((future, call))
         return future
 
     def _start_thread(self) -> None:
-        thread = threading.Thread(target=self._work, name=f"asyncio_{len(self._started)}", daemon=True)
+        thread = threading.Thread(target=self._serve_owners, name=f"asyncio_{len(self._started)}", daemon=True)
         thread.start()
         self._started.append(thread)
 
-    def _work(self) -> None:
-        while (owner := self._turns.get()) is not None:
-            while self._run_next(owner):
-                pass
+    def _serve_owners(self) -> None:
+        for owner in iter(self._owners_to_serve.get, None):
+            has_run = True
+            while has_run:
+                has_run = self._run_next(owner)
 
     def _run_next(self, owner: str) -> bool:
         """Runs the next call of the owner. Without one it gives the thread back, and returns False."""
@@ -83,7 +86,8 @@ class SharedThreads(ThreadPoolExecutor):
                     del self._in_use[owner], self._jobs[owner]
                 return False
             future, call = jobs.popleft()
-        if future.set_running_or_notify_cancel():
+        is_wanted = future.set_running_or_notify_cancel()
+        if is_wanted:
             try:
                 future.set_result(call())
             except BaseException as error:
@@ -93,6 +97,8 @@ class SharedThreads(ThreadPoolExecutor):
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         for _ in self._started:
-            self._turns.put(None)
-        for thread in self._started if wait else ():
+            self._owners_to_serve.put(None)
+        if not wait:
+            return
+        for thread in self._started:
             thread.join()

@@ -28,7 +28,7 @@ HOOK_KINDS: Mapping[str, Kind] = {
 AUTHENTICATORS_HOOK = "esb_authenticators"
 FUNCTIONS_HOOK = "esb_functions"
 SECRETS_HOOK = "esb_secrets"
-_CHOICES = {
+_ALLOWED_VALUES = {
     name: get_args(hint) for name, hint in get_type_hints(Component).items() if name in ("idempotent", "placement")
 }
 
@@ -61,12 +61,12 @@ class Contributions(Struct):
 
 def check_hooks(manager: pluggy.PluginManager, plugin: object, name: str) -> None:
     """Raises ConfigError for a misspelt hook and for one without `@hook`. pluggy ignores both silently."""
-    known = {*HOOK_KINDS, AUTHENTICATORS_HOOK, FUNCTIONS_HOOK, SECRETS_HOOK}
+    hook_names = {*HOOK_KINDS, AUTHENTICATORS_HOOK, FUNCTIONS_HOOK, SECRETS_HOOK}
     for attribute in dir(plugin):
-        if attribute.startswith("esb_") and attribute not in known and callable(getattr(plugin, attribute)):
-            hint = f"{did_you_mean(attribute, known)} hooks are {', '.join(sorted(known))}".strip()
+        if attribute.startswith("esb_") and attribute not in hook_names and callable(getattr(plugin, attribute)):
+            hint = f"{did_you_mean(attribute, hook_names)} hooks are {', '.join(sorted(hook_names))}".strip()
             raise ConfigError(Problem("E134", f"{name}: there is no hook named {attribute}", hint))
-        if attribute in known and manager.parse_hookimpl_opts(plugin, attribute) is None:
+        if attribute in hook_names and manager.parse_hookimpl_opts(plugin, attribute) is None:
             text = f"{name}: {attribute} has no @hook above it, and would never be called"
             raise ConfigError(Problem("E134", text, "from esb import hook"))
     manager.check_pending()
@@ -129,7 +129,7 @@ def _check_component(component: Component[Any], kind: Kind, plugin: str) -> None
                 f"{PLUGIN_API_VERSION}",
             )
         )
-    for field, allowed in _CHOICES.items():
+    for field, allowed in _ALLOWED_VALUES.items():
         if (value := getattr(component, field)) not in allowed:
             hint = "write " + " or ".join(f'"{word}"' for word in allowed)
             raise ConfigError(Problem("E135", f'{plugin}: "{component.name}" has {field}={value!r}', hint))
@@ -169,6 +169,10 @@ def declaration_fault(component: Component[Any], options: Any) -> str:
         except msgspec.ValidationError as error:
             return f"declares a wrong effect: {error}"
         declared.append(effect.body)
-    kind = component.options  # not the value: its properties may raise before the component's own check has run
-    needed = [(word, name) for word in declared for name in _OPTIONS_NEEDED.get(word, ()) if not hasattr(kind, name)]
-    return next((f'declares "{word}", but has no option {name}' for word, name in needed), "")
+    options_class = (
+        component.options
+    )  # not the value: its properties may raise before the component's own check has run
+    missing = [
+        (word, name) for word in declared for name in _OPTIONS_NEEDED.get(word, ()) if not hasattr(options_class, name)
+    ]
+    return next((f'declares "{word}", but has no option {name}' for word, name in missing), "")

@@ -78,19 +78,19 @@ class TimeMeter:
     process does not count, nor the time in which other threads or programs have the processor. `used_s` has the seconds
     of one call. Another thread takes the samples, so that the call pays nothing."""
 
-    __slots__ = ("_last", "used_s")
+    __slots__ = ("_last_sample", "used_s")
 
     def __init__(self) -> None:
         self.used_s = 0.0
-        self._last: Times | None = None
+        self._last_sample: Times | None = None
 
     def sample(self, now: Times, clock: ProcessClock, interval_s: float, limit_s: float) -> float:
         """Adds the time since the last sample. Returns the sum."""
-        if self._last is not None:
-            passed = Times(*(new - old for new, old in zip(now, self._last, strict=True)))
+        if self._last_sample is not None:
+            passed = Times(*(new - old for new, old in zip(now, self._last_sample, strict=True)))
             share = clock.share() if may_lack_processor(passed) else 1.0
             self.used_s += counted_seconds(passed, interval_s, limit_s, share)
-        self._last = now
+        self._last_sample = now
         return self.used_s
 
 
@@ -186,15 +186,15 @@ class Watchdog:
     ) -> None:
         self._timeout = step_timeout
         self._plugin_packages = plugin_packages
-        self._budget = LoopBudget(lambda: self._started, self._send_alarm)
-        self._given_up = -1.0  # the start of the last call that was given up
+        self._budget = LoopBudget(running=lambda: self._started, on_overdue=self._send_alarm)
+        self._given_up_start = -1.0  # the start of the last call that was given up
         self._on_stall = on_stall or (lambda stall: None)
         self._on_kill = on_kill or (lambda owner, seconds: None)
         self.was_slow = False
         self._owner = ""
         self._interval_s = min(0.1, step_timeout / 4)
         self._loop_call: tuple[float, GuardedCall] | None = None
-        self._overdue = 0.0  # the start of the call on the loop that must be stopped
+        self._overdue_start = 0.0  # the start of the call on the loop that must be stopped
         self._started = 0.0
         self._ignored_threads: set[int | None] = set()
         self._process_clock = ProcessClock(os.getpid(), self._ignored_threads)
@@ -202,15 +202,15 @@ class Watchdog:
         self._read_at = 0.0
         self._loop_times = (0.0, 0.0)  # the last reading of that clock
         self._stop = threading.Event()
-        self._main = threading.main_thread().ident
+        self._main_thread = threading.main_thread().ident
         self._calls: dict[int, GuardedCall] = {}
-        self._awaited = 0
+        self._awaited_count = 0
         self._lock = threading.Lock()
 
     @property
     def is_idle(self) -> bool:
         """Whether no task waits for a guarded thread."""
-        return not self._awaited
+        return not self._awaited_count
 
     def guard(self, owner: str, call: Callable[P, R], *arguments: P.args, **options: P.kwargs) -> R:
         """Runs a call on the event loop. Raises StepTimeout in it when it computes longer than `step_timeout`."""
@@ -265,7 +265,7 @@ class Watchdog:
         self.was_slow = started == self._budget.overdue
         if elapsed_s > STALL_S:
             self._check_stall(code, started, elapsed_s)
-        if started == self._given_up:
+        if started == self._given_up_start:
             raise GivenUp  # also when a library has caught the first one
 
     def _check_stall(self, code: Any, started: float, elapsed_s: float) -> None:
@@ -276,7 +276,7 @@ class Watchdog:
         computed_s -= started - self._read_at  # at most this belongs to earlier calls
         self.was_slow |= computed_s > STALL_S  # the budget does not see a library that keeps the interpreter lock
         if (held_s := max(computed_s, elapsed_s - queued_s)) > STALL_S:
-            self._on_stall(Stall(self._owner, _name_of(code), part, held_s))
+            self._on_stall(Stall(owner=self._owner, call=_name_of(code), part=part, seconds=held_s))
 
     @types.coroutine
     def guard_coroutine(self, owner: str, coroutine: Coroutine[Any, Any, R]) -> Generator[Any, Any, R]:
@@ -286,14 +286,14 @@ class Watchdog:
         while True:
             self._begin(owner)
             try:
-                waited = coroutine.send(value) if error is None else coroutine.throw(error)
+                awaited = coroutine.send(value) if error is None else coroutine.throw(error)
             except StopIteration as done:
                 result: R = done.value
                 return result
             finally:
                 self._finish(coroutine)
             try:
-                value = yield waited
+                value = yield awaited
                 error = None
             except BaseException as thrown:
                 error = thrown
@@ -311,20 +311,20 @@ class Watchdog:
 
     async def wait_for(self, work: Awaitable[R]) -> R:
         """Waits for the work of a thread or another process, which has a time limit of its own."""
-        self._awaited += 1
+        self._awaited_count += 1
         try:
             with expected_wait():
                 return await work
         finally:
-            self._awaited -= 1
+            self._awaited_count -= 1
 
     async def wait_for_thread(self, pending: Future[None], seconds: float) -> None:
         """Waits at most that long for work that guarded code has left to another thread."""
-        self._awaited += 1
+        self._awaited_count += 1
         try:
             await asyncio.wait([asyncio.wrap_future(pending)], timeout=seconds)
         finally:
-            self._awaited -= 1
+            self._awaited_count -= 1
 
     def guard_in_thread(
         self, owner: str, size: int, call: Callable[P, R], *arguments: P.args, **options: P.kwargs
@@ -334,14 +334,14 @@ class Watchdog:
         guarded = GuardedCall(owner, _name_of(call), self._timeout, size)
         with self._lock:
             self._calls[thread] = guarded
-        before, LIMIT.call = LIMIT.call, guarded
+        outer_call, LIMIT.call = LIMIT.call, guarded
         try:
             return call(*arguments, **options)
         except (SystemExit, KeyboardInterrupt, GeneratorExit) as error:
             # asyncio passes these from its threads to the loop, which would end, and the bus with it.
             raise RuntimeError(f"{type(error).__name__}: {error}") from error
         finally:
-            LIMIT.call = before
+            LIMIT.call = outer_call
             with self._lock:
                 self._calls.pop(thread, None)
                 if guarded.is_interrupted:
@@ -358,11 +358,15 @@ class Watchdog:
     def watching(self) -> Iterator[None]:
         """Runs the checking threads and the signal handler for the duration of the block. Outside the process's main
         thread no handler can be set, and only code in threads is stopped."""
-        handles = threading.get_ident() == self._main and sys.platform != "win32"
-        before = signal.signal(signal.SIGALRM, self._on_alarm) if handles else None
-        threads = [threading.Thread(target=self._run, args=(handles,), name="watchdog", daemon=True)]
-        if handles:
-            threads.append(threading.Thread(target=self._budget.watch, args=(self._main,), name="budget", daemon=True))
+        handles_signals = threading.get_ident() == self._main_thread and sys.platform != "win32"
+        previous_handler = signal.signal(signal.SIGALRM, self._on_alarm) if handles_signals else None
+        threads = [
+            threading.Thread(target=self._check_until_stopped, args=(handles_signals,), name="watchdog", daemon=True)
+        ]
+        if handles_signals:
+            threads.append(
+                threading.Thread(target=self._budget.watch, args=(self._main_thread,), name="budget", daemon=True)
+            )
         for thread in threads:
             thread.start()
         self._ignored_threads.update(thread.native_id for thread in threads[1:])  # it wakes too often to be a sign
@@ -375,12 +379,12 @@ class Watchdog:
             self._budget.close()
             for thread in threads:
                 thread.join(timeout=1.0)
-            if handles:
-                signal.signal(signal.SIGALRM, before)
+            if handles_signals:
+                signal.signal(signal.SIGALRM, previous_handler)
 
-    def _run(self, handles: bool) -> None:
+    def _check_until_stopped(self, handles_signals: bool) -> None:
         while not self._stop.wait(self._interval_s):
-            if handles:
+            if handles_signals:
                 self._check_loop()
             self._check_threads()
 
@@ -389,30 +393,35 @@ class Watchdog:
         if not started:
             return
         if self._loop_call is None or self._loop_call[0] != started:
-            self._loop_call = (started, GuardedCall(self._owner, "", self._timeout))
-        if self._is_overdue(self._loop_call[1], self._main or 0, read_times(self._main or 0), "the loop"):
-            self._overdue = started
+            self._loop_call = (started, GuardedCall(self._owner, name="", timeout=self._timeout))
+        _, call = self._loop_call
+        thread = self._main_thread or 0
+        is_overdue = self._check_limits(call, thread, read_times(thread), thread_name="the loop")
+        if is_overdue:
+            self._overdue_start = started
             os.kill(os.getpid(), signal.SIGALRM)
 
     def _send_alarm(self) -> None:
         if signal.getsignal(signal.SIGALRM) == self._on_alarm:  # another bus of this process may have changed it
-            signal.pthread_kill(self._main or 0, signal.SIGALRM)
+            signal.pthread_kill(self._main_thread or 0, signal.SIGALRM)
 
     def _check_threads(self) -> None:
         with self._lock:
             samples = [(thread, call, read_times(thread)) for thread, call in self._calls.items()]
         for thread, call, now in samples:
-            if self._is_overdue(call, thread, now, f"the thread of {call.name}"):  # it may read files, so without lock
+            # The check may read files, so it does not hold the lock.
+            is_overdue = self._check_limits(call, thread, now, thread_name=f"the thread of {call.name}")
+            if is_overdue:
                 with self._lock:
                     if self._calls.get(thread) is call:
                         call.is_interrupted = True
                         raise_in_thread(thread, StepStopped)
 
-    def _is_overdue(self, call: GuardedCall, thread: int, now: Times, place: str) -> bool:
+    def _check_limits(self, call: GuardedCall, thread: int, now: Times, thread_name: str) -> bool:
         """Whether a call must be interrupted now. Ends the process when that has had no effect for too long."""
         used_s = call.meter.sample(now, self._process_clock, self._interval_s, self._timeout)
         if used_s > call.kill_at:
-            self._kill_process(call.owner, place, thread, used_s)
+            self._kill_process(call.owner, thread_name, thread, used_s)
         if used_s <= call.deadline:
             return False
         call.deadline = used_s + self._timeout
@@ -420,8 +429,8 @@ class Watchdog:
 
     def _on_alarm(self, number: int, frame: types.FrameType | None) -> None:
         """Signal handler, runs in the main thread between two bytecodes. Stops the code only if it is still guarded."""
-        if self._started and self._started == self._overdue:
-            self._overdue = 0.0
+        if self._started and self._started == self._overdue_start:
+            self._overdue_start = 0.0
             self._budget.overdue = -1.0
             raise LIMIT.count(StepTimeout(f"computed for longer than {self._timeout:g} s and was stopped"))
         if self._started == self._budget.overdue and frame is not None:
@@ -431,14 +440,14 @@ class Watchdog:
         """Raises GivenUp if the code that runs allows it."""
         frames = list_frames(innermost, within=_BRIEF_GUARDS)
         if frames and frames[-1].f_globals is not globals() and can_give_up(frames, self._plugin_packages()):
-            self._given_up = self._started
+            self._given_up_start = self._started
             raise GivenUp
 
-    def _kill_process(self, owner: str, place: str, thread: int, held_s: float) -> None:
+    def _kill_process(self, owner: str, thread_name: str, thread: int, held_s: float) -> None:
         frame = sys._current_frames().get(thread)
-        where = "".join(traceback.format_stack(frame)[-3:]) if frame is not None else ""
+        stack = "".join(traceback.format_stack(frame)[-3:]) if frame is not None else ""
         text = "%s is blocked for %.0f s by code of %s that cannot be stopped; the process ends\n%s"
-        log.critical(text, place, held_s, owner, where, extra={"component": owner})
+        log.critical(text, thread_name, held_s, owner, stack, extra={"component": owner})
         self._on_kill(owner, held_s)
         os._exit(70)
 

@@ -115,7 +115,12 @@ WAYS = (
         formats=["csv"],
         is_proof=bool,
     ),
-    Way("simple XML", (SimpleReader, "_read"), off=[(SimpleReader, "document", _raising(NotSimple))], formats=["xml"]),
+    Way(
+        "simple XML",
+        (SimpleReader, "_read_tag_by_tag"),
+        off=[(SimpleReader, "document", _raising(NotSimple))],
+        formats=["xml"],
+    ),
     Way(
         "XML by a learned shape",
         (ShapePattern, "document"),

@@ -126,15 +126,15 @@ class CsvCodec:
         delimiter = options.delimiter or ","
         encoding = options.encoding or Encoding("utf-8")
         dialect = CsvDialect(
-            delimiter,
-            options.quote,
-            options.escape,
-            options.spaces == "skip",
-            options.lone_escape or "",
-            options.null,
+            delimiter=delimiter,
+            quote=options.quote,
+            escape=options.escape,
+            skip_spaces=options.spaces == "skip",
+            lone_escape=options.lone_escape or "",
+            null=options.null,
         )
         self._options = options
-        self._format = replace(
+        self._effective_options = replace(
             options,
             delimiter=delimiter,
             encoding=encoding,
@@ -150,7 +150,10 @@ class CsvCodec:
         self.columns = tuple(options.columns)
         self.decimal_mark = options.decimal or ("" if delimiter == "," else "?")
         has_other_lines = options.skip_first or options.head or options.comment
-        self.joining = "rows" if not options.header else "" if has_other_lines else "header"
+        if options.header:
+            self.joining = "" if has_other_lines else "header"
+        else:
+            self.joining = "rows"
         self.media_type = "text/csv; header=present" if options.header == "once" else "text/csv"
         self._read_options = _read_options(options, dialect, self.decimal_mark)
         self.typed_value = self._read_options.typed_by_mark
@@ -215,7 +218,7 @@ class CsvCodec:
 
     def keeps(self, codec: object) -> bool:
         """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
-        return isinstance(codec, CsvCodec) and codec._format == self._format
+        return isinstance(codec, CsvCodec) and codec._effective_options == self._effective_options
 
     def has_other_form(self, raw: bytes, /) -> bool:
         """Whether a body was read in a form that it has shown itself, and that no write has."""
@@ -240,10 +243,16 @@ class CsvCodec:
             raw = (reader.header_text + row.text).encode(encoding, "surrogateescape")
             if isinstance(row, Row):
                 yield Part(
-                    row.values, raw, row.line, outer, about=about, found_mark=reader.found_mark, refusal=row.refusal
+                    tree=row.values,
+                    raw=raw,
+                    line=row.line,
+                    outer=outer,
+                    about=about,
+                    found_mark=reader.found_mark,
+                    refusal=row.refusal,
                 )
             else:
-                yield BadPart(raw, row.error, row.line, row.values)
+                yield BadPart(raw, row.error, line=row.line, tree=row.values)
         about["foot"] = reader.foot
         self._check_totals(reader, about)
 
@@ -294,11 +303,9 @@ def _read_options(options: Options, dialect: CsvDialect, mark: str) -> ReadOptio
 
 def _split_body(body: bytes) -> Sequence[bytes]:
     """Chunks of a large body, so that its whole text is not in memory twice."""
-    return (
-        [body]
-        if len(body) <= _CHUNK_BYTES
-        else [body[at : at + _CHUNK_BYTES] for at in range(0, len(body), _CHUNK_BYTES)]
-    )
+    if len(body) <= _CHUNK_BYTES:
+        return [body]
+    return [body[start : start + _CHUNK_BYTES] for start in range(0, len(body), _CHUNK_BYTES)]
 
 
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[CsvCodec]:
@@ -326,12 +333,12 @@ def _check_characters(options: Options) -> None:
     if len(delimiter) != 1 or delimiter in "\r\n\0":
         raise OptionError("delimiter", f"{options.delimiter!r} is not one character", 'write ";" or "\\t"')
     seen = {delimiter}
-    for name, mark in (("quote", options.quote), ("escape", options.escape)):
-        if len(mark) > 1 or mark in ("\r", "\n", "\0", " "):
-            raise OptionError(name, f"{mark!r} must be one character or empty")
-        if mark in seen:
-            raise OptionError(name, f"{mark!r} is already used for another option")
-        seen.update(mark)
+    for name, character in (("quote", options.quote), ("escape", options.escape)):
+        if len(character) > 1 or character in ("\r", "\n", "\0", " "):
+            raise OptionError(name, f"{character!r} must be one character or empty")
+        if character in seen:
+            raise OptionError(name, f"{character!r} is already used for another option")
+        seen.update(character)
 
 
 def _traits(options: Options) -> Iterable[Trait]:

@@ -19,11 +19,11 @@ class CellValues:
 
     def __init__(self, options: ReadOptions, *, is_split: bool) -> None:
         self._options = options
-        numbers = [name for name, kind in options.types.items() if kind in ("decimal", "int")]
-        self._other_marks = {name: (set[bool](), list[int]()) for name in numbers if options.decimal}
-        self._unmarked = [] if options.mark else numbers
-        self._points = UnclearPoints(options, is_split=is_split)
-        self._found = FoundValues(has_decimal=bool(options.decimal), has_dates=bool(options.dates))
+        number_columns = [name for name, kind in options.types.items() if kind in ("decimal", "int")]
+        self._other_marks = {name: (set[bool](), list[int]()) for name in number_columns if options.decimal}
+        self._unmarked_columns = [] if options.mark else number_columns
+        self._unclear_points = UnclearPoints(options, is_split=is_split)
+        self._found_values = FoundValues(has_decimal=bool(options.decimal), has_dates=bool(options.dates))
         self.sums = dict.fromkeys(options.sums, Decimal(0))
 
     def convert_block(
@@ -41,14 +41,16 @@ class CellValues:
             converted = list(map(self._convert_column, names, columns.values()))
         except ValueError:
             return None
-        if not all(self._points.add_block(columns[name], first_row) for name in self._unmarked):
-            return None
+        for name in self._unmarked_columns:
+            is_added = self._unclear_points.add_block(columns[name], first_row)
+            if not is_added:
+                return None
         return zip(*converted, strict=True)
 
     def _has_other_mark(self, cells: Sequence[str]) -> bool:
         mark = self._options.decimal
-        other = "." if mark == "," else ","
-        return other in "".join(cells) and any(other in cell and mark not in cell for cell in cells)
+        other_mark = "." if mark == "," else ","
+        return other_mark in "".join(cells) and any(other_mark in cell and mark not in cell for cell in cells)
 
     def _convert_column(self, name: str, cells: Sequence[str]) -> Sequence[Any]:
         kind = self._options.types.get(name)
@@ -62,16 +64,16 @@ class CellValues:
     def convert_row(self, values: dict[str, Any], line: int, number: int) -> DecodeError | None:
         """Adds a row to the sums, and replaces its texts by the declared types. Returns its `Part.refusal`. Raises
         DecodeError."""
-        for column in self._unmarked:
+        for column in self._unmarked_columns:
             cell = values[column] or ""
             if "." in cell or "," in cell:
-                self._points.add(column, cell, number, line)
-        self._found.refusal = None
-        self._found.row = number
+                self._unclear_points.add(column, cell, number, line)
+        self._found_values.refusal = None
+        self._found_values.row = number
         if self.sums:
             self._add_to_sums(values, line)
         self._convert_types(values, line, number)
-        return self._found.refusal
+        return self._found_values.refusal
 
     def _add_to_sums(self, values: dict[str, Any], line: int) -> None:
         for column in self.sums:
@@ -86,16 +88,16 @@ class CellValues:
                 raise type_error(column, line, f"is no number to add up: {repr(text)[:MAX_SHOWN_CHARS]}{hint}")
             self.sums[column] += number
 
-    def _convert_types(self, values: dict[str, Any], line: int, number: int) -> None:
+    def _convert_types(self, values: dict[str, Any], line: int, row_number: int) -> None:
         """Converts texts to the declared types. Null stays null."""
         options = self._options
         for column, (seen, unsure) in self._other_marks.items():
             if values[column] and options.decimal not in values[column]:
-                note_other_mark(seen, values[column], options.decimal, column, row=number, unsure=unsure)
+                note_other_mark(seen, values[column], options.decimal, column, row=row_number, unsure=unsure)
         for column, kind in options.types.items():
             if values[column] is not None:
                 try:
                     values[column] = options.typed_value(values[column], kind)
                 except ValueError as error:
                     hint = f'; write true = "{values[column].strip()}" if it means true' if kind == "bool" else ""
-                    values[column] = self._found.read(values[column], kind, column, line, f"{error}{hint}")
+                    values[column] = self._found_values.read(values[column], kind, column, line, f"{error}{hint}")

@@ -23,14 +23,14 @@ _DELIMITER: Final = re.compile(r"[,;\t|]")
 def peek_bytes(chunks: Iterable[bytes]) -> tuple[bytes, Iterator[bytes]]:
     """The beginning of a stream, and the whole stream."""
     stream = iter(chunks)
-    first: list[bytes] = []
+    first_chunks: list[bytes] = []
     size = 0
     for chunk in stream:
-        first.append(chunk)
+        first_chunks.append(chunk)
         size += len(chunk)
         if size >= SAMPLE_BYTES:
             break
-    return b"".join(first), chain(first, stream)
+    return b"".join(first_chunks), chain(first_chunks, stream)
 
 
 def find_form(start: bytes, options: ReadOptions) -> ReadOptions:
@@ -88,9 +88,9 @@ def find_part_delimiter(text: str, options: ReadOptions) -> str:
     line = text.partition("\n")[0].partition("\r")[0]
     quote = options.dialect.quote
     if quote and quote in line:
-        mark = re.escape(quote)
-        bare = re.sub(rf"(?<![^,;\t|]) *{mark}(?>[^{mark}]|{mark}{mark})*+{mark}", "", text)
-        line = bare.partition("\n")[0].partition("\r")[0]
+        quote_re = re.escape(quote)
+        unquoted = re.sub(rf"(?<![^,;\t|]) *{quote_re}(?>[^{quote_re}]|{quote_re}{quote_re})*+{quote_re}", "", text)
+        line = unquoted.partition("\n")[0].partition("\r")[0]
     delimiter = "" if "," in line else CsvDialect.find_delimiter(line)
     if not delimiter or delimiter == options.dialect.escape:
         return ","

@@ -33,12 +33,12 @@ def name_columns(names: list[str], header: CsvRecord, first: Sequence[CsvRecord]
     if is_clear:
         _check_declared(names, header.line, options)
         return names
-    known = KnownHeader(names)
-    if not known.has_all_used(options.of_route) or _lacks_one_name(len(header.cells), first):
+    known_header = KnownHeader(names)
+    if not known_header.has_all_used(options.of_route) or _lacks_one_name(len(header.cells), first):
         raise _unclear_error(names, header.line, first, options)
-    unclear = set(known.unclear_places())
-    _check_declared([name for at, name in enumerate(names) if at not in unclear], header.line, options)
-    return known.distinct_names()
+    unclear = set(known_header.unclear_places())
+    _check_declared([name for index, name in enumerate(names) if index not in unclear], header.line, options)
+    return known_header.distinct_names()
 
 
 def _unclear_error(names: Sequence[str], line: int, first: Sequence[CsvRecord], options: ReadOptions) -> DecodeError:
@@ -69,15 +69,15 @@ def _check_declared(names: Sequence[str], line: int, options: ReadOptions) -> No
         unexpected = [name for name in names if name not in options.columns]
         faults = [f"lacks {_quote_names(missing)}"] if missing else []
         faults += [f"has {_quote_names(unexpected)} besides"] if unexpected else []
-        raise _error(f"the header (line {line}) is not as declared in columns: it {' and '.join(faults)}", line)
+        raise _header_error(f"the header (line {line}) is not as declared in columns: it {' and '.join(faults)}", line)
     if missing := [name for name in options.types if name not in names]:
-        raise _error(f"the header (line {line}) lacks {_quote_names(missing)}, which types names", line)
+        raise _header_error(f"the header (line {line}) lacks {_quote_names(missing)}, which types names", line)
 
 
 def check_markup(header: CsvRecord) -> None:
     """Refuses a web page, which some programs save as a spreadsheet."""
     if _MARKUP.match(header.text):
-        raise _error("this is HTML or XML: save it as CSV", header.line)
+        raise _header_error("this is HTML or XML: save it as CSV", header.line)
 
 
 def check_title(name: str, first: Sequence[CsvRecord]) -> None:
@@ -87,56 +87,56 @@ def check_title(name: str, first: Sequence[CsvRecord]) -> None:
         line = wide[0].line
         cells = len(wide[0].cells)
         message = f"the header is one column, {name[:MAX_SHOWN_CHARS]!r}, and line {line} has {cells}"
-        raise _error(f"{message}; are their names in that line? then write skip_first = {line - 1}", line)
+        raise _header_error(f"{message}; are their names in that line? then write skip_first = {line - 1}", line)
 
 
 def check_header_is_no_row(header: CsvRecord, above: Sequence[CsvRecord], first: Sequence[CsvRecord]) -> None:
     """Refuses a header that is really a row, because the file lacks its title or its header. The row would be lost."""
     if first and not above:
         return
-    has_value = any(_value_places(header))
+    has_value = any(_value_flags(header))
     hint = "if it is the header, list its names in columns"
     for record in above:
         names = [cell.strip() for cell in record.cells[: record.named_width()]]
         fits = header.named_width() <= len(names) <= len(header.cells)
-        if not fits or not all(names) or len(set(names)) < len(names) or any(_value_places(record)):
+        if not fits or not all(names) or len(set(names)) < len(names) or any(_value_flags(record)):
             continue
-        is_above_values = header.named_width() == len(names) and any(any(_value_places(row)) for row in first[:1])
+        is_above_values = header.named_width() == len(names) and any(any(_value_flags(row)) for row in first[:1])
         if has_value or (len(names) > 1 and not is_above_values):
             message = (
                 f"line {record.line} looks like the header, but skip_first or head cuts it off: is the title missing?"
             )
-            raise _error(f"{message} Line {header.line} would be lost as a row; {hint}", record.line)
+            raise _header_error(f"{message} Line {header.line} would be lost as a row; {hint}", record.line)
     if has_value and not first:
-        raise _error(
+        raise _header_error(
             f"there are no rows, and line {header.line} looks like one: is the header missing? {hint}", header.line
         )
 
 
 def check_skipped_is_no_row(skipped: CsvRecord, width: int, first: Sequence[CsvRecord]) -> None:
     """Refuses a file without a header whose last skipped line has numbers in the same columns as the first row."""
-    places = _value_places(skipped)
-    if len(places) == width and any(places) and (not first or places == _value_places(first[0])):
+    flags = _value_flags(skipped)
+    if len(flags) == width and any(flags) and (not first or flags == _value_flags(first[0])):
         message = f"line {skipped.line} looks like a row, but skip_first cuts it off: is a line missing above it?"
-        raise _error(f"{message} If it is no row, write head instead of skip_first", skipped.line)
+        raise _header_error(f"{message} If it is no row, write head instead of skip_first", skipped.line)
 
 
 def check_foot_is_no_row(foot: CsvRecord, width: int) -> None:
     """Refuses a file without rows whose foot is really its only row. A true foot has empty cells, or totals of zero."""
     is_empty = [not cell.strip(" 0.,") for cell in foot.cells]
-    if len(foot.cells) == width and not any(is_empty) and any(_value_places(foot)):
+    if len(foot.cells) == width and not any(is_empty) and any(_value_flags(foot)):
         message = f"there are no rows, and line {foot.line} looks like one, but foot cuts it off: is the foot missing?"
-        raise _error(f"{message} If it is the foot, check it with count", foot.line)
+        raise _header_error(f"{message} If it is the foot, check it with count", foot.line)
 
 
 def check_foot_is_unlike_row(foot: CsvRecord, row: CsvRecord) -> None:
     """Refuses a foot that begins with a number like the rows do. Record types are short numbers, or all nines."""
-    if len(foot.cells) != len(row.cells) or _value_places(foot) != _value_places(row):
+    if len(foot.cells) != len(row.cells) or _value_flags(foot) != _value_flags(row):
         return
-    shape, other = (re.sub(r"\d", "9", record.cells[0]) for record in (foot, row))
-    if shape == other != foot.cells[0] and len(shape) > _MAX_RECORD_TYPE_CHARS:
+    foot_shape, row_shape = (re.sub(r"\d", "9", record.cells[0]) for record in (foot, row))
+    if foot_shape == row_shape != foot.cells[0] and len(foot_shape) > _MAX_RECORD_TYPE_CHARS:
         message = f"line {foot.line} looks like a row, but foot cuts it off: is the foot missing?"
-        raise _error(f"{message} If it is the foot, check it with count", foot.line)
+        raise _header_error(f"{message} If it is the foot, check it with count", foot.line)
 
 
 def has_row_names(width: int, first: Sequence[CsvRecord]) -> bool:
@@ -151,7 +151,7 @@ def _lacks_one_name(width: int, first: Sequence[CsvRecord]) -> bool:
     return all(len(row.cells) > width for row in rows) and any(row.named_width() == width + 1 for row in rows)
 
 
-def _value_places(record: CsvRecord) -> list[bool]:
+def _value_flags(record: CsvRecord) -> list[bool]:
     return [_VALUE.fullmatch(cell) is not None for cell in record.cells]
 
 
@@ -159,5 +159,5 @@ def _quote_names(names: Sequence[str]) -> str:
     return ", ".join(f'"{name[:MAX_SHOWN_CHARS]}"' for name in names[:5]) + (" ..." if len(names) > 5 else "")
 
 
-def _error(message: str, line: int) -> DecodeError:
+def _header_error(message: str, line: int) -> DecodeError:
     return DecodeError(message, code="M218", line=line)

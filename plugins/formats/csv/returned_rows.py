@@ -31,12 +31,13 @@ def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None
     if b"line" not in in_utf8.replace(b"\0", b"").lower():  # `str.lower` is slow beyond ASCII
         return None
     text = sample.decode(encoding, "replace").replace("\0", "")
-    found = (_HEADER_END if options.header else _ROW_END).search(text)
-    if found is None or found[1] not in f",;\t|{options.dialect.delimiter}":
+    match = (_HEADER_END if options.header else _ROW_END).search(text)
+    if match is None or match[1] not in f",;\t|{options.dialect.delimiter}":
         return None
-    dialect = options.dialect._replace(delimiter=found[1])
+    delimiter = match[1]
+    dialect = options.dialect._replace(delimiter=delimiter)
     records = islice(CsvReader([text.encode()], dialect._replace(skip_spaces=True)), SAMPLE_ROWS)
-    first = [record for record in records if not record.is_blank(found[1]) and not record.is_separator_line(found[1])]
+    first = [record for record in records if not record.is_blank(delimiter) and not record.is_separator_line(delimiter)]
     if options.header:
         is_returned = bool(first and find_added_columns(first[0], options.columns, first[1:]))
     else:
@@ -63,8 +64,8 @@ def _has_unclear_number(text: str, returned: ReadOptions) -> bool:
 
 
 def _is_returned_row(record: CsvRecord, width: int) -> bool:
-    at = _find_reason(record.cells)
-    return at > 0 and (at >= width or "cells, but there are" in record.text)
+    added_at = _find_reason(record.cells)
+    return added_at > 0 and (added_at >= width or "cells, but there are" in record.text)
 
 
 def find_added_columns(header: CsvRecord, declared: Sequence[str], first: Sequence[CsvRecord]) -> int:
@@ -94,25 +95,27 @@ def restore(record: CsvRecord, at: int, saved: CsvDialect, options: ReadOptions,
     columns."""
     if record.fault:
         text = saved.unguard_formulas(CsvDialect.without_reason(record.text))
-        return _check_letters(replace(record, text=f"{text}\n"), options.encoding)
+        return _check_encodable(replace(record, text=f"{text}\n"), options.encoding)
     start = _find_reason(record.cells) or at
-    raw = [saved.unguard_formulas(cell) for cell in saved.split_raw(record.text)]
-    del raw[start : start + 2]
+    raw_cells = [saved.unguard_formulas(cell) for cell in saved.split_raw(record.text)]
+    del raw_cells[start : start + 2]
     dialect = saved._replace(delimiter=options.dialect.delimiter)
     fault = ""
     if dialect != saved and at == 1:  # a single column has not shown the delimiter of its file
-        raw = [saved.delimiter.join(raw)]
+        raw_cells = [saved.delimiter.join(raw_cells)]
     elif dialect != saved:
-        raw = [_quote(cell, dialect) for cell in raw]
+        raw_cells = [_quote_if_needed(cell, dialect) for cell in raw_cells]
         fault = _find_changed_mark(record.cells[:start], columns, options, record.line)
-    text = dialect.delimiter.join(raw) + record.text[len(record.text.rstrip("\r\n")) :]
+    text = dialect.delimiter.join(raw_cells) + record.text[len(record.text.rstrip("\r\n")) :]
     if fault:
-        return _check_letters(CsvRecord([], text, record.line, fault, code="M293"), options.encoding)
-    read = next(iter(CsvReader([text.encode() or b"\n"], dialect, text_formulas=options.text_formulas)))
-    return _check_letters(replace(read, line=record.line, is_open=False), options.encoding)
+        return _check_encodable(
+            CsvRecord(cells=[], text=text, line=record.line, fault=fault, code="M293"), options.encoding
+        )
+    restored = next(iter(CsvReader([text.encode() or b"\n"], dialect, text_formulas=options.text_formulas)))
+    return _check_encodable(replace(restored, line=record.line, is_open=False), options.encoding)
 
 
-def _quote(cell: str, dialect: CsvDialect) -> str:
+def _quote_if_needed(cell: str, dialect: CsvDialect) -> str:
     quote = dialect.quote
     is_safe = dialect.delimiter not in cell or cell.lstrip(" ").startswith(quote)
     return cell if is_safe else f"{quote}{cell.replace(quote, quote * 2)}{quote}"
@@ -127,26 +130,33 @@ def _find_changed_mark(cells: Sequence[str], columns: Sequence[str], options: Re
     for index, cell in enumerate(cells, 1):
         if index in typed and options.finds_delimiter and not options.decimal:
             continue
-        if (found := _NUMBER_WITH_MARK.fullmatch(cell.strip())) and found[1] != mark and cell.count(found[1]) == 1:
+        match = _NUMBER_WITH_MARK.fullmatch(cell.strip())
+        if match and match[1] != mark and cell.count(match[1]) == 1:
             return (
                 f"line {line} was not saved with {delimiter!r} as delimiter; check the decimal mark in column {index}"
             )
     return ""
 
 
-def _check_letters(record: CsvRecord, encoding: str) -> CsvRecord:
+def _check_encodable(record: CsvRecord, encoding: str) -> CsvRecord:
     """The record, or a faulty one if it has a letter that the encoding of the route lacks."""
     try:
         record.text.encode(encoding, "surrogateescape")
     except UnicodeEncodeError as error:
         fault = f"U+{ord(record.text[error.start]):04X} on line {record.line} is not in {encoding}"
-        return CsvRecord([], record.text.encode(encoding, "replace").decode(encoding), record.line, fault, code="M213")
+        return CsvRecord(
+            cells=[],
+            text=record.text.encode(encoding, "replace").decode(encoding),
+            line=record.line,
+            fault=fault,
+            code="M213",
+        )
     return record
 
 
 def _find_reason(cells: Sequence[str]) -> int:
     """The index of a line number that is followed by its reason at the end of a row, else 0."""
-    end = max((at for at, cell in enumerate(cells, 1) if cell.strip()), default=0)
+    end = max((number for number, cell in enumerate(cells, 1) if cell.strip()), default=0)
     if end < 3:
         return 0
     line = cells[end - 2].strip()

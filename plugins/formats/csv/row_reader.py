@@ -55,10 +55,10 @@ class RowReader:
         self._dialect = options.dialect
         self.found_mark = options.mark if options.has_found_delimiter else ""
         self._spellings = DoubtedSpellings(options)
-        self._saved = saved = returned or options
+        self._stream_options = saved = returned or options
         self._added_at = len(options.columns) if returned and not options.header else 0
         self._last_returned_line = 0
-        self._above: list[CsvRecord] = []
+        self._records_above: list[CsvRecord] = []
         self._has_row_names = False
         self._reader = CsvReader(
             chunks if is_part or by_line else as_declared(chunks, saved.encoding),
@@ -75,16 +75,16 @@ class RowReader:
         self.header_text = ""
         self._repeated_header: str | None = None
         self.columns: Sequence[str] = options.columns
-        self._known = None if is_part or options.header else KnownHeader(options.columns)
+        self._known_header = None if is_part or options.header else KnownHeader(options.columns)
         self._unnamed_count = 0
         self._has_unused_end = False
         self._long_rows: dict[int, array[int]] = {}  # the numbers of the rows, by their number of cells
         self._last_long_lines: dict[int, int] = {}
-        self._bad_count = self._split_count = 0
-        self._values = CellValues(options, is_split=by_line)
+        self._bad_count = self._split_number_count = 0
+        self._cell_values = CellValues(options, is_split=by_line)
         self._sampled_count = 0
         self.row_count = 0
-        self.sums = self._values.sums
+        self.sums = self._cell_values.sums
         self.refusal: DecodeError | None = None
         self.first_fault: DecodeError | None = None
 
@@ -101,19 +101,19 @@ class RowReader:
         """Yields the `rows` in blocks. Each must be read to its end before the next one is taken."""
         options = self._options
         records = self._read_header(self._records()) if options.header else self._without_header(self._records())
-        waiting: deque[CsvRecord] = deque()
+        possible_foot: deque[CsvRecord] = deque()
         foot_size = 0 if self._is_part else options.foot or 0
-        last: CsvRecord | None = None
+        last_row: CsvRecord | None = None
         watch = self._start_watch()
         if not foot_size:
             yield self._rows_of_records(list(islice(records, self._sampled_count)), watch)
         for record in records:
             if record.is_open:
                 raise _record_error(record)
-            waiting.append(record)
-            while len(waiting) > foot_size or (waiting and record.line <= self._last_returned_line):
-                last = waiting.popleft()
-                yield [self._watched_row(last, watch)]
+            possible_foot.append(record)
+            while len(possible_foot) > foot_size or (possible_foot and record.line <= self._last_returned_line):
+                last_row = possible_foot.popleft()
+                yield [self._watched_row(last_row, watch)]
             if self._added_at or record.line != self._reader.line:  # records were read ahead
                 continue
             for cells, texts in iter(self._reader.read_block, None):
@@ -121,18 +121,18 @@ class RowReader:
                 if not foot_size:
                     yield self._rows_of_block(cells, texts, lines, watch)
                     continue
-                waiting.extend(self._without_blanks(map(CsvRecord, cells, texts, lines)))
-                ready = [waiting.popleft() for _ in range(len(waiting) - foot_size)]
-                last = ready[-1] if ready else last
+                possible_foot.extend(self._without_blanks(map(CsvRecord, cells, texts, lines)))
+                ready = [possible_foot.popleft() for _ in range(len(possible_foot) - foot_size)]
+                last_row = ready[-1] if ready else last_row
                 yield self._rows_of_records(ready, watch)
         watch.finish()
         self._note_long_rows()
-        self.foot = [self._cells_for_source(record) for record in waiting]
-        if waiting and not options.has_totals:
-            if last is None:
-                header.check_foot_is_no_row(waiting[0], len(self.columns))
+        self.foot = [self._cells_for_source(record) for record in possible_foot]
+        if possible_foot and not options.has_totals:
+            if last_row is None:
+                header.check_foot_is_no_row(possible_foot[0], len(self.columns))
             else:
-                header.check_foot_is_unlike_row(waiting[0], last)
+                header.check_foot_is_unlike_row(possible_foot[0], last_row)
 
     def _cells_for_source(self, record: CsvRecord) -> list[str]:
         file_form.check_numbers(record, self._options)
@@ -149,9 +149,9 @@ class RowReader:
 
     def _watched_row(self, record: CsvRecord, watch: LineWatch) -> Row | BadRow:
         watch.add(record.cells)
-        return self._noted(self._make_row(record))
+        return self._count_if_bad(self._make_row(record))
 
-    def _noted(self, row: Row | BadRow) -> Row | BadRow:
+    def _count_if_bad(self, row: Row | BadRow) -> Row | BadRow:
         if type(row) is BadRow:
             self.first_fault = self.first_fault or row.error
             self._bad_count += 1
@@ -163,22 +163,22 @@ class RowReader:
         widths = sorted(self._long_rows)
         counts = list(map(len, self._long_rows.values()))
         good_count = self.row_count - self._bad_count
-        are_all_split = self._split_count >= good_count
+        are_all_split = self._split_number_count >= good_count
         if not counts or not (min(counts) < good_count or are_all_split):
             return
         if sum(counts) >= good_count and not are_all_split:
             widths = widths[1:]  # the sender ends each row with a delimiter
         numbers = chain.from_iterable(self._long_rows[width] for width in widths)
-        _note_long(numbers, self._last_long_lines[widths[-1]], is_certain=True)
+        _note_long_row_guess(numbers, self._last_long_lines[widths[-1]], is_certain=True)
 
     def _add_long_row(self, record: CsvRecord) -> None:
         if self._is_part or self._options.pad:
             return
         if not self._long_rows:
-            _note_long([self.row_count], record.line, is_certain=False)
+            _note_long_row_guess([self.row_count], record.line, is_certain=False)
         self._long_rows.setdefault(len(record.cells), array("I")).append(self.row_count)
         self._last_long_lines[len(record.cells)] = record.line
-        self._split_count += record.may_have_split_number()
+        self._split_number_count += record.may_have_split_number()
 
     def _rows_of_records(self, records: Sequence[CsvRecord], watch: LineWatch) -> Rows:
         if len(records) < _MIN_BLOCK_ROWS or self._dialect.escape or any(record.fault for record in records):
@@ -194,11 +194,11 @@ class RowReader:
         if not watch.is_plain(text) or watch.has_title(cells):
             return map(self._watched_row, records, repeat(watch))
         are_simple = self._are_simple_rows(cells, text)
-        rows = self._values.convert_block(self.columns, cells, self.row_count + 1) if are_simple else None
+        rows = self._cell_values.convert_block(self.columns, cells, self.row_count + 1) if are_simple else None
         if rows is None:
             filled = list(records)
             watch.add_plain([record.cells for record in filled])
-            return map(self._noted, map(self._make_row, filled))
+            return map(self._count_if_bad, map(self._make_row, filled))
         watch.add_plain(cells)
         self.row_count += len(texts)
         return ValidRows(map(dict, map(zip, repeat(self.columns), rows)), texts, lines)
@@ -212,26 +212,26 @@ class RowReader:
             return False
         if self._repeated_header is not None and self._repeated_header in text:
             return False
-        if self._known and self._known.has_header_among(cells, text):
+        if self._known_header and self._known_header.has_header_among(cells, text):
             return False
         blank_rows = [row for row in cells if not row[0].strip() and not "".join(row).strip()]
         return not blank_rows and not self._dialect.may_have_late_quote(text)
 
     def _records(self) -> Iterator[CsvRecord]:
         """The records after the head."""
-        options = self._saved
+        options = self._stream_options
         records = iter(self._reader)
         if not self._is_part:
-            self._above = self._reader.skip_lines(options.skip_first)
+            self._records_above = self._reader.skip_lines(options.skip_first)
             records = _without_separator_line(records, options.dialect.delimiter)
             for record in islice(records, options.head):
                 self.head.append(self._cells_for_source(record))
-                self._above.append(record)
+                self._records_above.append(record)
         yield from self._without_blanks(records)
 
     def _without_blanks(self, records: Iterable[CsvRecord]) -> Iterator[CsvRecord]:
         """Blank records are skipped or faulty, as the options say. A repeated header is skipped."""
-        options = self._saved
+        options = self._stream_options
         delimiter = options.dialect.delimiter
         for record in records:
             if record.text.rstrip("\r\n") == self._repeated_header:
@@ -239,16 +239,16 @@ class RowReader:
             if record.fault or not record.is_blank(delimiter):
                 yield record
             elif not options.skip_blank:
-                yield CsvRecord([], record.text, record.line, f"line {record.line} is blank", code="M217")
+                yield CsvRecord([], record.text, record.line, fault=f"line {record.line} is blank", code="M217")
 
     def _without_header(self, records: Iterator[CsvRecord]) -> Iterator[CsvRecord]:
         if self._added_at:
-            return map(self._restore, records)
+            return map(self._restore_returned, records)
         first, records = _peek(records, 1)
-        if self._above and not self.head:
-            header.check_skipped_is_no_row(self._above[-1], len(self.columns), first)
-        if self._known and self._above:
-            self._known.note_skipped(self._above[-1].cells)
+        if self._records_above and not self.head:
+            header.check_skipped_is_no_row(self._records_above[-1], len(self.columns), first)
+        if self._known_header and self._records_above:
+            self._known_header.note_skipped(self._records_above[-1].cells)
         return records
 
     def _read_header(self, records: Iterator[CsvRecord]) -> Iterator[CsvRecord]:
@@ -261,14 +261,16 @@ class RowReader:
         first, records = _peek(records, SAMPLE_ROWS)
         self._added_at = returned_rows.find_added_columns(record, options.columns, first)
         if self._added_at:
-            record = self._restore(record)
+            record = self._restore_returned(record)
             self.columns = spell_columns(_names_of(record, self._dialect), options.named)
-            first, records = _peek(map(self._restore, records), SAMPLE_ROWS)
+            first, records = _peek(map(self._restore_returned, records), SAMPLE_ROWS)
         elif not (options.columns or options.types or options.sums or options.has_found_title):
-            header.check_header_is_no_row(record, self._above, first)
+            header.check_header_is_no_row(record, self._records_above, first)
         self._set_columns(record, () if self._added_at else first)
         if options.has_found_title:
-            titles = [title.cells for title in self._above if not title.text.startswith(options.comment or "sep=")]
+            titles = [
+                title.cells for title in self._records_above if not title.text.startswith(options.comment or "sep=")
+            ]
             options.rule.note_titles(titles, len(self.columns), f"skip_first = {options.skip_first}")
         self._sampled_count = 0 if self._added_at else max(len(first) - 1, 0)  # the last one may have an open quote
         has_regular_header = not options.row_names and not self._unnamed_count
@@ -277,7 +279,7 @@ class RowReader:
 
     def _take_header(self, records: Iterator[CsvRecord]) -> CsvRecord:
         """The first record. It shows how the others are written."""
-        options = self._saved
+        options = self._stream_options
         record = next(records, None)
         if record is None:
             raise DecodeError("there is no header line", code="M218", line=self._reader.line or 1)
@@ -286,28 +288,31 @@ class RowReader:
         if options.spaces_as_header and options.dialect.has_spaces(record.text):
             record = self._reader.skip_spaces(record)
             self._dialect = self._dialect._replace(skip_spaces=True)
-        if error := _late_quote_error(record, self._saved_dialect, options.keeps_spaces, is_header=True):
+        error = _late_quote_error(record, self._stream_dialect, options.keeps_spaces, is_header=True)
+        if error:
             raise error
         self._reader.width = len(record.cells) + self._lacks_first_name(record)
         if any(
             options.dialect.never_needs_quotes(name, options.null, options.comment)
-            for name in _names_of(record, self._saved_dialect)
+            for name in _names_of(record, self._stream_dialect)
             if name
         ):
             self._repeated_header = record.text.rstrip("\r\n")
         return record
 
     @property
-    def _saved_dialect(self) -> CsvDialect:
+    def _stream_dialect(self) -> CsvDialect:
         """The dialect of the stream. Only a returned file can have another delimiter than the declared one."""
-        return self._dialect._replace(delimiter=self._saved.dialect.delimiter)
+        return self._dialect._replace(delimiter=self._stream_options.dialect.delimiter)
 
-    def _restore(self, record: CsvRecord) -> CsvRecord:
+    def _restore_returned(self, record: CsvRecord) -> CsvRecord:
         if returned_rows.has_added_cells(record, self._added_at):
             self._last_returned_line = record.line
-        if self._saved.dialect.delimiter != self._dialect.delimiter:
-            returned_rows.refuse_late_thousands(record, self._saved)
-        return returned_rows.restore(record, self._added_at, self._saved_dialect, self._options, self.columns)
+        if self._stream_options.dialect.delimiter != self._dialect.delimiter:
+            returned_rows.refuse_late_thousands(record, self._stream_options)
+        return returned_rows.restore(
+            record, at=self._added_at, saved=self._stream_dialect, options=self._options, columns=self.columns
+        )
 
     def _lacks_first_name(self, record: CsvRecord) -> bool:
         return bool(self._options.row_names and record.cells[0].strip())
@@ -331,11 +336,11 @@ class RowReader:
             record = self._with_empty_end(record, len(record.cells), lacking)
             self._reader.width = len(self.columns)
         self._unnamed_count = len(record.cells) - len(self.columns)
-        self._known = None if self._is_part else KnownHeader(names, options.of_route)
-        if self._known and self._unnamed_count and first:
+        self._known_header = None if self._is_part else KnownHeader(names, options.of_route)
+        if self._known_header and self._unnamed_count and first:
             # Among shorter rows, a value in a nameless last column is a sign of shifted cells.
             are_full = all(row.fault or not len(names) <= len(row.cells) < len(record.cells) for row in first)
-            self._has_unused_end = are_full and self._known.has_all_used(options.of_route)
+            self._has_unused_end = are_full and self._known_header.has_all_used(options.of_route)
         self.header_text = record.text
         if options.has_found_delimiter and not self._is_part:
             self.header_text = file_form.part_header(record.text, _names_of(record, self._dialect), options)
@@ -365,17 +370,19 @@ class RowReader:
 
     def _make_row(self, record: CsvRecord) -> Row | BadRow:
         self.row_count += 1
-        if self._known:
+        if self._known_header:
             texts = record.cells or record.text.split(self._dialect.delimiter)
-            self._known.check_row(texts, record.line, self.row_count if self._options.header else 0)
+            self._known_header.check_row(texts, record.line, self.row_count if self._options.header else 0)
         if record.fault:
             return BadRow(_record_error(record), record.text, record.line)
         cells = record.cells
         columns = self.columns
         dialect = self._dialect
         keeps_spaces = self._options.keeps_spaces
-        if dialect.may_have_late_quote(record.text) and (late := _late_quote_error(record, dialect, keeps_spaces)):
-            return BadRow(late, record.text, record.line)
+        if dialect.may_have_late_quote(record.text):
+            quote_error = _late_quote_error(record, dialect, keeps_spaces)
+            if quote_error:
+                return BadRow(quote_error, record.text, record.line)
         if len(cells) != len(columns):
             if self._has_unused_end and len(cells) == len(columns) + self._unnamed_count and any(cells[len(columns) :]):
                 record = self._with_empty_end(record, len(columns), self._unnamed_count)
@@ -397,7 +404,7 @@ class RowReader:
         refusal = None
         if self.sums or self._options.types:
             try:
-                refusal = self._values.convert_row(values, record.line, self.row_count)
+                refusal = self._cell_values.convert_row(values, record.line, self.row_count)
             except DecodeError as error:
                 return BadRow(error, record.text, record.line, values)
             self.refusal = self.refusal or refusal
@@ -419,13 +426,13 @@ class RowReader:
             return "" if self._options.pad and not is_cut_off else f"{fault}; {hint}"
         if self._has_row_names:
             return f"{fault}; {header.ROW_NAMES_HINT}"
-        at = next((at for at in range(len(columns), len(cells)) if cells[at].strip()), None)
-        if at is not None and len(cells) == len(columns) + self._unnamed_count:
-            return f"line {record.line} has a value in column {at + 1}, which has no name"
-        return "" if at is None else fault
+        index = next((index for index in range(len(columns), len(cells)) if cells[index].strip()), None)
+        if index is not None and len(cells) == len(columns) + self._unnamed_count:
+            return f"line {record.line} has a value in column {index + 1}, which has no name"
+        return "" if index is None else fault
 
 
-def _note_long(numbers: Iterable[int], line: int, *, is_certain: bool) -> None:
+def _note_long_row_guess(numbers: Iterable[int], line: int, *, is_certain: bool) -> None:
     remedy = f'put quotes around the cell if line {line} has a delimiter in one, or else write short = "pad"'
     rows = GuessedRows(tuple(numbers), cure=("short", "pad"), is_misread=True)
     note_guess("a row that is too long only ends in empty cells", remedy, is_notice=is_certain, rows=rows)
@@ -475,11 +482,11 @@ def _checked_cells(record: CsvRecord) -> list[str]:
     return record.cells
 
 
-def _peek(records: Iterator[CsvRecord], most: int) -> tuple[list[CsvRecord], Iterator[CsvRecord]]:
+def _peek(records: Iterator[CsvRecord], count: int) -> tuple[list[CsvRecord], Iterator[CsvRecord]]:
     """The first records, and all records. An error is raised after the records before it."""
     first: list[CsvRecord] = []
     try:
-        first.extend(islice(records, most))
+        first.extend(islice(records, count))
     except DecodeError as error:
         return first, _until_error(first, error)
     return first, chain(first, records)
@@ -495,10 +502,10 @@ def _names_of(record: CsvRecord, dialect: CsvDialect) -> list[str]:
     if dialect.quote not in record.text:
         return [name.strip() for name in _checked_cells(record)] or [""]
     unquoted = _unquoted_cells(record.text, dialect)
-    return [name.strip() if unquoted[at] else name for at, name in enumerate(_checked_cells(record))] or [""]
+    return [name.strip() if unquoted[index] else name for index, name in enumerate(_checked_cells(record))] or [""]
 
 
 def _unquoted_cells(text: str, dialect: CsvDialect) -> list[bool]:
     """For each cell of a record, whether it is written without quotes."""
-    before = " " if dialect.skip_spaces else ""
-    return [not (dialect.quote and cell.lstrip(before).startswith(dialect.quote)) for cell in dialect.split_raw(text)]
+    padding = " " if dialect.skip_spaces else ""
+    return [not (dialect.quote and cell.lstrip(padding).startswith(dialect.quote)) for cell in dialect.split_raw(text)]

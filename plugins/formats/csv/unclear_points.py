@@ -16,7 +16,7 @@ from esb_plugins.formats.found_values import type_error
 
 from esb import GuessedRows, find_cell_form, note_guess
 
-_THREE_PLACES: Final = re.compile(r"\.\d{3}(?!\d)")
+_THREE_DECIMALS: Final = re.compile(r"\.\d{3}(?!\d)")
 _UNCLEAR: Final = re.compile(r"\s*[-+\u2212]?[1-9]\d{0,2}\.\d{3}-?\s*")
 _SIGN_OF_COMMA: Final = rb',\d++[^\w,.\r\n"]*+"|\.\d{3}\.\d'
 """The end of `"2,50"`, or the middle of `1.250.000`."""
@@ -29,43 +29,43 @@ class UnclearPoints:
         self._column = ""
         self._options = options
         self._is_split = is_split
-        self._has_comma = False
-        self._rows = array("I")
+        self._has_decimal_comma = False
+        self._unclear_rows = array("I")
 
     def add_block(self, cells: Sequence[str], first_row: int) -> bool:
         """Takes cells with a decimal point. Returns False if they need `add`."""
-        if not _THREE_PLACES.search(" ".join(cells)):
+        if not _THREE_DECIMALS.search(" ".join(cells)):
             return True
         rows = list(compress(count(first_row), map(_UNCLEAR.fullmatch, cells)))
-        if not self._rows:
+        if not self._unclear_rows:
             return not rows
-        self._rows.extend(rows)
+        self._unclear_rows.extend(rows)
         return True
 
     def add(self, column: str, cell: str, row: int, line: int) -> None:
         """Takes a cell with a point or a comma. Raises DecodeError."""
         if _UNCLEAR.fullmatch(cell):
             self._column = self._column or column
-            self._rows.append(row)
-            if len(self._rows) == 1 and self._is_split and not self._has_comma:
-                self._note(GuessedRows((row,), sign=self._sign()))
-        elif not self._has_comma and ("," in cell or cell.count(".") > 1):
+            self._unclear_rows.append(row)
+            if len(self._unclear_rows) == 1 and self._is_split and not self._has_decimal_comma:
+                self._note_doubt(GuessedRows((row,), sign=self._comma_pattern()))
+        elif not self._has_decimal_comma and ("," in cell or cell.count(".") > 1):
             form = find_cell_form(cell, "decimal")
-            self._has_comma = form is not None and form.setting == ","
-        if not (self._has_comma and self._rows):
+            self._has_decimal_comma = form is not None and form.setting == ","
+        if not (self._has_decimal_comma and self._unclear_rows):
             return
         if not self._is_split:
             problem = 'has a number such as 1.250 in a file with a decimal comma; write decimal = "," or "."'
             raise type_error(self._column, line, problem)
-        rows = tuple(sorted(set(self._rows)))
-        self._note(GuessedRows(rows, cure=("decimal", ","), is_misread=True, is_always_problem=True))
-        del self._rows[:]
+        rows = tuple(sorted(set(self._unclear_rows)))
+        self._note_doubt(GuessedRows(rows, cure=("decimal", ","), is_misread=True, is_always_problem=True))
+        del self._unclear_rows[:]
 
-    def _sign(self) -> bytes:
+    def _comma_pattern(self) -> bytes:
         dialect = self._options.dialect
         is_like_ascii = '",1.'.encode(self._options.encoding).endswith(b'",1.')
         return _SIGN_OF_COMMA if is_like_ascii and dialect.quote == '"' and not dialect.escape else b""
 
-    def _note(self, rows: GuessedRows) -> None:
+    def _note_doubt(self, rows: GuessedRows) -> None:
         meaning = f"a file has a decimal comma, but a point before three digits in {self._column} is read as a fraction"
-        note_guess(meaning, 'write decimal = "," in the read', is_notice=self._has_comma, rows=rows)
+        note_guess(meaning, 'write decimal = "," in the read', is_notice=self._has_decimal_comma, rows=rows)

@@ -49,11 +49,11 @@ class Writer:
     def __init__(self, options: WriteOptions) -> None:
         self._options = options
         dialect = options.dialect
-        special = re.escape(
-            "".join(dialect[:3]) + "\r\n\ufeff\x1a"
-        )  # readers remove a BOM at the beginning and Ctrl-Z at the end
+        # Readers remove a BOM at the beginning and Ctrl-Z at the end, so these need quotes too.
+        characters = dialect.delimiter + dialect.quote + dialect.escape + "\r\n\ufeff\x1a"
+        special = re.escape(characters)
         self._needs_quotes = re.compile(f"^ |[{special}]" if dialect.skip_spaces else f"[{special}]")
-        self._marks = {*dialect[:3], *"\r\n\ufeff\x1a\0"} - {""}
+        self._special_characters = {*characters, "\0"}
 
     def write(self, tree: Any, known_columns: Sequence[str] = ()) -> bytes:
         """Writes `{"rows": [...]}`, a list of rows or one row. `known_columns` are used when there are no rows."""
@@ -104,16 +104,20 @@ class Writer:
         unless all its names need quotes."""
         options = self._options
         dialect = self._options.dialect
-        at = next(
-            (at for at, name in enumerate(columns) if dialect.never_needs_quotes(name, options.null, options.comment)),
+        position = next(
+            (
+                position
+                for position, name in enumerate(columns)
+                if dialect.never_needs_quotes(name, options.null, options.comment)
+            ),
             None,
         )
-        if at is None:
+        if position is None:
             return line
         if not dialect.quote:
             raise EncodeError("a row is the same as the header, and there are no quotes", code="M225")
         cells = [self._format_cell(name, index, HEADER_PLACE) for index, name in enumerate(columns)]
-        cells[at] = f"{dialect.quote}{columns[at]}{dialect.quote}"
+        cells[position] = f"{dialect.quote}{columns[position]}{dialect.quote}"
         return dialect.delimiter.join(cells) + options.newline
 
     def _string_text(self, text: str, place: str) -> str:
@@ -154,13 +158,13 @@ class Writer:
 
     def _check_columns(self, row: Mapping[str, Any], columns: Sequence[str], place: str) -> None:
         if unexpected := [key for key in row if key not in columns]:
-            named = ", ".join(f'"{key}"' for key in unexpected[:5])
+            names = ", ".join(f'"{key}"' for key in unexpected[:5])
             declared = "declared columns" if self._options.columns else "columns of the first row; declare columns"
-            raise EncodeError(f"{named} is not among the {declared}", code="M228", place=place)
+            raise EncodeError(f"{names} is not among the {declared}", code="M228", place=place)
         missing = [column for column in columns if column not in row]
         if missing and not self._options.columns:
-            named = ", ".join(f'"{column}"' for column in missing[:5])
-            raise EncodeError(f"{named} is missing, the first row has it; declare columns", code="M228", place=place)
+            names = ", ".join(f'"{column}"' for column in missing[:5])
+            raise EncodeError(f"{names} is missing, the first row has it; declare columns", code="M228", place=place)
 
     def _join_cells(self, cells: Sequence[str | None], place: str) -> str:
         null = self._options.null or ""
@@ -168,10 +172,12 @@ class Writer:
         if place == HEADER_PLACE or self._may_need_quotes(cells, "".join(written)):
             written = [self._format_cell(cell, index, place) for index, cell in enumerate(cells)]
         if not written[0].strip() and not "".join(written).strip():  # readers skip a blank line
-            at = next((at for at, cell in enumerate(cells) if cell is not None or self._options.null != ""), None)
-            if at is None:
+            position = next(
+                (position for position, cell in enumerate(cells) if cell is not None or self._options.null != ""), None
+            )
+            if position is None:
                 raise EncodeError("null in every column would be a blank line", code="M294", place=place)
-            written[at] = self._quote(cells[at] or "", place)
+            written[position] = self._quote(cells[position] or "", place)
         quote = self._options.dialect.quote
         if len(written) == 1 and place == HEADER_PLACE and quote and not written[0].startswith(quote):
             written = [self._quote(cell, place) if CsvDialect.find_delimiter(cell) else cell for cell in written]
@@ -182,8 +188,8 @@ class Writer:
         options = self._options
         if options.dialect.skip_spaces or self._is_like_comment(text):
             return True
-        for mark in self._marks:
-            if mark in text:
+        for character in self._special_characters:
+            if character in text:
                 return True
         return options.null is not None and options.null in cells
 
@@ -217,10 +223,10 @@ class Writer:
                 remedy = 'remove escape if the receiver wants two quotes, else write lone_escape = "keep" or "drop"'
                 note_guess("a quote within a cell is written behind the escape", remedy, is_information=True)
             return f"{quote}{text.replace(quote, (escape or quote) + quote)}{quote}"
-        padded = place == HEADER_PLACE and text != text.strip()
+        is_padded = place == HEADER_PLACE and text != text.strip()
         is_skipped = self._is_like_comment(text) or (self._options.dialect.skip_spaces and text.startswith(" "))
-        drops = self._options.dialect.lone_escape == "drop"
-        is_misread = padded or (is_skipped and not drops) or not text.strip() or text == self._options.null
+        drops_escape = self._options.dialect.lone_escape == "drop"
+        is_misread = is_padded or (is_skipped and not drops_escape) or not text.strip() or text == self._options.null
         if not escape or is_misread or _NEVER_ESCAPED.search(text):
             raise EncodeError("a cell that needs quotes, and there are none (option quote)", code="M225", place=place)
         escaped = self._needs_quotes.sub(lambda match: escape + match[0], text)

@@ -49,7 +49,7 @@ from esb import (
 
 MAX_DEPTH = 200
 """The highest value of the option `depth`. The parser can always read so many levels."""
-_END_MARK = 0x1A
+_CTRL_Z = 0x1A
 """Ctrl-Z, which some programs write at the end of a file."""
 
 
@@ -59,7 +59,8 @@ def read_lines(reader: Reader, chunks: Iterable[bytes], encoding: str) -> Iterat
     is_recoded = not is_utf8(encoding)
     chunks = as_declared(chunks, encoding)
     outer: dict[str, Any] = {"rows": []}
-    for index, (raw, line, offset) in enumerate(_lines(to_utf8(chunks, encoding) if is_recoded else chunks)):
+    utf8_chunks = to_utf8(chunks, encoding) if is_recoded else chunks
+    for index, (raw, line, offset) in enumerate(_split_lines(utf8_chunks)):
         if not index and raw.strip() in (b"{", b"[", b"[{"):
             hint = "remove many = true, or write json for jsonl"
             raise DecodeError(f"a document of several lines begins in line {line}; {hint}", line=line)
@@ -71,11 +72,12 @@ def read_lines(reader: Reader, chunks: Iterable[bytes], encoding: str) -> Iterat
             yield BadPart(original, shift_error(error, line - 1, offset), line)
 
 
-def _lines(chunks: Iterable[bytes]) -> Iterator[tuple[bytes, int, int]]:
+def _split_lines(chunks: Iterable[bytes]) -> Iterator[tuple[bytes, int, int]]:
     """Yields (bytes, line, offset). A text file finds all kinds of line ends; latin-1 leaves the bytes as they are."""
     offset = 0
     with TextIOWrapper(file_of(chunks), "latin-1", newline="") as file:
-        for line, text in enumerate(iter(partial(file.readline, MAX_ITEM_BYTES + 1), ""), 1):
+        read_line = partial(file.readline, MAX_ITEM_BYTES + 1)
+        for line, text in enumerate(iter(read_line, ""), 1):
             if len(text) > MAX_ITEM_BYTES:
                 raise DecodeError(f"line {line} has over {MAX_ITEM_BYTES // 1_000_000} MB", code="M215", line=line)
             if raw := text.encode("latin-1").removeprefix(BOM_UTF8).rstrip():
@@ -146,10 +148,10 @@ class JsonCodec:
         if len(body) > self._options.max_size:
             raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", offset=0)
         if self._options.many:
-            parts = [_readable(part) for part in self.parts([body], "rows")]
+            parts = [_require_valid(part) for part in self.parts([body], "rows")]
             memory = Original(body) if self._is_utf8 and any(part.memory for part in parts) else None
             return Decoded({"rows": [part.tree for part in parts]}, memory=memory, plain=True)
-        if not self._is_utf8 or _END_MARK in body:
+        if not self._is_utf8 or _CTRL_Z in body:
             body = b"".join(as_declared([body], self.encoding))
         tree, memory = self._reader.read_spelled(body)
         return Decoded(self._arrays.apply(tree) if self._options.arrays else tree, memory=memory, plain=True)
@@ -178,7 +180,7 @@ class JsonCodec:
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields the items of the array at `path`, or the lines. "" means that the document itself is an array."""
         if not self._options.many:
-            items = ArrayItems(self._item_reader, chunks, path, self.encoding, self._arrays)
+            items = ArrayItems(self._item_reader, chunks, path, encoding=self.encoding, arrays=self._arrays)
             parts = items.parts()
             arrays = self._arrays.below(keys_of(path))
         elif path in ("", "rows"):
@@ -194,16 +196,20 @@ class JsonCodec:
         """All items have the same document around them."""
         if self._options.many:
             return None
-        return repeat(ArrayItems(self._item_reader, content(), path, self.encoding, self._arrays).outer())
+        items = ArrayItems(self._item_reader, content(), path, encoding=self.encoding, arrays=self._arrays)
+        return repeat(items.outer())
 
     def _with_arrays(self, part: Part | BadPart, arrays: Arrays) -> Part | BadPart:
         """The bytes of an item get the lists too: `decode_part` does not know its path."""
-        if isinstance(part, BadPart) or (tree := arrays.apply(part.tree)) == part.tree:
+        if isinstance(part, BadPart):
+            return part
+        tree = arrays.apply(part.tree)
+        if tree == part.tree:
             return part
         return replace(part, tree=tree, raw=part.raw if self._options.many else self._encode(tree))
 
 
-def _readable(part: Part | BadPart) -> Part:
+def _require_valid(part: Part | BadPart) -> Part:
     if isinstance(part, BadPart):
         raise part.error
     return part

@@ -57,7 +57,8 @@ class TokenReader:
             match = _TOKEN.match(self._buffer, self._position)
             if match is not None and not (match[3] and match.end() == len(self._buffer)):
                 break
-            if not self._read_more(limit):
+            has_more = self._read_more(limit)
+            if not has_more:
                 break
         if match is None:
             if self._buffer[self._position :].strip(WHITESPACE):
@@ -78,7 +79,10 @@ class TokenReader:
         while True:
             self._position = _SPACE_RUN.match(self._buffer, self._position).end()  # type: ignore[union-attr]  # matches nothing, too
             self.consume()
-            if self._position < len(self._buffer) or not self._read_more(1):
+            if self._position < len(self._buffer):
+                return
+            has_more = self._read_more(1)
+            if not has_more:
                 return
 
     def skip_value(self, limit: int) -> None:
@@ -98,7 +102,8 @@ class TokenReader:
             self._position = _TWO_LEVELS.match(self._buffer, self._position).end()  # type: ignore[union-attr]  # matches nothing, too
             bracket = self._buffer[self._position : self._position + 1]
             if bracket in (b"", b'"'):  # the end of the window, or a text that goes on behind it
-                if not self._read_more(limit):
+                has_more = self._read_more(limit)
+                if not has_more:
                     raise self.error("not JSON: the document ends in the middle of a value")
                 continue
             self._position += 1
@@ -117,7 +122,8 @@ class TokenReader:
     def read_to_end(self, limit: int) -> bool:
         """Reads the rest and moves to its end. False when it has over `limit` bytes."""
         while len(self._buffer) - self._start <= limit:
-            if not self._read_more(limit):
+            has_more = self._read_more(limit)
+            if not has_more:
                 self._position = len(self._buffer)
                 return True
         return False
@@ -162,11 +168,12 @@ class ArrayItems:
     def parts(self) -> Iterator[Part | BadPart]:
         """Yields each item; an invalid one is a BadPart. Raises DecodeError when the document around them is
         invalid."""
-        if not self._enter_path():
-            self._check_rest(self._tokens.consume())
+        has_path = self._enter_path()
+        if not has_path:
+            self._read_rest(self._tokens.consume())
             return
-        before, closing, items = self._open_items()
-        outer = self._arrays.apply(self._reader.read(before + closing + b"}" * len(self._keys)))
+        before_items, closing, items = self._open_items()
+        outer = self._arrays.apply(self._reader.read(before_items + closing + b"}" * len(self._keys)))
         outer = None if self._reader.keep_last else outer  # a key may come again
         for raw, line, offset in items:
             original = raw if self._encoding is None else raw.decode("utf-8", "surrogatepass").encode(self._encoding)
@@ -175,7 +182,7 @@ class ArrayItems:
                 yield Part(tree=tree, raw=original, line=line, outer=outer, memory=memory)
             except DecodeError as error:
                 yield BadPart(original, shift_error(error, line - 1, offset), line)
-        self._check_no_other_items(self._check_rest(before))
+        self._check_no_other_items(self._read_rest(before_items))
 
     def _check_no_other_items(self, rest: Any) -> None:
         """With `duplicates = "last"` a later key may replace the items that are streamed already."""
@@ -188,16 +195,18 @@ class ArrayItems:
     def outer(self) -> Any:
         """The document without the items, which are skipped. Raises DecodeError."""
         self._enter_path()
-        before, _, items = self._open_items()
+        before_items, _, items = self._open_items()
         deque(items, maxlen=0)
-        return self._arrays.apply(self._check_rest(before))
+        return self._arrays.apply(self._read_rest(before_items))
 
     def _enter_path(self) -> bool:
         """Moves before the value at the path. False when its last name is absent."""
         for depth, key in enumerate(self._keys, 1):
-            if self._tokens.next_token(MAX_OUTER_BYTES) != b"{":
+            token = self._tokens.next_token(MAX_OUTER_BYTES)
+            if token != b"{":
                 self._raise_no_array(self._keys[: depth - 1], "is no object")
-            if not self._enter_value(key):
+            has_key = self._enter_value(key)
+            if not has_key:
                 if depth == len(self._keys):
                     return False
                 self._raise_no_array(self._keys[:depth], "is missing")
@@ -209,7 +218,8 @@ class ArrayItems:
         token = tokens.peek_token(MAX_OUTER_BYTES)
         if token in (b"[", b"null"):
             tokens.next_token(MAX_OUTER_BYTES)
-            return (tokens.consume(), b"]", self._raw_items()) if token == b"[" else (tokens.consume(), b"", ())
+            before_items = tokens.consume()
+            return (before_items, b"]", self._raw_items()) if token == b"[" else (before_items, b"", ())
         if not self._arrays.has(self._keys):
             kind = "an object" if token == b"{" else "a single value"
             self._raise_no_array(self._keys, f'is {kind}; arrays = ["{self._path}"] reads it as one item')
@@ -226,19 +236,24 @@ class ArrayItems:
     def _enter_value(self, wanted: str) -> bool:
         """Moves behind `"wanted":` in the current object. False when the object does not have this key."""
         tokens = self._tokens
-        while (token := tokens.next_token(MAX_OUTER_BYTES)).startswith(b'"'):
-            if tokens.next_token(MAX_OUTER_BYTES) != b":":
-                break
-            if self._reader.read(token) == wanted:
+        while True:
+            key = tokens.next_token(MAX_OUTER_BYTES)
+            if not key.startswith(b'"'):
+                return False
+            after_key = tokens.next_token(MAX_OUTER_BYTES)
+            if after_key != b":":
+                return False
+            if self._reader.read(key) == wanted:
                 return True
             tokens.skip_value(MAX_OUTER_BYTES)
-            if tokens.next_token(MAX_OUTER_BYTES) != b",":
-                break
-        return False
+            after_value = tokens.next_token(MAX_OUTER_BYTES)
+            if after_value != b",":
+                return False
 
     def _raise_no_array(self, keys: Keys, fault: str) -> NoReturn:
         """Raises DecodeError for a missing array, or for invalid JSON if the document is invalid anyway."""
-        if self._tokens.read_to_end(MAX_OUTER_BYTES):
+        is_at_end = self._tokens.read_to_end(MAX_OUTER_BYTES)
+        if is_at_end:
             self._reader.read(self._tokens.consume())
         elif not keys:
             fault += f"; {LINES_HINT}"
@@ -261,17 +276,18 @@ class ArrayItems:
         if token != b"]":
             raise tokens.error("behind an item there must be a comma and the next one, or the end of the array")
 
-    def _check_rest(self, before: bytes) -> Any:
+    def _read_rest(self, before_items: bytes) -> Any:
         """Returns the document without its items. Raises DecodeError when it is invalid."""
         tokens = self._tokens
         line = tokens.line
         offset = tokens.offset
-        if not tokens.read_to_end(MAX_OUTER_BYTES):
+        is_at_end = tokens.read_to_end(MAX_OUTER_BYTES)
+        if not is_at_end:
             raise tokens.error(f"over {MAX_OUTER_BYTES // 1_000_000} MB behind the items", "M215")
         try:
-            return self._reader.read(before + tokens.consume())
+            return self._reader.read(before_items + tokens.consume())
         except DecodeError as error:
-            raise shift_error(error, line - 1 - before.count(b"\n"), offset - len(before)) from None
+            raise shift_error(error, line - 1 - before_items.count(b"\n"), offset - len(before_items)) from None
 
 
 def shift_error(error: DecodeError, lines: int, offset: int) -> DecodeError:

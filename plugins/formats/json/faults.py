@@ -43,12 +43,12 @@ def find_fault(text: str, max_number: int, *, duplicates: bool = True) -> Decode
             level = token.levels[-1]
             key = _unquote(token.text)
             if duplicates and key in level.keys:
-                return _fault(text, token, "M211", f"the key {_shorten(key)} occurs twice")
+                return _fault(text, token, code="M211", message=f"the key {_shorten(key)} occurs twice")
             level.keys.add(key)
         elif token.text in _CONSTANTS:
-            return _fault(text, token, "M212", f"{token.text} is no JSON number")
+            return _fault(text, token, code="M212", message=f"{token.text} is no JSON number")
         elif token.text[0] in "-0123456789" and _is_too_long(token.text, max_number):
-            return _fault(text, token, "M212", f"a number of over {max_number} digits (option max_number)")
+            return _fault(text, token, code="M212", message=f"a number of over {max_number} digits (option max_number)")
     return None
 
 
@@ -86,21 +86,21 @@ def _tokens(text: str) -> Iterator[_Token]:
     levels: list[_Level] = []
     wants_key = False
     for match in islice(_TOKEN.finditer(text), MAX_TOKENS):
-        string, bracket, word = match.groups()
-        if bracket is None:
+        string, punctuation, word = match.groups()
+        if punctuation is None:
             is_key = wants_key and string is not None
             if is_key:
                 levels[-1].key = _unquote(string)
             yield _Token(match.start(), string or word, levels, is_key)
             wants_key = wants_key and not is_key
-        elif bracket in "{[":
-            levels.append(_Level(array=bracket == "["))
-            wants_key = bracket == "{"
-        elif bracket in "}]":
+        elif punctuation in "{[":
+            levels.append(_Level(array=punctuation == "["))
+            wants_key = punctuation == "{"
+        elif punctuation in "}]":
             if levels:
                 levels.pop()
             wants_key = False
-        elif bracket == "," and levels:
+        elif punctuation == "," and levels:
             wants_key = levels[-1].index < 0
             if not wants_key:
                 levels[-1].index += 1

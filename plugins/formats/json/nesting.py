@@ -27,7 +27,7 @@ def is_deeper(body: bytes, depth: int) -> bool:
     opened = count_byte(body, b"[") + count_byte(body, b"{")
     if opened <= depth or opened - body.count(b"},{") <= depth:  # the next row of a list adds no level
         return False
-    structure = b"".join(_structure(body))
+    structure = b"".join(_brackets_and_quotes(body))
     brackets = b"".join(structure.split(b'"')[::2]).translate(_CURLY_TO_SQUARE)
     for _ in range(depth):
         remaining = brackets.replace(b"[]", b"")  # removes the innermost level
@@ -37,7 +37,7 @@ def is_deeper(body: bytes, depth: int) -> bool:
     return bool(brackets)
 
 
-def _structure(body: bytes) -> Iterator[bytes]:
+def _brackets_and_quotes(body: bytes) -> Iterator[bytes]:
     """Yields the brackets, and the quotes of texts that have brackets. A large body is copied only in pieces, none of
     which ends within an escape."""
     start = 0
@@ -45,8 +45,9 @@ def _structure(body: bytes) -> Iterator[bytes]:
         last = _NO_BACKSLASH.search(body, start + _PIECE_BYTES)
         piece = body[start : last.end() if last else None]
         start += len(piece)
-        for escape in _ESCAPES if b"\\" in piece else ():
-            piece = piece.replace(escape, b"")
+        if b"\\" in piece:
+            for escape in _ESCAPES:
+                piece = piece.replace(escape, b"")
         yield piece.translate(None, _OTHER_BYTES).replace(b'""', b"")  # joining takes 80 bytes for each text left
 
 

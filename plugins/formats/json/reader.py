@@ -56,24 +56,24 @@ class Original(Struct, frozen=True):
     def respell(self, written: bytes, write: Callable[[Any], bytes]) -> bytes:
         """`write` is the writer of a single value. Members of the same name and value keep their order."""
 
-        def usual(token: bytes | None) -> bytes | None:
-            is_odd = token is not None and (b"\\" in token if token.startswith(b'"') else b"e" in token.lower())
-            return write(json.loads(token, parse_float=Decimal)) if token is not None and is_odd else token
+        def as_written(token: bytes | None) -> bytes | None:
+            may_differ = token is not None and (b"\\" in token if token.startswith(b'"') else b"e" in token.lower())
+            return write(json.loads(token, parse_float=Decimal)) if token is not None and may_differ else token
 
         spellings: dict[tuple[bytes | None, bytes | None], deque[tuple[bytes, bytes]]] = defaultdict(deque)
-        for found in _MEMBER.finditer(self.body):
-            name = found[1]
-            value = found[3] or found[4]
-            spellings[usual(name), usual(value)].append((name or b"", value or b""))
+        for match in _MEMBER.finditer(self.body):
+            name = match[1]
+            value = match[3] or match[4]
+            spellings[as_written(name), as_written(value)].append((name or b"", value or b""))
 
-        def spell(found: re.Match[bytes]) -> bytes:
-            known = spellings.get((found[1], found[3] or found[4]))
-            return (found[2] or b"").join(known.popleft()) if known else found[0]
+        def spell(match: re.Match[bytes]) -> bytes:
+            candidates = spellings.get((match[1], match[3] or match[4]))
+            return (match[2] or b"").join(candidates.popleft()) if candidates else match[0]
 
         return _MEMBER.sub(spell, written)
 
 
-def _has_own_escapes(body: bytes) -> bool:
+def _has_optional_escapes(body: bytes) -> bool:
     return b"\\u" in body or b"\\/" in body
 
 
@@ -96,16 +96,16 @@ class Reader:
         self, *, encoding: str = "utf-8", depth: int = 100, max_number: int = 1000, keep_last: bool = False
     ) -> None:
         self.encoding = encoding
-        self._utf8 = codecs.lookup(encoding).name == "utf-8"
+        self._is_utf8 = codecs.lookup(encoding).name == "utf-8"
         self._depth = depth
         self._max_number = max_number
         self.keep_last = keep_last
-        pairs = dict if keep_last else _object_of_pairs
+        make_object = dict if keep_last else _object_of_pairs
         self._parse_strict = json.JSONDecoder(
-            object_pairs_hook=pairs, parse_float=Decimal, parse_constant=_refuse_constant
+            object_pairs_hook=make_object, parse_float=Decimal, parse_constant=_refuse_constant
         ).decode
         self._parse_checked = json.JSONDecoder(
-            object_pairs_hook=pairs,
+            object_pairs_hook=make_object,
             parse_float=partial(_parse_decimal, max_number),
             parse_int=partial(_parse_int, max_number),
             parse_constant=_refuse_constant,
@@ -117,24 +117,24 @@ class Reader:
 
     def read_spelled(self, body: bytes) -> tuple[Any, Original | None]:
         """The tree, and the document if a writer may spell some of its values in another way."""
-        if not self._utf8:
+        if not self._is_utf8:
             body = self._to_utf8(body)
         elif body.startswith(BOM):
             body = body[3:]
         if is_deeper(body, self._depth):
             raise DecodeError(f"nested deeper than {self._depth} levels (option depth)", code="M214", line=1)
-        shape = body.translate(_DIGITS_TO_ZERO)
-        has_large_number = (_LONG_NUMBER in shape or b"0e" in shape) and not self._is_only_in_texts(shape)
-        if has_large_number or (_BACKSLASH in body and b"\\ud" in shape):
-            tree = self._parse_slowly(body, self._parse_checked, escapes=b"\\ud" in shape)
-            return tree, Original(body) if _EXPONENT.search(body) or _has_own_escapes(body) else None
-        return self._parse_quickly(body), Original(body) if _BACKSLASH in body and _has_own_escapes(body) else None
+        zeroed = body.translate(_DIGITS_TO_ZERO)
+        has_large_number = (_LONG_NUMBER in zeroed or b"0e" in zeroed) and not self._is_only_in_texts(zeroed)
+        if has_large_number or (_BACKSLASH in body and b"\\ud" in zeroed):
+            tree = self._parse_slowly(body, self._parse_checked, escapes=b"\\ud" in zeroed)
+            return tree, Original(body) if _EXPONENT.search(body) or _has_optional_escapes(body) else None
+        return self._parse_quickly(body), Original(body) if _BACKSLASH in body and _has_optional_escapes(body) else None
 
-    def _is_only_in_texts(self, shape: bytes) -> bool:
+    def _is_only_in_texts(self, zeroed: bytes) -> bool:
         """Whether no number needs a check, because all long digits and exponents are in texts: an IBAN, a UUID."""
         if self._max_number < _SAFE_CHARACTERS:
             return False
-        return not _LONG_NUMBER_END.search(shape) and not _EXPONENT_END.search(shape)
+        return not _LONG_NUMBER_END.search(zeroed) and not _EXPONENT_END.search(zeroed)
 
     def _parse_quickly(self, body: bytes) -> Any:
         try:
@@ -185,7 +185,8 @@ class Reader:
                 error = json.JSONDecodeError(error.msg, text, len(text) - len(text[error.pos + 1 :].lstrip()))
             line, offset, place = locate(text, error.pos)
             message = error.msg[0].lower() + error.msg[1:]
-            hint = f"; {cause}" if (cause := name_cause(text, error.pos)) else ""
+            cause = name_cause(text, error.pos)
+            hint = f"; {cause}" if cause else ""
             if message == "extra data" and error.colno == 1 and text[error.pos] in "{[":
                 hint = f"; {LINES_HINT}"
                 place = ""
@@ -222,29 +223,30 @@ def _number_fault(max_number: int) -> _Fault:
     return _Fault("M212", f"a number of over {max_number} digits (option max_number)")
 
 
-def _count_keys(tree: Any, most: int) -> int:
+def _count_keys(tree: Any, max_keys: int) -> int:
     """The number of keys in all objects of a tree that has `most` at most. The values of the innermost objects are not
     looked at when that number is reached."""
-    keys = 0
+    key_count = 0
     containers: list[Any] = [(tree,)]
     for container in containers:  # the list grows during the loop
-        for value in container.values() if type(container) is dict else container:
+        values = container.values() if type(container) is dict else container
+        for value in values:
             kind = type(value)
             if kind is dict:
-                keys += len(value)
+                key_count += len(value)
                 containers.append(value)
             elif kind is list:
                 containers.append(value)
-        if keys == most:
+        if key_count == max_keys:
             break
-    return keys
+    return key_count
 
 
 def _object_of_pairs(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     tree = dict(pairs)
     if len(tree) != len(pairs):
-        times = Counter(key for key, _ in pairs)
-        key = next(key for key, count in times.items() if count > 1)
+        key_counts = Counter(key for key, _ in pairs)
+        key = next(key for key, count in key_counts.items() if count > 1)
         raise _Fault("M211", f"the key {json.dumps(key[:40], ensure_ascii=False)} occurs twice")
     return tree
 

@@ -34,7 +34,7 @@ class UsualTrees:
         if type(value) is list:
             return self._convert_list(value, depth)
         "".join(value)  # raises for a key that is not a text, faster than a type check for each key
-        made = value
+        result = value
         member_types = self._member_types
         for key, item in value.items():
             if type(item) is str or type(item) in member_types:
@@ -42,39 +42,39 @@ class UsualTrees:
             converted = None if item is None else self.convert(item, depth - 1)
             if converted is item and item is not None:
                 continue
-            if made is value:
-                made = value.copy()
+            if result is value:
+                result = value.copy()
             if item is None:
-                del made[key]
+                del result[key]
             else:
-                made[key] = converted
-        return made
+                result[key] = converted
+        return result
 
     def _convert_list(self, items: list[Any], depth: int) -> list[Any]:
-        if len(items) >= _MIN_ITEMS and self._are_finished(items, depth):
+        if len(items) >= _MIN_ITEMS and self._need_no_change(items, depth):
             return items
-        made = items
+        result = items
         for index, item in enumerate(items):
             converted = item if type(item) in _ENCODED_TYPES else self.convert(item, depth - 1)
             if converted is not item:
-                if made is items:
-                    made = items.copy()
-                made[index] = converted
-        return made
+                if result is items:
+                    result = items.copy()
+                result[index] = converted
+        return result
 
-    def _are_finished(self, values: list[Any], depth: int) -> bool:
+    def _need_no_change(self, values: list[Any], depth: int) -> bool:
         """Whether the items of a list certainly need no change. It checks all values of a level at once."""
         for _ in range(depth):
-            others = set(map(type, values)) - self._member_types
-            if not others <= _CONTAINERS and not all(issubclass(kind, str) for kind in others - _CONTAINERS):
+            other_types = set(map(type, values)) - self._member_types
+            if not other_types <= _CONTAINERS and not all(issubclass(kind, str) for kind in other_types - _CONTAINERS):
                 return False
-            if others.isdisjoint(_CONTAINERS):
+            if other_types.isdisjoint(_CONTAINERS):
                 return True
-            objects = [value for value in values if type(value) is dict] if dict in others else []
-            lists = [value for value in values if type(value) is list] if list in others else []
+            objects = [value for value in values if type(value) is dict] if dict in other_types else []
+            lists = [value for value in values if type(value) is list] if list in other_types else []
             if sum(map(len, objects)) + sum(map(len, lists)) > _MAX_LEVEL_VALUES:
                 return False
-            "".join(set().union(*objects))
+            "".join(set().union(*objects))  # raises for a key that is not a text
             values = [*chain.from_iterable(map(dict.values, objects)), *chain.from_iterable(lists)]
         return False
 

@@ -34,28 +34,29 @@ class Writer:
         self, *, encoding: str = "utf-8", nulls: Literal["keep", "omit"] = "keep", indent: int = 0, depth: int = 100
     ) -> None:
         self._encoding = encoding
-        self._utf8 = codecs.lookup(encoding).name == "utf-8"
+        self._is_utf8 = codecs.lookup(encoding).name == "utf-8"
         self._omit_nulls = nulls == "omit"
         self._indent = indent
         self._max_depth = depth
-        self._usual = UsualTrees(omit_nulls=self._omit_nulls)
+        self._usual_trees = UsualTrees(omit_nulls=self._omit_nulls)
 
     def write(self, tree: Any, *, plain: bool = False) -> bytes:
         """The same tree gives the same bytes. `plain`: the types of the tree are known to be valid and not checked."""
         encoded = self._write_utf8(tree, plain)
-        return encoded if self._utf8 else self._to_encoding(encoded)
+        return encoded if self._is_utf8 else self._to_encoding(encoded)
 
     def write_lines(self, tree: Any, *, plain: bool = False) -> bytes:
         """JSON Lines: a line for each item of `{"rows": [...]}` or of a list. Any other tree is one line."""
         rows = tree["rows"] if isinstance(tree, Mapping) and list(tree) == ["rows"] else tree
-        encoded = b"".join(self._write_utf8(row, plain) + b"\n" for row in (rows if isinstance(rows, list) else [tree]))
-        return encoded if self._utf8 else self._to_encoding(encoded)
+        documents = rows if isinstance(rows, list) else [tree]
+        encoded = b"".join(self._write_utf8(document, plain) + b"\n" for document in documents)
+        return encoded if self._is_utf8 else self._to_encoding(encoded)
 
     def _write_utf8(self, tree: Any, plain: bool) -> bytes:
         is_ready = plain and not self._omit_nulls
         try:
             try:
-                encoded = _encode_json(tree if is_ready else self._usual.convert(tree, self._max_depth))
+                encoded = _encode_json(tree if is_ready else self._usual_trees.convert(tree, self._max_depth))
             except (TypeError, UnicodeEncodeError):
                 encoded = self._encode_unusual(tree)
             if (
@@ -63,7 +64,7 @@ class Writer:
                 or (_N in encoded and b"NaN" in encoded)
                 or (_I in encoded and b"Infinity" in encoded)
             ):
-                self._to_json_types(tree, "body", self._max_depth)
+                self._to_json_types(tree, "body", self._max_depth)  # raises for the fault, if there is one
         except RecursionError:
             raise _depth_error("body") from None
         except UnicodeEncodeError as error:
@@ -107,15 +108,15 @@ class Writer:
         raise EncodeError(f"JSON has no form for {_type_name(value)}", place=place)
 
     def _object_to_json_types(self, value: Mapping[Any, Any], place: str, depth: int) -> dict[str, Any]:
-        formed = {}
+        converted = {}
         for key, item in value.items():
             if not isinstance(key, str):
                 raise EncodeError(
                     f"JSON names must be strings, this one is {_type_name(key)}: {key!r}", code="M224", place=place
                 )
             if item is not None or not self._omit_nulls:
-                formed[key] = self._to_json_types(item, f"{place}.{key}", depth)
-        return formed
+                converted[key] = self._to_json_types(item, f"{place}.{key}", depth)
+        return converted
 
 
 def _without_exponent(match: re.Match[bytes]) -> bytes:

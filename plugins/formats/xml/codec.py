@@ -22,29 +22,29 @@ from esb_plugins.formats.xml.writer import WriteOptions, Writer
 from esb import Arrays, BadPart, ConfigFormat, Decoded, DecodeError, ElementOrder, Part, XmlDocument
 
 
-def _nested(keys: list[str], levels: list[Iterator[OuterFields]], arrays: Arrays) -> Iterator[Any]:
+def _outer_trees(keys: list[str], levels: list[Iterator[OuterFields]], arrays: Arrays) -> Iterator[Any]:
     """For each part the tree of the fields of each level; the same object as long as they are the same."""
     if not levels:
         yield from repeat({})
-    fields = inner = tree = None
+    last_fields = last_below = tree = None
     arrays = arrays.below((keys[0],))
-    for own, below in zip(levels[0], _nested(keys[1:], levels[1:], arrays), strict=False):
-        if own is not fields or below is not inner:
-            fields = own
-            inner = below
-            tree = {keys[0]: arrays.apply(own.tree) | below}
-            own.note(tree)
+    for fields, below in zip(levels[0], _outer_trees(keys[1:], levels[1:], arrays), strict=False):
+        if fields is not last_fields or below is not last_below:
+            last_fields = fields
+            last_below = below
+            tree = {keys[0]: arrays.apply(fields.tree) | below}
+            fields.note(tree)
         yield tree
 
 
-def _meant_losses(options: Options) -> list[str]:
+def _intended_losses(options: Options) -> list[str]:
     """The `XmlDocument.lossy` of the documents that are written with these options."""
-    meant = ["order"] if "order" in options.lossy else []
+    losses = ["order"] if "order" in options.lossy else []
     if "namespaces" in options.lossy:
-        meant += NAMESPACE_LOSSES
+        losses += NAMESPACE_LOSSES
     elif options.order is not None or options.namespaces.get("default") == "":
-        meant.append("element namespaces")
-    return meant
+        losses.append("element namespaces")
+    return losses
 
 
 class XmlCodec:
@@ -62,7 +62,7 @@ class XmlCodec:
     ) -> None:
         self._options = options
         self._order = order
-        self._meant_losses = _meant_losses(options)
+        self._intended_losses = _intended_losses(options)
         self._arrays = Arrays.of((path for path in options.arrays if "." in path), is_xml=True)  # the root is no list
         self._reports_order = "order" not in options.lossy
         all_namespaces = {
@@ -124,29 +124,29 @@ class XmlCodec:
         check_size(body, self._options.max_size, offset=0)
         INTERLEAVING.name = ""
         if len(body) > LARGE_BYTES:
-            tree = self._memory(body).read_tree()
-            return Decoded(tree, memory=self._memory(body).with_tree(tree), plain=True)
+            tree = self._make_memory(body).read_tree()
+            return Decoded(tree, memory=self._make_memory(body).with_tree(tree), plain=True)
         if self._simple_reader is not None and len(body) <= SHARED_PARSER_MAX_BYTES:
             try:
                 tree = self._arrays.apply(self._simple_reader.document(body))
-                return Decoded(tree, memory=self._memory(body), plain=True)
+                return Decoded(tree, memory=self._make_memory(body), plain=True)
             except NotSimple:
                 pass
         root = self._parser.parse(body)
         tree = self._arrays.apply(self._reader.document(root))
-        return Decoded(tree, memory=self._memory(body, root).with_tree(tree), plain=True)
+        return Decoded(tree, memory=self._make_memory(body, root).with_tree(tree), plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The content of one part, which is an element, without the name of the element."""
         check_size(raw, self._options.max_size, offset=0)
         root = self._parser.parse(raw)
-        return Decoded(self._read_content(root), memory=self._memory(raw, root, part=root.tag))
+        return Decoded(self._read_content(root), memory=self._make_memory(raw, root, part=root.tag))
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields the elements at a path of names, for example `"Order.Lines.Line"`."""
         if not path:
             raise DecodeError("a split of XML names a path, the body itself is one element", code="M219", place="body")
-        return self._stream(path).parts(chunks, self._options.max_attributes, int(self._options.max_size))
+        return self._open_stream(path).parts(chunks, self._options.max_attributes, int(self._options.max_size))
 
     def outers(
         self, content: Callable[[], Iterable[bytes]], path: str, fields: Collection[tuple[int, str]], /
@@ -156,22 +156,25 @@ class XmlCodec:
         if any(name.startswith("#") for _, name in fields):
             return None
         keys = path.split(".")
-        limits = (self._options.max_attributes, int(self._options.max_size))
+        max_attributes = self._options.max_attributes
+        max_text = int(self._options.max_size)
         levels: list[Iterator[OuterFields]] = []
         for level in range(1, len(keys)):
             names = {name for above, name in fields if above == level}
-            levels.append(
-                self._stream(path).fields(content(), *limits, level, names) if names else repeat(OuterFields({}))
-            )
-        return _nested(keys, levels, self._arrays)
+            if names:
+                stream = self._open_stream(path)
+                levels.append(stream.fields(content(), max_attributes, max_text, above=level, names=names))
+            else:
+                levels.append(repeat(OuterFields({})))
+        return _outer_trees(keys, levels, self._arrays)
 
-    def _stream(self, path: str) -> ElementStream:
+    def _open_stream(self, path: str) -> ElementStream:
         return ElementStream(
             self._tree_reader,
             path,
             encoding=self._options.encoding,
             read_content=self._read_content,
-            make_memory=lambda raw, tag: self._memory(raw, part=tag),
+            make_memory=lambda raw, tag: self._make_memory(raw, part=tag),
         )
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
@@ -189,7 +192,7 @@ class XmlCodec:
             raw=written,
             tree=tree,
             parse=self._parser.parse,
-            lossy=self._meant_losses,
+            lossy=self._intended_losses,
             is_jsonml=self._options.mode == "jsonml",
             is_written=True,
             edits=None if is_new or self._options.root else memory.raw,
@@ -207,18 +210,18 @@ class XmlCodec:
     def _arrays_of(self, part: str) -> Arrays:
         return self._arrays.within(self._reader.elements[part]) if part and self._options.arrays else self._arrays
 
-    def _memory(self, raw: bytes, root: Element | None = None, *, part: str = "") -> ParsedDocument:
+    def _make_memory(self, raw: bytes, root: Element | None = None, *, part: str = "") -> ParsedDocument:
         """Describes the document that this thread has just read. `part` is the tag of a part."""
         root = root if len(raw) <= SHARED_PARSER_MAX_BYTES else None
         interleaved = INTERLEAVING.name if self._reports_order else ""
         return ParsedDocument(
-            raw,
-            self._parser,
-            self._reader,
-            bool(part),
-            root,
-            interleaved,
-            self._simple_reader,
-            self._arrays_of(part),
+            raw=raw,
+            parser=self._parser,
+            reader=self._reader,
+            is_part=bool(part),
+            root=root,
+            interleaved=interleaved,
+            simple_reader=self._simple_reader,
+            arrays=self._arrays_of(part),
             lossy=self._options.lossy,
         )

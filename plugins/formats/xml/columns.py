@@ -16,7 +16,7 @@ MIN_ITEMS: Final = 16
 """Fewer objects are written faster one by one."""
 _MAX_ROWS: Final = 500
 """The columns of so many objects are in memory at once."""
-_Parts = list[str | Sequence[str]]
+_Pieces = list[str | Sequence[str]]
 """The pieces of a field in many objects. Each is one string for all objects, or a column with a string for each."""
 
 
@@ -32,66 +32,70 @@ class ColumnWriter(Struct, frozen=True):
 
     def write(self, key: str, objects: Sequence[Any], separator: str, depth: int) -> Iterator[str]:
         """Yields the element of each object, behind its separator."""
-        for begin in range(0, len(objects), _MAX_ROWS):
-            rows = objects[begin : begin + _MAX_ROWS]
-            parts = self._field(key, rows, separator, depth)
-            columns = [[part] * len(rows) if isinstance(part, str) else part for part in _join_strings(parts)]
+        for start in range(0, len(objects), _MAX_ROWS):
+            rows = objects[start : start + _MAX_ROWS]
+            pieces = self._field_pieces(key, rows, separator, depth)
+            columns = [[piece] * len(rows) if isinstance(piece, str) else piece for piece in _join_strings(pieces)]
             yield from map("".join, zip(*columns, strict=True))
 
-    def _field(self, key: str, values: Sequence[Any], separator: str, depth: int) -> _Parts:
-        parts = None
+    def _field_pieces(self, key: str, values: Sequence[Any], separator: str, depth: int) -> _Pieces:
+        pieces = None
         if len(values) >= MIN_ITEMS and depth > self.least_depth:
             are_objects = type(values[0]) is dict and set(map(type, values)) == {dict}
-            parts = self._objects(key, values, separator, depth) if are_objects else self._texts(key, values, separator)
-        return parts or [[self.write_field(key, value, separator, depth) for value in values]]
+            pieces = (
+                self._object_pieces(key, values, separator, depth)
+                if are_objects
+                else self._text_pieces(key, values, separator)
+            )
+        return pieces or [[self.write_field(key, value, separator, depth) for value in values]]
 
-    def _texts(self, key: str, values: Sequence[Any], separator: str) -> _Parts | None:
+    def _text_pieces(self, key: str, values: Sequence[Any], separator: str) -> _Pieces | None:
         texts = column_texts(values)
-        return None if texts is None else [f"{separator}<{self._name(key)}>", texts, f"</{key}>"]
+        return None if texts is None else [f"{separator}<{self._checked_name(key)}>", texts, f"</{key}>"]
 
-    def _objects(self, key: str, objects: Sequence[Any], separator: str, depth: int) -> _Parts | None:
+    def _object_pieces(self, key: str, objects: Sequence[Any], separator: str, depth: int) -> _Pieces | None:
         all_keys = list(map(tuple, objects))
         if all_keys.count(all_keys[0]) == len(objects):
-            return self._alike_objects(key, objects, separator, depth)
+            return self._alike_object_pieces(key, objects, separator, depth)
         groups = defaultdict(list)
-        for keys, one in zip(all_keys, objects, strict=True):
-            groups[keys].append(one)
+        for keys, item in zip(all_keys, objects, strict=True):
+            groups[keys].append(item)
         written = {keys: self.write(key, group, separator, depth) for keys, group in groups.items()}
         return [[next(written[keys]) for keys in all_keys]]
 
-    def _alike_objects(self, key: str, objects: Sequence[Any], separator: str, depth: int) -> _Parts | None:
+    def _alike_object_pieces(self, key: str, objects: Sequence[Any], separator: str, depth: int) -> _Pieces | None:
         layout = self.layouts[tuple(objects[0])]
         if layout.may_declare or (layout.has_text and layout.children):
             return None
         columns = dict(zip(objects[0], zip(*map(dict.values, objects), strict=True), strict=True))
-        parts: _Parts = [f"{separator}<{self._name(key)}"]
+        pieces: _Pieces = [f"{separator}<{self._checked_name(key)}"]
         for field, attribute in layout.attributes:
             texts = column_texts(columns[field], SPECIAL_IN_ATTRIBUTE)
             if texts is None:
                 return None
-            parts += [f' {self._name(attribute)}="', texts, '"']
-        parts.append(">")
+            pieces += [f' {self._checked_name(attribute)}="', texts, '"']
+        pieces.append(">")
         if TEXT_KEY in columns:
             texts = column_texts(columns[TEXT_KEY])
-            return None if texts is None else [*parts, texts, f"</{key}>"]
+            return None if texts is None else [*pieces, texts, f"</{key}>"]
         if not any(all(columns[child]) for child in layout.children):
             return None  # an element may be empty
-        inner = separator and separator + self.indentation
+        child_separator = separator and separator + self.indentation
         for child in layout.children:
-            parts += self._field(child, columns[child], inner, depth - 1)
-        return [*parts, f"{separator}</{key}>"]
+            pieces += self._field_pieces(child, columns[child], child_separator, depth - 1)
+        return [*pieces, f"{separator}</{key}>"]
 
-    def _name(self, key: str) -> str:
+    def _checked_name(self, key: str) -> str:
         """Checks a key, and declares its prefix."""
         return self.names.element(key, "")[0]
 
 
-def _join_strings(parts: _Parts) -> _Parts:
+def _join_strings(pieces: _Pieces) -> _Pieces:
     """The same pieces, with one string between two columns."""
-    joined: _Parts = []
-    for part in parts:
-        if joined and isinstance(part, str) and isinstance(joined[-1], str):
-            joined[-1] += part
+    joined: _Pieces = []
+    for piece in pieces:
+        if joined and isinstance(piece, str) and isinstance(joined[-1], str):
+            joined[-1] += piece
         else:
-            joined.append(part)
+            joined.append(piece)
     return joined

@@ -36,7 +36,9 @@ from msgspec.structs import replace
 
 from esb import Arrays, EncodeError, XmlDocument, note_guess, split_doctype
 
-_SPACED: Final = "//*[node()[1][self::*]][text()[. = ' '][following-sibling::*]][not(text()[normalize-space()])]"
+_SPACED_ELEMENTS: Final = (
+    "//*[node()[1][self::*]][text()[. = ' '][following-sibling::*]][not(text()[normalize-space()])]"
+)
 """Elements with a space between children. A space that only lays out a document stands before the first child too."""
 NAMESPACE_LOSSES: Final = ("attribute namespaces", "element namespaces")
 MAX_TAGS: Final = 200_000
@@ -55,8 +57,8 @@ _STANDALONE: Final = re.compile(rb"""<\?xml [^>]*?(\sstandalone\s*=\s*["'](?:yes
 def _pieces(text: str) -> Iterator[tuple[str, str]]:
     """Yields each piece after its context: for a text that is the name of the tag before it."""
     name = ""
-    for found in _PIECE.finditer(text):
-        piece = found[0]
+    for match in _PIECE.finditer(text):
+        piece = match[0]
         if piece[0] == "<":
             name = piece[:80].partition(" ")[0].removesuffix(">")
         yield name, piece
@@ -71,23 +73,25 @@ def respell(edited: str, unedited: str, original: str) -> str:
         return edited
     spellings: dict[tuple[str, str], deque[str]] = defaultdict(deque)
     attributes: dict[tuple[str, str], str] = {}
-    for (name, usual), found in zip(_pieces(unedited), _PIECE.finditer(original), strict=False):
-        written = found[0]
-        if (usual[0] == "<") != (written[0] == "<") or (usual[0] == "<" and not written.startswith(name[:2])):
+    for (name, normalized), match in zip(_pieces(unedited), _PIECE.finditer(original), strict=False):
+        written = match[0]
+        if (normalized[0] == "<") != (written[0] == "<") or (normalized[0] == "<" and not written.startswith(name[:2])):
             return edited
-        spellings[name, usual].append(written)
-        if usual != written and _is_start_tag(usual):
-            own = {attribute[1]: attribute[0] for attribute in _ATTRIBUTE.finditer(written)}
-            attributes |= {(name, item[0]): own.get(item[1], item[0]) for item in _ATTRIBUTE.finditer(usual)}
+        spellings[name, normalized].append(written)
+        if normalized != written and _is_start_tag(normalized):
+            original_attributes = {attribute[1]: attribute[0] for attribute in _ATTRIBUTE.finditer(written)}
+            attributes |= {
+                (name, item[0]): original_attributes.get(item[1], item[0]) for item in _ATTRIBUTE.finditer(normalized)
+            }
 
     def spell(name: str, piece: str) -> str:
-        if known := spellings.get((name, piece)):
-            return known.popleft() if len(known) > 1 else known[0]
+        if candidates := spellings.get((name, piece)):
+            return candidates.popleft() if len(candidates) > 1 else candidates[0]
         if attributes and _is_start_tag(piece):
             return _ATTRIBUTE.sub(lambda item: attributes.get((name, item[0]), item[0]), piece)
-        return piece.replace("\n", "\r\n") if piece.isspace() and has_cr else piece
+        return piece.replace("\n", "\r\n") if piece.isspace() and has_crlf else piece
 
-    has_cr = "\r\n" in original
+    has_crlf = "\r\n" in original
     return "".join(spell(name, piece) for name, piece in _pieces(edited))
 
 
@@ -104,11 +108,11 @@ def keep_attributes(old: Any, new: Any, place: str, *, keep_null: bool = True) -
     if old is new:
         return new
     if isinstance(old, list) or isinstance(new, (list, tuple)):
-        return _keep_in_list(_as_list(old), new, place, keep_null)
+        return _keep_attributes_in_list(_as_list(old), new, place, keep_null)
     if not isinstance(old, Mapping):
         return new
     if not isinstance(new, Mapping):
-        attributes = _attributes(old)
+        attributes = _attributes_of(old)
         if not attributes or (new is None and not keep_null):
             return new
         return attributes if new == "" else {**attributes, TEXT_KEY: new}
@@ -121,19 +125,19 @@ def keep_attributes(old: Any, new: Any, place: str, *, keep_null: bool = True) -
     return {**new, **changed} if changed else new
 
 
-def _keep_in_list(old: list[Any], new: Any, place: str, keep_null: bool) -> Any:
+def _keep_attributes_in_list(old: list[Any], new: Any, place: str, keep_null: bool) -> Any:
     items = _as_list(new)
     if len(old) == len(items) == 1:
         restored = keep_attributes(old[0], items[0], place, keep_null=keep_null)
         return new if restored is items[0] else [restored]
-    values = {repr(item) for item in items if not isinstance(item, Mapping)}
-    if not values or not any(map(_attributes, old)):
+    single_values = {repr(item) for item in items if not isinstance(item, Mapping)}
+    if not single_values or not any(map(_attributes_of, old)):
         return new
-    if [bool(_attributes(item)) for item in old] == [bool(_attributes(item)) for item in items]:
+    if [bool(_attributes_of(item)) for item in old] == [bool(_attributes_of(item)) for item in items]:
         return new  # each element with attributes has some again
-    before = {repr(item) for item in old}
-    after = {repr(item) for item in items}
-    if not values <= before and any(_attributes(item) and repr(item) not in after for item in old):
+    old_reprs = {repr(item) for item in old}
+    new_reprs = {repr(item) for item in items}
+    if not single_values <= old_reprs and any(_attributes_of(item) and repr(item) not in new_reprs for item in old):
         message = (
             f"{place} had several elements with attributes, and single values are in their place. Write the values as "
             f'objects with their attributes, for example {{"{TEXT_KEY}": ..., "@id": ...}}'
@@ -146,7 +150,7 @@ def _as_list(value: Any) -> list[Any]:
     return list(value) if isinstance(value, (list, tuple)) else [value]
 
 
-def _attributes(value: Any) -> dict[str, Any]:
+def _attributes_of(value: Any) -> dict[str, Any]:
     return {key: item for key, item in value.items() if key.startswith("@")} if isinstance(value, Mapping) else {}
 
 
@@ -193,7 +197,7 @@ class ParsedDocument(Struct, frozen=True):
         """The original tree, without any changes."""
         if self.tree is not None and hash(exact_form(self.tree)) == self.fingerprint:
             return self.tree
-        return self.arrays.apply(self._read())
+        return self.arrays.apply(self._read_again())
 
     def as_source(self, tree: Any) -> XmlDocument | None:
         """The document for the check of copies; None if a copy of its tree can lose nothing."""
@@ -218,13 +222,13 @@ class ParsedDocument(Struct, frozen=True):
             and len(self.raw) <= LARGE_BYTES
             and isinstance(self.reader, Reader)
         ):
-            spaced = (self.parser.parse(self.raw) if self.root is None else self.root).xpath(_SPACED)
+            spaced = (self.parser.parse(self.raw) if self.root is None else self.root).xpath(_SPACED_ELEMENTS)
             names = {frozenset(self.reader.elements[child.tag] for child in element) for element in spaced}
             if names and _has_children(written, names):
                 remedy = 'at the read write mode = "jsonml" to keep it, or lossy = ["mixed"] if it does not matter'
                 note_guess("a space between two elements is left out", remedy, is_information=True)
 
-    def _read(self) -> Any:
+    def _read_again(self) -> Any:
         is_small = len(self.raw) <= SHARED_PARSER_MAX_BYTES
         if self.simple_reader is not None and self.root is None and is_small and not self.is_part:
             with suppress(NotSimple):
@@ -247,15 +251,15 @@ def read_origin(memory: ParsedDocument, root: Element | None) -> Origin:
     """The namespaces of the original document. Computed only when needed: most changes add no names."""
     prefixes = memory.reader.prefixes
     root = memory.parser.parse_whole(memory.raw) if root is None else root
-    return Origin(root, TreeKeys("", prefixes), TreeKeys("@", prefixes))
+    return Origin(root, elements=TreeKeys("", prefixes), attributes=TreeKeys("@", prefixes))
 
 
-def _text_of(node: Element) -> str:
+def _serialize_node(node: Element) -> str:
     return etree.tostring(node, encoding="unicode", with_tail=False)
 
 
 def _lines_before(root: Element) -> list[str]:
-    return [_text_of(item) for item in root.itersiblings(preceding=True)][::-1]
+    return [_serialize_node(item) for item in root.itersiblings(preceding=True)][::-1]
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):
@@ -308,7 +312,7 @@ class Editor:
         if original.count(b"<", 0, start) > original.startswith(b"<?xml "):
             parser = etree.XMLParser(**parser_options(content_only=False, long_texts=True))
             prolog = _lines_before(etree.fromstring(original[:start] + b"<root/>", parser))
-        return self._join(prolog, edited, [], memory, original)
+        return self._assemble_document(before=prolog, root=edited, after=[], memory=memory, original=original)
 
     def _write_parsed(self, old_tree: Any, tree: Any, memory: ParsedDocument) -> bytes:
         root = memory.parser.parse_whole(memory.raw)
@@ -327,12 +331,14 @@ class Editor:
                 old_tree, tree_with_root = typed, restore_types(old_tree, typed, tree_with_root)
             if not is_same(old_tree, tree_with_root):
                 tree_with_root = keep_attributes(old_tree, tree_with_root, "body", keep_null=self._form.writes_null)
-        edited = self._edit(old_tree, tree_with_root, memory, root, origin)
+        edited = self._patch_document(old_tree, tree_with_root, memory=memory, root=root, origin=origin)
         if edited is not None:
             return edited
         self._refuse_losses(memory, origin())
         memory.note_lost_spaces(tree_with_root)
-        return self._writer.write(tree_with_root, origin(), memory.parser.doctype(memory.raw), memory.root_text)
+        return self._writer.write(
+            tree_with_root, origin=origin(), doctype=memory.parser.doctype(memory.raw), original=memory.root_text
+        )
 
     def _with_part_name(self, tree: Any, name: str, memory: ParsedDocument) -> Any:
         """The tree with its root element. The tree of a part lacks it."""
@@ -340,7 +346,7 @@ class Editor:
             return {name: tree}
         return tree
 
-    def _edit(
+    def _patch_document(
         self, old_tree: Any, tree: Any, memory: ParsedDocument, root: Element, origin: Callable[[], Origin]
     ) -> bytes | None:
         """The original document with the changes; None when they do not fit into it."""
@@ -352,7 +358,7 @@ class Editor:
         old_content = old_tree[key]
         is_unchanged = is_same(old_content, content)
         keeps_spelling = not self._form.indent and memory.raw.count(b"<") <= MAX_TAGS
-        unedited = _text_of(root) if keeps_spelling else ""
+        unedited = _serialize_node(root) if keeps_spelling else ""
         if not is_unchanged:
             try:
                 Patch(root, memory.reader, self._writer, origin).apply(old_content, content)
@@ -379,12 +385,18 @@ class Editor:
         original = memory.utf8()
         if form.indent:
             etree.indent(root.getroottree(), space=" " * form.indent)
-        edited = _text_of(root)
-        if unedited and not (written := original[prolog_end(original) :].decode()).startswith(unedited):
-            edited = respell(edited, unedited, written)
-        return self._join(_lines_before(root), edited, list(map(_text_of, root.itersiblings())), memory, original)
+        edited = _serialize_node(root)
+        if unedited:
+            original_root = original[prolog_end(original) :].decode()
+            if not original_root.startswith(unedited):
+                edited = respell(edited, unedited, original_root)
+        before = _lines_before(root)
+        after = list(map(_serialize_node, root.itersiblings()))
+        return self._assemble_document(before=before, root=edited, after=after, memory=memory, original=original)
 
-    def _join(self, before: list[str], root: str, after: list[str], memory: ParsedDocument, original: bytes) -> bytes:
+    def _assemble_document(
+        self, before: list[str], root: str, after: list[str], memory: ParsedDocument, original: bytes
+    ) -> bytes:
         """The document of a root element and the comments and processing instructions around it."""
         form = self._form
         doctype = memory.parser.doctype(memory.raw)

@@ -63,31 +63,34 @@ class OpenTagTracker:
     """Finds the tag that is still open at the end of a chunk. Ignores comments, CDATA and processing instructions."""
 
     def __init__(self) -> None:
-        self._rest = b""
+        self._unfinished = b""
         self._section_end = b""
         self.is_in_section = False
         """Whether the whole last chunk lay within one comment, CDATA section or processing instruction."""
 
     def open_tag_after(self, chunk: bytes) -> bytes:
         """The tag that is not closed after this chunk, from its `<` on; b"" when none is open."""
-        text = self._rest + chunk
-        at = 0
+        text = self._unfinished + chunk
+        position = 0
         while True:
             if self._section_end:
-                end = text.find(self._section_end, at)
-                self.is_in_section = end < 0 and at == 0
+                end = text.find(self._section_end, position)
+                self.is_in_section = end < 0 and position == 0
                 if end < 0:
-                    self._rest = text[max(at, len(text) - len(self._section_end) + 1) :]
+                    self._unfinished = text[max(position, len(text) - len(self._section_end) + 1) :]
                     return b""
-                at, self._section_end = end + len(self._section_end), b""
-            begin = _SECTION_START.search(text, at)
-            if begin is None:
+                position = end + len(self._section_end)
+                self._section_end = b""
+            section_start = _SECTION_START.search(text, position)
+            if section_start is None:
                 break
-            at = begin.end()
-            self._section_end = _SECTION_ENDS[begin[0]]
-        last = text.rfind(b"<", at)
-        self._rest = b"" if last < 0 or _WHOLE_TAG.match(text, last) else text[last:]
-        return self._rest
+            position = section_start.end()
+            self._section_end = _SECTION_ENDS[section_start[0]]
+        last_tag_start = text.rfind(b"<", position)
+        self._unfinished = (
+            b"" if last_tag_start < 0 or _WHOLE_TAG.match(text, last_tag_start) else text[last_tag_start:]
+        )
+        return self._unfinished
 
 
 def _with_whole_prolog(stream: Iterator[bytes]) -> Iterator[bytes]:
@@ -105,14 +108,14 @@ def _with_whole_prolog(stream: Iterator[bytes]) -> Iterator[bytes]:
 
 def _is_at_root(start: bytes) -> bool:
     """Whether the root begins in these bytes, with no DOCTYPE before it."""
-    at = prolog_end(start)
-    return at < len(start) - 2 and start[at : at + 2] not in (b"<!", b"<?")
+    position = prolog_end(start)
+    return position < len(start) - 2 and start[position : position + 2] not in (b"<!", b"<?")
 
 
 def _split_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
     for chunk in chunks:
-        for at in range(0, len(chunk), MAX_CHUNK_BYTES):
-            yield chunk[at : at + MAX_CHUNK_BYTES]
+        for start in range(0, len(chunk), MAX_CHUNK_BYTES):
+            yield chunk[start : start + MAX_CHUNK_BYTES]
 
 
 def _to_utf8(stream: Iterator[bytes], encoding: str | None) -> Iterator[bytes]:
@@ -122,24 +125,24 @@ def _to_utf8(stream: Iterator[bytes], encoding: str | None) -> Iterator[bytes]:
         start += chunk
         if len(start) >= _DECLARATION_BYTES:
             break
-    source = detect_encoding(start, encoding)
-    if source == "utf-8":
-        yield from as_declared(chain([start.removeprefix(codecs.BOM_UTF8)], stream), source)
+    source_encoding = detect_encoding(start, encoding)
+    if source_encoding == "utf-8":
+        yield from as_declared(chain([start.removeprefix(codecs.BOM_UTF8)], stream), source_encoding)
         return
-    source = decoded_as(source)
-    decoder = codecs.getincrementaldecoder(source)()
+    source_encoding = decoded_as(source_encoding)
+    decoder = codecs.getincrementaldecoder(source_encoding)()
     bom = "\ufeff"
     try:
-        for chunk in as_declared(chain([start], stream), source):
+        for chunk in as_declared(chain([start], stream), source_encoding):
             text = decoder.decode(chunk)
             recoded = text.removeprefix(bom).encode("utf-8", "surrogatepass")
             if bom and encoding is None:
-                check_declaration(recoded, source)
+                check_declaration(recoded, source_encoding)
             yield recoded
             bom = "" if text else bom
         yield decoder.decode(b"", True).encode("utf-8", "surrogatepass")
     except UnicodeError as error:
-        raise DecodeError(f"not {source}: {error}", code="M213") from None
+        raise DecodeError(f"not {source_encoding}: {error}", code="M213") from None
 
 
 class OuterFields(NamedTuple):
@@ -179,8 +182,8 @@ class ElementStream:
         self._owner: Element | None = None
         self._fields: dict[str, Any] = {}
         self._raw_fields: list[bytes] = []
-        self._above = 0
-        self._names: Collection[str] = ()
+        self._owner_level = 0
+        self._wanted_names: Collection[str] = ()
 
     def parts(self, chunks: Iterable[bytes], max_attributes: int, max_text: int) -> Iterator[Part | BadPart]:
         """Yields each element; an invalid one is a BadPart. Raises DecodeError when the document is not XML."""
@@ -194,8 +197,8 @@ class ElementStream:
     ) -> Iterator[OuterFields]:
         """Yields for each part the attributes of its element at level `above`, and the children with these names.
         When the document breaks off, the fields so far serve if they have all names."""
-        self._above = above
-        self._names = names
+        self._owner_level = above
+        self._wanted_names = names
         count = 0
         try:
             for event, element, level in self._events(chunks, max_attributes, max_text):
@@ -208,12 +211,12 @@ class ElementStream:
                     INTERLEAVING.name = ""
                     self._fields = self._reader.attributes_of(element, self._node_at(above))
                 elif level == above:
-                    self._keep_fields(element[:])
+                    self._collect_fields(element[:])
                     self._owner = None
                     yield from repeat(self._outer_fields(), count)
         except DecodeError:
             if self._owner is not None:
-                self._keep_fields(self._owner[:-1])
+                self._collect_fields(self._owner[:-1])
                 yield from repeat(self._outer_fields(), count if self._fields.keys() >= set(names) else 0)
             raise
 
@@ -293,15 +296,15 @@ class ElementStream:
         return node
 
     def _is_wanted(self, child: Element) -> bool:
-        return self._reader.elements[child.tag] in self._names
+        return self._reader.elements[child.tag] in self._wanted_names
 
-    def _keep_fields(self, children: list[Element]) -> None:
+    def _collect_fields(self, children: list[Element]) -> None:
         """Other children keep only their names and shapes: an expression that misses a field looks for similar ones."""
         for child in children:
             key = self._reader.elements[child.tag]
-            if key in self._names:
+            if key in self._wanted_names:
                 self._reader.begin_document()
-                self._reader.add_child(self._fields, child, self._node_at(self._above))
+                self._reader.add_child(self._fields, child, self._node_at(self._owner_level))
                 if len(child) or child.keys():
                     self._raw_fields.append(etree.tostring(child, encoding="utf-8", with_tail=False))
             elif len(self._fields) < _MAX_OTHER_NAMES:
@@ -318,7 +321,7 @@ class ElementStream:
                 return
             is_owner = element is self._owner
             if is_owner:
-                self._keep_fields(element[:-1])
+                self._collect_fields(element[:-1])
             del element[:-1]
             if is_owner and self._is_wanted(element[-1]):
                 return

@@ -34,11 +34,11 @@ def read_in_chunks(body: bytes, reader: Reader, chunk_bytes: int = CHUNK_BYTES) 
     parser = etree.XMLPullParser(events=("start",), tag=tag, **parser_options(content_only=True, long_texts=True))
     root: _OpenElement | None = None
     try:
-        for at in range(0, len(body), chunk_bytes):
-            parser.feed(body[at : at + chunk_bytes])
+        for start in range(0, len(body), chunk_bytes):
+            parser.feed(body[start : start + chunk_bytes])
             raise_fatal_error(parser)
             for _, element in parser.read_events():
-                root = root or _OpenElement(reader, element, reader.path_tree, reader.depth)
+                root = root or _OpenElement(reader, element, parent=reader.path_tree, depth=reader.depth)
             if root is not None:
                 root.take_closed()
         parser.close()
@@ -60,8 +60,8 @@ class _OpenElement:
         self._node = None if parent is None else parent.children.get(self.key)
         self._depth = depth
         self._tree: dict[str, Any] = {}
-        self._tags: dict[str, str] = {}
-        self._last: _OpenElement | None = None
+        self._tag_of_key: dict[str, str] = {}
+        self._open_child: _OpenElement | None = None
         self._is_begun = False
 
     def take_closed(self) -> None:
@@ -69,31 +69,35 @@ class _OpenElement:
         if not len(self.element):
             return
         self._is_begun = True
-        self._take(len(self.element) - 1)
-        if self._last is None:
-            self._last = _OpenElement(self._reader, self.element[0], self._node, self._depth - 1)
+        self._move_children_to_tree(len(self.element) - 1)
+        if self._open_child is None:
+            self._open_child = _OpenElement(self._reader, self.element[0], parent=self._node, depth=self._depth - 1)
         else:
-            self._last.take_closed()
+            self._open_child.take_closed()
 
     def finish(self) -> Any:
         """The value of the element, after its end."""
         if not self._is_begun:
             return self._reader.read_element(self.element, self._node, self._depth)
-        self._take(len(self.element))
+        self._move_children_to_tree(len(self.element))
         attributes = self._reader.attributes_of(self.element, self._node)
         if self._depth <= 0 or NIL in attributes or has_text(self.element.text):
             raise NeedsWholeDocument
         return attributes | self._tree
 
-    def _take(self, count: int) -> None:
+    def _move_children_to_tree(self, count: int) -> None:
         for child in self.element[:count]:
             key = self._reader.elements[child.tag]
-            if has_text(child.tail) or self._tags.setdefault(key, child.tag) != child.tag:
+            if has_text(child.tail):
+                raise NeedsWholeDocument
+            first_tag = self._tag_of_key.setdefault(key, child.tag)
+            if first_tag != child.tag:
                 raise NeedsWholeDocument
             node = None if self._node is None else self._node.children.get(key)
-            if self._last is None:
+            if self._open_child is None:
                 value = self._reader.read_element(child, node, self._depth - 1)
             else:
-                value, self._last = self._last.finish(), None
+                value = self._open_child.finish()
+                self._open_child = None
             add_value(self._tree, key, value)
         del self.element[:count]

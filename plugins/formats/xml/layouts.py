@@ -41,12 +41,18 @@ class Layouts(dict[tuple[Any, ...], Layout]):
                 children.append(key)
         has_text = TEXT_KEY in keys or MIXED_KEY in keys
         may_declare = any(name.startswith("xmlns") for _, name in attributes)
-        layout = Layout(attributes, children, has_text, may_declare, has_only_children=0 < len(children) == len(keys))
+        layout = Layout(
+            attributes=attributes,
+            children=children,
+            has_text=has_text,
+            may_declare=may_declare,
+            has_only_children=0 < len(children) == len(keys),
+        )
         if all(name for _, name in attributes):
-            self._keep(keys, layout)
+            self._cache(keys, layout)
         return layout
 
-    def _keep(self, keys: tuple[str, ...], layout: Layout) -> None:
+    def _cache(self, keys: tuple[str, ...], layout: Layout) -> None:
         self[keys] = layout
         self._chars += sum(map(len, keys))
         if self._chars > _MAX_LAYOUT_CHARS:

@@ -20,21 +20,21 @@ _TEXT_RUN: Final = re.compile(r"&#\w+;|(?P<text>(?>[^&]++|&\w+;)++)")
 def respell_markup(document: str, cdata: Sequence[str], *, has_long_form: bool) -> Iterator[str]:
     """Yields the pieces of the document. Raises EncodeError when an element of `cdata` contains elements."""
     paths = [[key.rpartition(":")[2] for key in path.split(".")] for path in cdata]
-    names: list[str] = []
+    open_names: list[str] = []
     is_cdata = False
-    for found in _PIECE.finditer(document):
-        piece = found[0]
-        name = found["name"]
+    for match in _PIECE.finditer(document):
+        piece = match[0]
+        name = match["name"]
         if name and is_cdata:
-            message = f'"{names[-1]}" has elements, but cdata needs a string; convert them with toXml()'
-            raise EncodeError(message, code="M227", place=f"body.{'.'.join(names)}")
+            message = f'"{open_names[-1]}" has elements, but cdata needs a string; convert them with toXml()'
+            raise EncodeError(message, code="M227", place=f"body.{'.'.join(open_names)}")
         if name and piece.endswith("/>"):
             piece = f"{piece[:-2]}></{name}>" if has_long_form else piece
         elif name:
-            names.append(name.rpartition(":")[2])
-            is_cdata = any(path[-len(names) :] == names[-len(path) :] for path in paths)
+            open_names.append(name.rpartition(":")[2])
+            is_cdata = any(path[-len(open_names) :] == open_names[-len(path) :] for path in paths)
         elif piece.startswith("</"):
-            names.pop()
+            open_names.pop()
             is_cdata = False
         elif is_cdata and not piece.startswith("<"):
             piece = _TEXT_RUN.sub(_as_section, piece)
@@ -44,7 +44,7 @@ def respell_markup(document: str, cdata: Sequence[str], *, has_long_form: bool) 
 def divide_sections(document: str, encoding: str) -> str:
     """Takes the letters that the encoding lacks out of CDATA sections, where a character reference would be a text."""
     lacking = {ord(char): f"]]>{char}<![CDATA[" for char in set(document) if not char.encode(encoding, "ignore")}
-    pieces = (found[0] for found in _PIECE.finditer(document))
+    pieces = (match[0] for match in _PIECE.finditer(document))
     return "".join(piece.translate(lacking) if piece.startswith("<![CDATA[") else piece for piece in pieces)
 
 

@@ -44,22 +44,25 @@ class Origin:
         self.declared: dict[str, str] = {prefix or "": uri for prefix, uri in root.nsmap.items()}
         self.ambiguous = False
         self._seen_tags: defaultdict[Path, set[str]] = defaultdict(set)
-        self._collect(root, ())
+        self._collect_namespaces(root, ())
 
-    def _collect(self, element: Element, parent_path: Path) -> None:
+    def _collect_namespaces(self, element: Element, parent_path: Path) -> None:
         path = (*parent_path, self._elements[element.tag])
         namespace = Namespace(_uri_of(element.tag), element.prefix or "")
-        self.ambiguous = self.ambiguous or self.namespaces.setdefault(path, namespace).uri != namespace.uri
-        for tag, key in attribute_keys(element, self._attributes).items() if element.keys() else ():
-            uri = _uri_of(tag)
-            if uri:
-                prefixes = [prefix for prefix, known in element.nsmap.items() if known == uri and prefix]
-                self.namespaces.setdefault((*path, key), Namespace(uri, prefixes[0] if prefixes else "xml"))
+        if not self.ambiguous:
+            first_namespace = self.namespaces.setdefault(path, namespace)
+            self.ambiguous = first_namespace.uri != namespace.uri
+        if element.keys():
+            for tag, key in attribute_keys(element, self._attributes).items():
+                uri = _uri_of(tag)
+                if uri:
+                    prefixes = [prefix for prefix, known in element.nsmap.items() if known == uri and prefix]
+                    self.namespaces.setdefault((*path, key), Namespace(uri, prefixes[0] if prefixes else "xml"))
         seen = self._seen_tags[path]
         for child in element.iterchildren(etree.Element):
             if child.tag not in seen or len(child) or child.keys():
                 seen.add(child.tag)
-                self._collect(child, path)
+                self._collect_namespaces(child, path)
 
 
 def _uri_of(tag: str) -> str:
@@ -81,11 +84,11 @@ def detect_losses(root: Element, *, ordered: bool) -> set[Loss]:
         elif item.tag is etree.PI:
             lost.add("pi")
         elif not ordered and len(item):
-            lost.update(_out_of_order(item))
+            lost.update(_order_losses(item))
     return lost
 
 
-def _out_of_order(element: Element) -> set[Loss]:
+def _order_losses(element: Element) -> set[Loss]:
     lost: set[Loss] = set()
     tags = [child.tag for child in child_elements(element)]
     if tags and any(text and text.strip(WHITESPACE) for text in (element.text, *(child.tail for child in element))):

@@ -99,7 +99,7 @@ class Parser:
     def __init__(self, *, encoding: str | None = None, max_attributes: int = 256) -> None:
         self.encoding = encoding
         self._max_attributes = max_attributes
-        self._shared = ThreadParser(**parser_options(content_only=True))
+        self._thread_parser = ThreadParser(**parser_options(content_only=True))
 
     def parse(self, body: bytes) -> Element:
         """The root element, without comments and processing instructions."""
@@ -122,7 +122,7 @@ class Parser:
         return split_doctype(to_utf8(body, self.encoding))[0].decode("utf-8", "replace")
 
     def _parse(self, body: bytes, *, content_only: bool) -> Element:
-        parser = self._shared.parser
+        parser = self._thread_parser.parser
         is_long = len(body) > USUAL_MAX_TEXT_BYTES
         if not content_only or len(body) > SHARED_PARSER_MAX_BYTES:
             parser = etree.XMLParser(**parser_options(content_only=content_only, long_texts=is_long))
@@ -139,20 +139,22 @@ class Parser:
 def to_utf8(body: bytes, encoding: str | None) -> bytes:
     """The document in UTF-8 without a BOM and without a Ctrl-Z at the end. Its encoding is found by
     `detect_encoding`."""
-    source = detect_encoding(body, encoding)
-    if source == "utf-8":
+    source_encoding = detect_encoding(body, encoding)
+    if source_encoding == "utf-8":
         body = body.removeprefix(codecs.BOM_UTF8)
-        return b"".join(as_declared([body], source)) if _CTRL_Z in body[-_MAX_END_BYTES:] else body
-    source = decoded_as(source)
+        return b"".join(as_declared([body], source_encoding)) if _CTRL_Z in body[-_MAX_END_BYTES:] else body
+    source_encoding = decoded_as(source_encoding)
     try:
-        text = b"".join(as_declared([body], source)).decode(source)
+        text = b"".join(as_declared([body], source_encoding)).decode(source_encoding)
     except UnicodeError as error:
         offset = error.start if isinstance(error, UnicodeDecodeError) else 0
         line = body.count(b"\n", 0, offset) + 1
-        raise DecodeError(f"not {source} (line {line}, byte {offset})", code="M213", line=line, offset=offset) from None
+        raise DecodeError(
+            f"not {source_encoding} (line {line}, byte {offset})", code="M213", line=line, offset=offset
+        ) from None
     recoded = text.removeprefix("\ufeff").encode("utf-8", "surrogatepass")
     if encoding is None:
-        check_declaration(recoded, source)
+        check_declaration(recoded, source_encoding)
     return recoded
 
 
@@ -181,9 +183,9 @@ def _detect_encoding(body: bytes, encoding: str | None) -> str:
     if body.startswith(_UTF32_BOMS):
         raise DecodeError("UTF-32 is not read", code="M213", line=1)
     if body.startswith(_UTF16_BOMS):
-        return _check_mark("utf-16", encoding)
+        return _check_bom("utf-16", encoding)
     if body.startswith(codecs.BOM_UTF8):
-        return _check_mark("utf-8", encoding or _declared_encoding(body[3:]))
+        return _check_bom("utf-8", encoding or _declared_encoding(body[3:]))
     if encoding is not None:
         return encoding
     if found := next((name for name, start in _UTF16_STARTS.items() if body.startswith(start)), None):
@@ -194,7 +196,7 @@ def _detect_encoding(body: bytes, encoding: str | None) -> str:
     return declared
 
 
-def _check_mark(found: str, declared: str | None) -> str:
+def _check_bom(found: str, declared: str | None) -> str:
     if declared is not None and declared.removesuffix("-sig") not in (found, f"{found}-le", f"{found}-be"):
         raise _encoding_conflict("the byte order mark", found, declared)
     return found
@@ -243,7 +245,10 @@ def prolog_end(body: bytes) -> int:
 def root_name(body: bytes) -> str:
     """The local name of the root; "" when no element follows the prolog."""
     match = _ROOT.match(body, prolog_end(body))
-    return "" if match is None or not (name := match[1].decode("utf-8", "replace")).isprintable() else name
+    if match is None:
+        return ""
+    name = match[1].decode("utf-8", "replace")
+    return name if name.isprintable() else ""
 
 
 def check_attribute_count(body: bytes, limit: int) -> None:
@@ -261,9 +266,9 @@ def _find_crowded_line(body: bytes, limit: int) -> int | None:
     last_start = len(body) - min_bytes
     start = body.find(b"<")
     while 0 <= start < last_start:
-        near = body.rfind(b"<", start, start + min_bytes)
-        if near > start:
-            start = near
+        nearby_start = body.rfind(b"<", start, start + min_bytes)
+        if nearby_start > start:
+            start = nearby_start
         elif _crowded_tag_pattern(limit).match(body, start):
             return body.count(b"\n", 0, start) + 1
         else:
@@ -291,12 +296,12 @@ def syntax_error(error: etree.XMLSyntaxError) -> DecodeError:
     """The DecodeError for an error of the parser."""
     message = (error.msg or "broken").partition(", line ")[0].strip()
     line = error.lineno or 1
-    number: int = getattr(error, "code", 0)
-    if "encoding" in message and number in _BAD_CHARACTER_ERRORS:
+    parser_code: int = getattr(error, "code", 0)
+    if "encoding" in message and parser_code in _BAD_CHARACTER_ERRORS:
         message = f'line {line} is not utf-8; if the document is from Windows, write encoding = "windows-1252"'
         return DecodeError(message, code="M213", line=line)
-    code = "M213" if number in _BAD_CHARACTER_ERRORS else "M210"
-    if number == _LIMIT_ERROR:
+    code = "M213" if parser_code in _BAD_CHARACTER_ERRORS else "M210"
+    if parser_code == _LIMIT_ERROR:
         code = "M214" if "depth" in message else "M215"
         message = re.sub(r",? (try|use) XML_PARSE_HUGE.*", "", message)
         return DecodeError(f"the XML is over a limit: {message} (line {line})", code=code, line=line)

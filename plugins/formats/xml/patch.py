@@ -73,7 +73,7 @@ class Patch:
     def _add_attribute(self, element: Element, key: str, text: str, path: Path) -> None:
         """Adds an attribute. The writer writes it in a document of its own, because only the writer handles
         namespaces."""
-        elements = self._new_elements(element, path[-1], {key: text}, path[:-1])
+        elements = self._new_elements(element, key=path[-1], value={key: text}, path=path[:-1])
         for tag, value in elements[0].items():
             element.set(tag, value)
 
@@ -95,18 +95,17 @@ class Patch:
             elements = children.get(key, [])
             old = before.get(key, [])
             wanted = list(value) if isinstance(value, (list, tuple)) else [value]
-            current = self._patch_repeated(
-                element, elements, old if isinstance(old, list) else [old], wanted, (*path, key)
-            )
+            old_values = old if isinstance(old, list) else [old]
+            current = self._patch_repeated(element, elements, old=old_values, wanted=wanted, path=(*path, key))
             for item in wanted[len(current) :]:
-                for new_element in self._new_elements(element, key, item, path):
+                for new_element in self._new_elements(element, key=key, value=item, path=path):
                     anchor = current[-1] if current else last_sibling
                     self._insert(element, new_element, anchor)
                     current.append(new_element)
             last_sibling = current[-1] if current else last_sibling
 
     def _patch_repeated(
-        self, element: Element, elements: list[Element], old: list[Any], wanted: list[Any], path: Path
+        self, parent: Element, elements: list[Element], old: list[Any], wanted: list[Any], path: Path
     ) -> list[Element]:
         """Changes the elements of one name to the wanted values, as far as there are elements.
 
@@ -118,14 +117,14 @@ class Patch:
             while start < len(wanted) and is_same(old[start], wanted[start]):
                 start += 1
             for child in elements[start : start + excess]:
-                self._remove(element, child)
+                self._remove(parent, child)
             elements = elements[:start] + elements[start + excess :]
             old = old[:start] + old[start + excess :]
         patched = []
-        for child, value, new in zip(elements, old, wanted, strict=False):
-            if isinstance(new, (list, tuple)):
+        for child, old_value, new_value in zip(elements, old, wanted, strict=False):
+            if isinstance(new_value, (list, tuple)):
                 raise CannotPatch
-            patched.append(self._patch_element(child, value, new, path))
+            patched.append(self._patch_element(child, old_value, new_value, path))
         return patched
 
     def _checked_text(self, value: Any, place: str) -> str:
@@ -134,9 +133,11 @@ class Patch:
         escape(text, place)
         return text
 
-    def _new_elements(self, element: Element, key: str, value: Any, path: Path) -> list[Element]:
-        names = self._writer.origin_names(self._origin(), path, self._namespace_of(element))
-        return self._parse_fragments(self._writer.write_fragments(key, value, names, f"body.{'.'.join((*path, key))}"))
+    def _new_elements(self, parent: Element, key: str, value: Any, path: Path) -> list[Element]:
+        names = self._writer.origin_names(self._origin(), path, self._namespace_of(parent))
+        place = f"body.{'.'.join((*path, key))}"
+        fragments = self._writer.write_fragments(key, value, names, place)
+        return self._parse_fragments(fragments)
 
     def _parse_fragments(self, documents: list[str]) -> list[Element]:
         return [
@@ -152,7 +153,7 @@ class Patch:
         parent = element.getparent()
         if parent is None:
             raise CannotPatch
-        elements = self._new_elements(parent, path[-1], new, path[:-1])
+        elements = self._new_elements(parent, key=path[-1], value=new, path=path[:-1])
         if len(elements) != 1:
             raise CannotPatch
         elements[0].tail = element.tail
@@ -172,17 +173,17 @@ class Patch:
         else:
             new_element.tail = anchor.tail
             if anchor.getnext() is None:
-                before = anchor.getprevious()
-                space = parent.text if before is None else before.tail
+                previous = anchor.getprevious()
+                space = parent.text if previous is None else previous.tail
                 anchor.tail = None if has_text(space) else space
             parent.insert(parent.index(anchor) + 1, new_element)
 
     def _remove(self, parent: Element, child: Element) -> None:
         if has_text(child.tail):
             raise CannotPatch
-        before = child.getprevious()
-        if child.getnext() is None and before is not None and not has_text(before.tail):
-            before.tail = child.tail
+        previous = child.getprevious()
+        if child.getnext() is None and previous is not None and not has_text(previous.tail):
+            previous.tail = child.tail
         parent.remove(child)
         if not child_elements(parent) and not has_text(parent.text):
             parent.text = None
@@ -211,7 +212,8 @@ def is_same(one: Any, other: Any) -> bool:
     if isinstance(one, (dict, list)):
         if one != other:
             return False
-        if (exact := exact_form(one)) is not None and exact == exact_form(other):
+        exact = exact_form(one)
+        if exact is not None and exact == exact_form(other):
             return True
     if isinstance(one, dict):
         return list(one) == list(other) and all(is_same(value, other[key]) for key, value in one.items())

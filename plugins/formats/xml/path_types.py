@@ -32,7 +32,7 @@ class PathNode:
     def find_element(self, key: str) -> PathNode | None:
         """The declarations for all elements with this name, at any path; None when there are none. The path of a part
         is not known."""
-        nodes = [node for node in self._walk() for name, node in node.children.items() if name == key]
+        nodes = [child for parent in self._walk() for name, child in parent.children.items() if name == key]
         if len(nodes) < 2:
             return nodes[0] if nodes else None
         merged = PathNode()

@@ -49,10 +49,10 @@ def restore_types(seen: Any, typed: Any, new: Any) -> Any:
     if not isinstance(new, dict):
         return new if isinstance(seen, dict) or (new is None and seen is not None) else _with_text(typed, new)
     known = seen if isinstance(seen, dict) else {}
-    made = {key: restore_types(known[key], typed[key], item) if key in known else item for key, item in new.items()}
-    if all(key.startswith(("@", "#")) for key in made):
-        return {**{key: item for key, item in typed.items() if key.startswith("@") and key not in known}, **made}
-    return made
+    restored = {key: restore_types(known[key], typed[key], item) if key in known else item for key, item in new.items()}
+    if all(key.startswith(("@", "#")) for key in restored):
+        return {**{key: item for key, item in typed.items() if key.startswith("@") and key not in known}, **restored}
+    return restored
 
 
 def _with_text(element: dict[str, Any], text: Any) -> dict[str, Any]:
@@ -65,13 +65,13 @@ def _restore_in_list(seen: list[Any], typed: list[Any], new: list[Any]) -> list[
     unchanged: defaultdict[str, deque[Any]] = defaultdict(deque)
     for item, with_types in zip(seen, typed, strict=True):
         unchanged[repr(item)].append(with_types)
-    made = []
+    restored = []
     for index, item in enumerate(new):
-        if same := unchanged[repr(item)]:
-            made.append(same.popleft())
+        if equal_items := unchanged[repr(item)]:
+            restored.append(equal_items.popleft())
         else:
-            made.append(restore_types(seen[index], typed[index], item) if len(new) == len(seen) else item)
-    return made
+            restored.append(restore_types(seen[index], typed[index], item) if len(new) == len(seen) else item)
+    return restored
 
 
 class Interleaving(threading.local):
@@ -97,7 +97,7 @@ class Reader:
         max_attributes: int = 256,
         config_format: ConfigFormat | None = None,
     ) -> None:
-        self._format = config_format or ConfigFormat()
+        self._config_format = config_format or ConfigFormat()
         self.prefixes = prefixes
         self.elements = TreeKeys("", prefixes)
         self.attributes = TreeKeys("@", prefixes)
@@ -119,11 +119,8 @@ class Reader:
         """The tree of a document: `{root name: content}`."""
         self.begin_document()
         key = self.elements[root.tag]
-        return {
-            key: self.read_element(
-                root, None if self.path_tree is None else self.path_tree.children.get(key), self.depth
-            )
-        }
+        node = None if self.path_tree is None else self.path_tree.children.get(key)
+        return {key: self.read_element(root, node, self.depth)}
 
     def content(self, element: Element) -> Any:
         """The content of an element that is a document of its own, without the name of the element."""
@@ -140,8 +137,8 @@ class Reader:
     def add_child(self, tree: dict[str, Any], element: Element, node: PathNode | None) -> None:
         """Adds a child element to a tree. `node` has the declared types of its parent."""
         key = self.elements[element.tag]
-        below = None if node is None else node.children.get(key)
-        add_value(tree, key, self.read_element(element, below, self.depth))
+        child_node = None if node is None else node.children.get(key)
+        add_value(tree, key, self.read_element(element, child_node, self.depth))
 
     def begin_document(self) -> None:
         """Resets the limits of one document."""
@@ -175,17 +172,17 @@ class Reader:
         while child is not None:
             tag = child.tag
             key = keys[tag]
-            below = None if node is None else node.children.get(key)
+            child_node = None if node is None else node.children.get(key)
             items = child.items()
             if len(child):
-                attributes = self._read_attributes(child, items, below) if items else {}
-                value = self._read_children(child, attributes, below, depth - 1)
+                attributes = self._read_attributes(child, items, child_node) if items else {}
+                value = self._read_children(child, attributes, child_node, depth - 1)
             elif items:
-                value = self._read_leaf(child, self._read_attributes(child, items, below), below)
-            elif below is None:
+                value = self._read_leaf(child, self._read_attributes(child, items, child_node), child_node)
+            elif child_node is None:
                 value = child.text or ""
             else:
-                value = self._read_leaf(child, {}, below)
+                value = self._read_leaf(child, {}, child_node)
             if key not in tree:
                 tree[key] = value
             else:
@@ -221,7 +218,10 @@ class Reader:
         tags: dict[str, str] = {}
         for child in element:
             key = keys[child.tag]
-            if key in keys.ambiguous and tags.setdefault(key, child.tag) != child.tag:
+            if key not in keys.ambiguous:
+                continue
+            first_tag = tags.setdefault(key, child.tag)
+            if first_tag != child.tag:
                 message = f'several elements are called "{key}" and differ only by namespace; write prefixes = true'
                 raise self._error(element, message, "M211")
 
@@ -234,15 +234,17 @@ class Reader:
             tree[keys[tag]] = value
         if len(tree) < len(items):
             tree = self._read_prefixed_attributes(element)
-        if self.prefixes is not None and (name := element.get(TYPE_TAG)) is not None:
-            tree[keys[TYPE_TAG]] = self._type_name(element, name, self.prefixes)
+        if self.prefixes is not None:
+            type_name = element.get(TYPE_TAG)
+            if type_name is not None:
+                tree[keys[TYPE_TAG]] = self._type_name(element, type_name, self.prefixes)
         if NIL in tree and _BOOL.get(tree[NIL].strip(WHITESPACE)) is not True:
             del tree[NIL]
         if node is not None and node.children:
             for key, value in tree.items():
-                below = node.children.get(key)
-                if below is not None and below.type is not None:
-                    tree[key] = self._convert(value, below, element, key)
+                child_node = node.children.get(key)
+                if child_node is not None and child_node.type is not None:
+                    tree[key] = self._to_declared_type(value, child_node, element, key)
         return tree
 
     def _read_prefixed_attributes(self, element: Element) -> dict[str, Any]:
@@ -255,11 +257,11 @@ class Reader:
     def _type_name(self, element: Element, name: str, prefixes: Mapping[str, str]) -> str:
         """An `xsi:type` with the configured prefix, as names have it. The sender's means nothing in a new document."""
         prefix, _, local = name.strip().rpartition(":")
-        own = prefixes.get(element.nsmap.get(prefix or None), prefix)
-        if own == prefix:
+        configured_prefix = prefixes.get(element.nsmap.get(prefix or None), prefix)
+        if configured_prefix == prefix:
             return name
-        self._format.note("xml_type_prefix", "prefixes = true")
-        return f"{own}:{local}" if self._format.applies("xml_type_prefix") else name
+        self._config_format.note("xml_type_prefix", "prefixes = true")
+        return f"{configured_prefix}:{local}" if self._config_format.applies("xml_type_prefix") else name
 
     def _read_leaf(self, element: Element, tree: dict[str, Any], node: PathNode | None) -> Any:
         value: Any = element.text or ""
@@ -271,14 +273,14 @@ class Reader:
             del tree[NIL]
             value = None
         elif node is not None and node.type is not None:
-            value = self._convert(value, node, element)
+            value = self._to_declared_type(value, node, element)
         if not tree:
             return value
         if value != "":
             tree[TEXT_KEY] = value
         return tree
 
-    def _convert(self, text: str, node: PathNode, element: Element, key: str = "") -> Any:
+    def _to_declared_type(self, text: str, node: PathNode, element: Element, key: str = "") -> Any:
         value = text.strip(WHITESPACE)
         if node.type == "decimal" and _DECIMAL.fullmatch(value):
             return Decimal(value)
@@ -329,8 +331,8 @@ def _append_repeated(tree: dict[str, Any], key: str, value: Any) -> None:
     """Adds the value of a repeated name. From the second value on the key has a list."""
     if next(reversed(tree)) != key:
         INTERLEAVING.name = key
-    before = tree[key]
-    if type(before) is list:
-        before.append(value)
+    earlier = tree[key]
+    if type(earlier) is list:
+        earlier.append(value)
     else:
-        tree[key] = [before, value]
+        tree[key] = [earlier, value]

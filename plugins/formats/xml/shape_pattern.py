@@ -68,8 +68,8 @@ class Shape(Struct, frozen=True):
         entries = {}
         for key in keys:
             may_lack = lacks_several or (bool(self.entries) and key not in self.entries)
-            found = [tree.get(key) for tree in trees] + [None] * may_lack
-            entries[key] = self.entries.get(key, Shape()).with_values(found, levels - 1)
+            child_values = [tree.get(key) for tree in trees] + [None] * may_lack
+            entries[key] = self.entries.get(key, Shape()).with_values(child_values, levels - 1)
         shape = Shape(forms, entries, neighbours)
         if len(list(shape.all_keys())) > _MAX_NAMES:
             raise TooVaried
@@ -81,7 +81,9 @@ def _form_of(value: Any) -> Form:
         return "repeated"
     if type(value) is dict:
         return "attributed" if all(key[0] in "@#" for key in value) else "parent"
-    return "absent" if value is None else "text" if value else "empty"
+    if value is None:
+        return "absent"
+    return "text" if value else "empty"
 
 
 def _sort_keys(keys: set[str], neighbours: frozenset[tuple[str, str]]) -> list[str]:
@@ -107,7 +109,7 @@ class Spelling(msgspec.Struct, frozen=True):
     is_indented: bool
 
 
-class _Step(msgspec.Struct, frozen=True):
+class _Conversion(msgspec.Struct, frozen=True):
     """Makes a value of the groups that `pick` selects, or a column of their columns. It replaces the group `at`."""
 
     at: int
@@ -121,9 +123,9 @@ class ShapePattern:
     `uses` numbers the documents that it has read. Raises TooVaried when the expressions would be too long."""
 
     def __init__(self, name: str, shape: Shape, spelling: Spelling) -> None:
-        single = frozenset(key for key, count in Counter([name, *shape.all_keys()]).items() if count == 1)
+        unique_names = frozenset(key for key, count in Counter([name, *shape.all_keys()]).items() if count == 1)
         self._name = name
-        self._root = _Run(name, shape, spelling, single)
+        self._root = _ElementRun(name, shape, spelling, unique_names)
         self.size = self._root.size
         self.uses = itertools.count(1)
         if self.size > _MAX_SIZE:
@@ -134,23 +136,23 @@ class ShapePattern:
         return {self._name: msgspec.to_builtins(self._root.value(text))}
 
 
-class _Run:
+class _ElementRun:
     """Reads consecutive elements of one name. `single` are names that have only one place in the whole text.
 
     The methods that write the pattern return its source and the index of the column with the values. They are called in
     the order of the groups.
     """
 
-    def __init__(self, name: str, shape: Shape, spelling: Spelling, single: frozenset[str] = frozenset()) -> None:
+    def __init__(self, name: str, shape: Shape, spelling: Spelling, unique_names: frozenset[str] = frozenset()) -> None:
         self._spelling = spelling
         self._gap = _SPACE if spelling.is_indented else ""
-        self._single = single
-        self._start = f"<{name}"
+        self._unique_names = unique_names
+        self._tag_start = f"<{name}"
         self._is_countable = not any(key.startswith(name) for key in shape.all_keys())
         self._group_count = self.size = 0
         self._text_columns: list[int] = []
-        self._steps: list[_Step] = []
-        self.source, self._result = self._element(name, Shape(shape.forms - {"absent"}, shape.entries))
+        self._conversions: list[_Conversion] = []
+        self.source, self._result_column = self._element_pattern(name, Shape(shape.forms - {"absent"}, shape.entries))
         self.size += len(self.source)
         width = self._group_count + 2
         self._columns_of = itemgetter(*(slice(start, None, width) for start in range(1, width)))
@@ -168,12 +170,12 @@ class _Run:
         if groups[-1] is not None:
             raise OtherShape
         if "&" in text:
-            for at in self._text_columns:
-                if groups[at] and "&" in groups[at]:
-                    groups[at] = without_entities(groups[at])
-        for step in self._steps:
-            groups[step.at] = step.make_value(*step.pick(groups))
-        return groups[self._result]
+            for index in self._text_columns:
+                if groups[index] and "&" in groups[index]:
+                    groups[index] = without_entities(groups[index])
+        for conversion in self._conversions:
+            groups[conversion.at] = conversion.make_value(*conversion.pick(groups))
+        return groups[self._result_column]
 
     def values(self, text: str) -> list[Any]:
         """The values of the elements that a text consists of. Raises OtherShape."""
@@ -182,11 +184,11 @@ class _Run:
             raise OtherShape
         columns: list[Any] = [*self._columns_of(parts)]
         if "&" in text:
-            for at in self._text_columns:
-                columns[at] = [without_entities(cell) if cell and "&" in cell else cell for cell in columns[at]]
-        for step in self._steps:
-            columns[step.at] = step.make_column(*step.pick(columns))
-        return [*columns[self._result]]
+            for index in self._text_columns:
+                columns[index] = [without_entities(cell) if cell and "&" in cell else cell for cell in columns[index]]
+        for conversion in self._conversions:
+            columns[conversion.at] = conversion.make_column(*conversion.pick(columns))
+        return [*columns[self._result_column]]
 
     def entry(self, text: str | None) -> Any:
         """The value of the name in the tree of its parent, from the text of the run."""
@@ -201,46 +203,50 @@ class _Run:
         if not self._is_countable or not any(texts):
             return map(self.entry, texts)
         values = iter(self.values("".join(filter(None, texts))))
-        runs = [[*itertools.islice(values, text.count(self._start))] if text else None for text in texts]
+        runs = [[*itertools.islice(values, text.count(self._tag_start))] if text else None for text in texts]
         return [run[0] if run and len(run) == 1 else run for run in runs]
 
-    def _group(self, *, is_text: bool = False) -> int:
+    def _add_group(self, *, is_text: bool = False) -> int:
         if is_text:
             self._text_columns.append(self._group_count)
         self._group_count += 1
         return self._group_count - 1
 
-    def _step(self, make: Callable[..., Any], columns: list[int], make_column: Callable[..., Any] | None = None) -> int:
-        at = columns[0]
-        pick = itemgetter(*columns) if len(columns) > 1 else itemgetter(slice(at, at + 1))
-        self._steps.append(_Step(at, pick, make, make_column or partial(map, make)))
-        return at
+    def _add_conversion(
+        self, make: Callable[..., Any], columns: list[int], make_column: Callable[..., Any] | None = None
+    ) -> int:
+        index = columns[0]
+        pick = itemgetter(*columns) if len(columns) > 1 else itemgetter(slice(index, index + 1))
+        self._conversions.append(
+            _Conversion(at=index, pick=pick, make_value=make, make_column=make_column or partial(map, make))
+        )
+        return index
 
-    def _element(self, name: str, shape: Shape) -> tuple[str, int]:
+    def _element_pattern(self, name: str, shape: Shape) -> tuple[str, int]:
         """At most one alternative matches a text, so that a failure takes no time to try others."""
         tag = re.escape(name)
         forms = shape.forms
         choices: list[tuple[str, int]] = []
         if forms & {"text", "empty"}:
-            choices.append((f">([^<]*+)</{tag}>", self._group(is_text=True)))
+            choices.append((f">([^<]*+)</{tag}>", self._add_group(is_text=True)))
         if "empty" in forms:
-            choices.append((f"{_SPACE}/>()", self._group()))
+            choices.append((f"{_SPACE}/>()", self._add_group()))
         if shape.entries and (choices or "absent" in forms):
-            marker = self._group()
-            source, column = self._tree(tag, shape)
-            choices.append((f"(){source}", self._step(_if_marked, [marker, column])))
+            marker = self._add_group()
+            source, column = self._content_pattern(tag, shape)
+            choices.append((f"(){source}", self._add_conversion(_if_marked, [marker, column])))
         elif shape.entries:
-            choices.append(self._tree(tag, shape))
+            choices.append(self._content_pattern(tag, shape))
         source, column = choices[0]
         if len(choices) > 1:
             source = f"(?:{'|'.join(source for source, _ in choices)})"
-            column = self._step(_first_present, [column for _, column in choices])
+            column = self._add_conversion(_first_present, [column for _, column in choices])
         return f"<{tag}{source}{self._gap}", column
 
-    def _tree(self, tag: str, shape: Shape) -> tuple[str, int]:
+    def _content_pattern(self, tag: str, shape: Shape) -> tuple[str, int]:
         """An element with attributes or children, from behind its name."""
-        attributes = {key: self._attribute(key, entry) for key, entry in shape.entries.items() if key[0] == "@"}
-        children = {key: self._child(key, entry) for key, entry in shape.entries.items() if key[0] != "@"}
+        attributes = {key: self._attribute_pattern(key, entry) for key, entry in shape.entries.items() if key[0] == "@"}
+        children = {key: self._child_pattern(key, entry) for key, entry in shape.entries.items() if key[0] != "@"}
         columns = {key: column for key, (_, column) in (attributes | children).items()}
         space = _SPACE if attributes else ""
         contents = []
@@ -248,27 +254,29 @@ class _Run:
             contents.append(f"{space}>{self._gap}(?!</){''.join(source for source, _ in children.values())}</{tag}>")
         if "attributed" in shape.forms:
             contents.append(f"(?<={self._spelling.quote}){space}(?:/>|>(?:([^<]++)|)</{tag}>)")
-            columns[TEXT_KEY] = self._group(is_text=True)
+            columns[TEXT_KEY] = self._add_group(is_text=True)
         start = "".join(source for source, _ in attributes.values())
-        return f"{start}(?:{'|'.join(contents)})", self._step(_struct_of(tuple(columns)), list(columns.values()))
+        return f"{start}(?:{'|'.join(contents)})", self._add_conversion(
+            _struct_of(tuple(columns)), list(columns.values())
+        )
 
-    def _attribute(self, key: str, shape: Shape) -> tuple[str, int]:
+    def _attribute_pattern(self, key: str, shape: Shape) -> tuple[str, int]:
         quote = self._spelling.quote
         source = rf"[ \t\n]++{re.escape(key[1:])}={quote}([^{quote}<&\t\n]*+){quote}"
-        return _optional(source, shape), self._group()
+        return _optional(source, shape), self._add_group()
 
-    def _child(self, name: str, shape: Shape) -> tuple[str, int]:
+    def _child_pattern(self, name: str, shape: Shape) -> tuple[str, int]:
         if "repeated" not in shape.forms:
-            source, column = self._element(name, shape)
+            source, column = self._element_pattern(name, shape)
             return _optional(source, shape), column
-        run = _Run(name, shape, self._spelling)
+        run = _ElementRun(name, shape, self._spelling)
         self.size += run.size
-        one = _CAPTURE.sub("(?:", run.source)
+        one_element = _CAPTURE.sub("(?:", run.source)
         start = f"<{re.escape(name)}"
-        source = f"((?>(?:{one})+))"
-        if name in self._single:  # jumps to the last element, because the run checks all that stands before it
-            source = rf"((?={start}[ \t\n/>])(?>.*{start}(?=[ \t\n/>])){one.removeprefix(start)})"
-        return _optional(source, shape), self._step(run.entry, [self._group()], run.entries)
+        source = f"((?>(?:{one_element})+))"
+        if name in self._unique_names:  # jumps to the last element, because the run checks all that stands before it
+            source = rf"((?={start}[ \t\n/>])(?>.*{start}(?=[ \t\n/>])){one_element.removeprefix(start)})"
+        return _optional(source, shape), self._add_conversion(run.entry, [self._add_group()], run.entries)
 
 
 def _optional(source: str, shape: Shape) -> str:
@@ -280,7 +288,9 @@ def _if_marked(marker: str | None, value: Any) -> Any:
 
 
 def _first_present(first: Any, second: Any, third: Any = None) -> Any:
-    return first if first is not None else second if second is not None else third
+    if first is not None:
+        return first
+    return second if second is not None else third
 
 
 @lru_cache(maxsize=256)

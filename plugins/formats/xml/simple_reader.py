@@ -40,7 +40,7 @@ _PROLOG: Final = re.compile(
     rb"""(?: standalone=(["'])(?:yes|no)\4)? ?\?>)?[ \t\r\n]*(?=<(?:(?P<prefix>%b):)?(?P<root>%b))"""
     % (_NAME.encode(), _NAME.encode())
 )
-_OTHER_BEGINNING: Final = re.compile(
+_NOT_SIMPLE_BEGINNING: Final = re.compile(
     rb"""<(?>(?P<prefix>[\w.-]++:)?)[\w.-]++(?:
         (?:\s++[\w.:-]++="[^"]*+")*?\s++(?!xmlns:)[\w.-]++:  # an attribute with a prefix, such as xsi:schemaLocation
         | (?:[^<]*+<){1,8}?(?!(?P=prefix))[\w.-]++:          # another prefix in one of the next tags
@@ -100,7 +100,7 @@ class SimpleReader:
                 raise NotSimple
         root = prolog["root"].decode()
         pattern = self.patterns.get(root)
-        if pattern is None and _OTHER_BEGINNING.match(body, prolog.end()):
+        if pattern is None and _NOT_SIMPLE_BEGINNING.match(body, prolog.end()):
             raise NotSimple
         text = _simple_text(body[prolog.end() :])
         if prolog["prefix"]:
@@ -114,17 +114,21 @@ class SimpleReader:
             except OtherShape:
                 pass
             else:
-                use = next(pattern.uses)
-                return tree if use > CHECKED_FIRST and use % CHECK_EVERY else self._checked(root, tree, original)
+                use_count = next(pattern.uses)
+                return (
+                    tree
+                    if use_count > CHECKED_FIRST and use_count % CHECK_EVERY
+                    else self._compare_with_lxml(root, tree, original)
+                )
         if ("!" in text and "<!" in text) or "xmlns" in text or root in self._switched_off:
             raise NotSimple
-        tree = self._read(iter([*text.split("<")[1:], _END]), has_entities="&" in text)
+        tree = self._read_tag_by_tag(iter([*text.split("<")[1:], _END]), has_entities="&" in text)
         self._chars_to_learning -= len(text)
         if self._chars_to_learning < 0:
             self.learn(tree, text)
         return tree
 
-    def _checked(self, root: str, tree: dict[str, Any], body: bytes) -> dict[str, Any]:
+    def _compare_with_lxml(self, root: str, tree: dict[str, Any], body: bytes) -> dict[str, Any]:
         """The tree that lxml reads, or its DecodeError. Switches the root's pattern off when that gave another tree."""
         try:
             expected = self._reader.document(self._parser.parse(body))
@@ -149,11 +153,11 @@ class SimpleReader:
         ((root, value),) = tree.items()
         self._pause = min(2 * self._pause, _MAX_PAUSE)
         self._chars_to_learning = self._pause * len(text)
-        known, spelled = self._shapes.get(root) or (Shape(), Spelling('"', is_indented=False))
-        spelling = Spelling("'" if "='" in text else '"', spelled.is_indented or bool(_INDENT.search(text)))
+        known_shape, known_spelling = self._shapes.get(root) or (Shape(), Spelling('"', is_indented=False))
+        spelling = Spelling("'" if "='" in text else '"', known_spelling.is_indented or bool(_INDENT.search(text)))
         try:
-            shape = known.with_values([value])
-            if (shape, spelling) == (known, spelled) or _most_attributes(shape) > self._max_attributes:
+            shape = known_shape.with_values([value])
+            if (shape, spelling) == (known_shape, known_spelling) or _most_attributes(shape) > self._max_attributes:
                 return
             pattern = ShapePattern(root, shape, spelling)
         except TooVaried:
@@ -167,52 +171,52 @@ class SimpleReader:
 
     def _without_namespaces(self, text: str, prefix: str) -> str:
         """The text without the declarations of namespaces in its root, which had this prefix. Raises NotSimple."""
-        found = _NAMESPACES.match(text)
-        if found is None or text.count("=", 0, text.find("<", 1)) > self._max_attributes:
+        match = _NAMESPACES.match(text)
+        if match is None or text.count("=", 0, text.find("<", 1)) > self._max_attributes:
             raise NotSimple
-        if not _are_namespaces(found[1], prefix):
+        if not _are_namespaces(match[1], prefix):
             raise NotSimple
-        return text[: found.start(1)] + text[found.end() :]
+        return text[: match.start(1)] + text[match.end() :]
 
-    def _read(self, pieces: Iterator[str], *, has_entities: bool) -> dict[str, Any]:
+    def _read_tag_by_tag(self, pieces: Iterator[str], *, has_entities: bool) -> dict[str, Any]:
         """Each piece is a tag without its "<", with the text behind it."""
         tags = self._tags
-        closing = ""
+        parent_end_tag = ""
         tree: dict[str, Any] = {}
-        above: list[tuple[dict[str, Any], str]] = []
+        open_parents: list[tuple[dict[str, Any], str]] = []
         value: Any
         piece = next(pieces)
         while True:
             head, bracket, text = piece.partition(">")
             if not bracket:
                 raise NotSimple
-            name, end, attributes = tags.get(head) or self._read_tag(head)
+            name, end_tag, attributes = tags.get(head) or self._read_tag(head)
             piece = next(pieces)
-            if end and (piece == end or piece.rstrip(WHITESPACE) == end):
+            if end_tag and (piece == end_tag or piece.rstrip(WHITESPACE) == end_tag):
                 piece = next(pieces)
-                end = ""
+                end_tag = ""
                 value = without_entities(text) if has_entities and "&" in text else text
                 if attributes:
                     value = {**attributes, TEXT_KEY: value} if value else {**attributes}
             elif text and text.strip(WHITESPACE):
                 raise NotSimple
             else:
-                value = {**attributes} if end or attributes else ""
+                value = {**attributes} if end_tag or attributes else ""
             if name not in tree:
                 tree[name] = value
             else:
                 add_value(tree, name, value)
-            if end:
-                above.append((tree, closing))
+            if end_tag:
+                open_parents.append((tree, parent_end_tag))
                 tree = value
-                closing = end
-                if len(above) > self._depth:
+                parent_end_tag = end_tag
+                if len(open_parents) > self._depth:
                     raise NotSimple
                 continue
-            while above and piece[:1] == "/" and piece.rstrip(WHITESPACE) == closing:
-                tree, closing = above.pop()
+            while open_parents and piece[:1] == "/" and piece.rstrip(WHITESPACE) == parent_end_tag:
+                tree, parent_end_tag = open_parents.pop()
                 piece = next(pieces)
-            if not above:
+            if not open_parents:
                 if piece != _END:
                     raise NotSimple
                 return tree
@@ -222,10 +226,10 @@ class SimpleReader:
         match = _TAG.fullmatch(head)
         if match is None:
             raise NotSimple
-        found = _ATTRIBUTE.findall(match[2])
-        if len(found) > self._max_attributes or len(dict(found)) < len(found):
+        pairs = _ATTRIBUTE.findall(match[2])
+        if len(pairs) > self._max_attributes or len(dict(pairs)) < len(pairs):
             raise NotSimple
-        attributes = {f"@{name}": value[1:-1] for name, value in found}
+        attributes = {f"@{name}": value[1:-1] for name, value in pairs}
         tag = (match[1], "" if match["empty"] else f"/{match[1]}>", attributes)
         if len(self._tags) >= _MAX_CACHED_TAGS:
             self._tags.clear()
@@ -256,9 +260,9 @@ def _without_prefix(text: str, prefix: str, root: str) -> str:
     """The text without the prefix of its root. Raises NotSimple when only some other tags have it: without it, a start
     tag could fit a wrong end tag."""
     plain = text.replace(f"</{prefix}", "</").replace(f"<{prefix}", "<")
-    tags = (len(text) - len(plain)) // len(prefix)
-    is_root_alone = tags == 2 and text.endswith(f"</{prefix}{root}>")
-    if not (is_root_alone or tags == text.count("<")) or f"<{prefix}/" in text:
+    prefixed_tags = (len(text) - len(plain)) // len(prefix)
+    is_root_alone = prefixed_tags == 2 and text.endswith(f"</{prefix}{root}>")
+    if not (is_root_alone or prefixed_tags == text.count("<")) or f"<{prefix}/" in text:
         raise NotSimple
     return plain
 

@@ -27,25 +27,25 @@ class Splice:
         self._writer = writer
         self._edits: list[tuple[int, int, str]] = []
         has_sections = "<!" in text or "<?" in text
-        self._tags = _SECTIONS.sub(lambda found: " " * len(found[0]), text) if has_sections else text
-        if self._tags.count("<") != self._tags.count(">"):
+        self._without_sections = _SECTIONS.sub(lambda match: " " * len(match[0]), text) if has_sections else text
+        if self._without_sections.count("<") != self._without_sections.count(">"):
             raise CannotPatch  # a ">" in a value: brackets do not show where tags end
 
     def apply(self, old: Any, new: Any, place: str) -> str:
         """The text in which the content of the root is changed from the old to the new value."""
         self._change_element(0, old, new, place)
         pieces = []
-        done = 0
+        copied_to = 0
         for start, end, text in sorted(self._edits):
-            pieces += [self._text[done:start], text]
-            done = end
-        return "".join([*pieces, self._text[done:]])
+            pieces += [self._text[copied_to:start], text]
+            copied_to = end
+        return "".join([*pieces, self._text[copied_to:]])
 
     def _change_element(self, start: int, old: Any, new: Any, place: str) -> None:
         """`start` is the position of the element's "<"."""
-        end = self._tags.index(">", start)
+        end = self._without_sections.index(">", start)
         if type(old) is not dict:
-            self._change_text(start, end, old, new, place)
+            self._change_text(start, end, old=old, new=new, place=place)
             return
         if type(new) is not dict or list(old) != list(new):
             raise CannotPatch
@@ -53,33 +53,36 @@ class Splice:
             if is_same(old[key], value):
                 continue
             if key == TEXT_KEY and all(name[0] == "@" or name == TEXT_KEY for name in old):
-                self._change_text(start, end, old[key], value, place)
+                self._change_text(start, end, old=old[key], new=value, place=place)
             elif key[0] == "#":
                 raise CannotPatch
             elif key[0] == "@":
-                self._change_attribute(start, end, _local_name(key[1:]), value, f"{place}.{key}")
+                self._change_attribute(start, end, name=_local_name(key[1:]), new=value, place=f"{place}.{key}")
             elif any(":" in name for name in old) and list(map(_local_name, old)).count(_local_name(key)) > 1:
                 raise CannotPatch
             else:
-                self._change_children(end + 1, _local_name(key), old[key], value, f"{place}.{key}")
+                self._change_children(
+                    content_start=end + 1, name=_local_name(key), old=old[key], new=value, place=f"{place}.{key}"
+                )
 
-    def _change_children(self, content: int, name: str, old: Any, new: Any, place: str) -> None:
+    def _change_children(self, content_start: int, name: str, old: Any, new: Any, place: str) -> None:
         if type(old) is not list:
-            old, new = [old], [new]
+            old = [old]
+            new = [new]
         if type(new) is not list or len(old) != len(new):
             raise CannotPatch
-        changed = {at for at, is_equal in enumerate(map(is_same, old, new)) if not is_equal}
-        for at, start in zip(range(max(changed) + 1), self._find_children(content, name), strict=False):
-            if at in changed:
-                self._change_element(start, old[at], new[at], place)
+        changed = {index for index, is_equal in enumerate(map(is_same, old, new)) if not is_equal}
+        for index, start in zip(range(max(changed) + 1), self._find_children(content_start, name), strict=False):
+            if index in changed:
+                self._change_element(start, old[index], new[index], place)
 
-    def _find_children(self, content: int, name: str) -> Iterator[int]:
+    def _find_children(self, content_start: int, name: str) -> Iterator[int]:
         """Yields the starts of the children with this name, from the beginning of their parent's content."""
-        count = self._tags.count
+        count = self._without_sections.count
         depth = 0
-        counted = content
-        for found in _start_tag_pattern(name).finditer(self._tags, content):
-            start = found.start()
+        counted = content_start
+        for match in _start_tag_pattern(name).finditer(self._without_sections, content_start):
+            start = match.start()
             depth += count("<", counted, start) - 2 * count("</", counted, start) - count("/>", counted, start)
             counted = start
             if not depth:
@@ -93,17 +96,18 @@ class Splice:
         if self._text[end - 1] == "/":
             name = _NAME.findall(self._text, start + 1, end)[0]
             self._edits.append((end - 1, end + 1, f">{text}</{name}>"))
-        elif self._text.startswith("</", close := self._text.index("<", end)):
-            self._edits.append((end + 1, close, text))
-        else:
+            return
+        text_end = self._text.index("<", end)
+        if not self._text.startswith("</", text_end):
             raise CannotPatch
+        self._edits.append((end + 1, text_end, text))
 
     def _change_attribute(self, start: int, end: int, name: str, new: Any, place: str) -> None:
-        found = [item for item in _ATTRIBUTE.finditer(self._text, start, end) if _local_name(item[1]) == name]
-        if len(found) != 1 or isinstance(new, _NOT_SINGLE):
+        matches = [item for item in _ATTRIBUTE.finditer(self._text, start, end) if _local_name(item[1]) == name]
+        if len(matches) != 1 or isinstance(new, _NOT_SINGLE):
             raise CannotPatch
         text = escape(self._writer.format_value(new, place), place, SPECIAL_IN_ATTRIBUTE)
-        self._edits.append((*found[0].span(2), f'="{text}"'))
+        self._edits.append((*matches[0].span(2), f'="{text}"'))
 
 
 def _local_name(name: str) -> str:

@@ -38,15 +38,15 @@ class StylesheetResolver(etree.Resolver):
         self._allowed = [(folder / name).resolve() for name in _ALLOWED_FOLDERS]
 
     def resolve(self, url: Any, public_id: Any, context: Any) -> Any:  # type: ignore[override]  # the stubs lack it
-        place = Path(url.removeprefix("file://")).resolve()
+        file = Path(url.removeprefix("file://")).resolve()
         try:
-            content = self._read(place) if any(map(place.is_relative_to, self._allowed)) else b""
+            content = self._read(file) if any(map(file.is_relative_to, self._allowed)) else b""
         except OSError:
             content = b""
         if not content:
             # lxml would ignore an error raised here and read the file. An empty document fails to parse instead.
             return self.resolve_string("", context, base_url=None)
-        return self.resolve_string(content, context, base_url=str(place))
+        return self.resolve_string(content, context, base_url=str(file))
 
 
 class Transform(Protocol):
@@ -92,31 +92,34 @@ class Xslt:
         self.blocking = not isinstance(transform, (LxmlTransform, MissingTransform))
         self._transform = transform
         self._params = params
-        self._shared = ThreadParser(**PARSER_OPTIONS)
+        self._thread_parser = ThreadParser(**PARSER_OPTIONS)
 
     def apply(self, message: Message) -> Sequence[Message]:
-        data = message.body if type(message.body) is bytes else self._xml_bytes(message)
+        body = message.body if type(message.body) is bytes else self._xml_bytes(message)
         params = {
-            name: _parameter_text(name, element_text(item.evaluate(message))) for name, item in self._params.items()
+            name: _parameter_text(name, element_text(program.evaluate(message)))
+            for name, program in self._params.items()
         }
-        parser = self._shared.parser if len(data) <= SHARED_PARSER_MAX_BYTES else etree.XMLParser(**PARSER_OPTIONS)
+        parser = (
+            self._thread_parser.parser if len(body) <= SHARED_PARSER_MAX_BYTES else etree.XMLParser(**PARSER_OPTIONS)
+        )
         try:
-            is_long = len(data) > USUAL_MAX_TEXT_BYTES
-            document: Any = Parser().parse_whole(data) if is_long else etree.fromstring(data, parser)
+            is_long = len(body) > USUAL_MAX_TEXT_BYTES
+            document: Any = Parser().parse_whole(body) if is_long else etree.fromstring(body, parser)
             if document.getroottree().docinfo.doctype:
                 document = etree.fromstring(
-                    Parser().checked_utf8(data), etree.XMLParser(encoding="utf-8", **PARSER_OPTIONS)
+                    Parser().checked_utf8(body), etree.XMLParser(encoding="utf-8", **PARSER_OPTIONS)
                 )
         except etree.XMLSyntaxError as error:
             raise DecodeError(f"no XML: {error.msg}", code="M288", line=error.lineno) from error
         try:
-            made = self._transform(document, params)
+            transformed = self._transform(document, params)
         except MessageError as error:
             if error.code != "M287":
                 raise
             raise MessageError(f"xslt: {error}", code="M287", place="xslt") from error
         fields = {"media_type": self._transform.media_type, "format": "", "codec": None, "memory": None}
-        return (message.with_(body=made, changed=True, **fields),)
+        return (message.with_(body=transformed, changed=True, **fields),)
 
     def _xml_bytes(self, message: Message) -> bytes:
         if not message.changed:
@@ -131,55 +134,59 @@ def _parameter_text(name: str, value: Any) -> str:
     if isinstance(value, (list, dict)):
         fault = f"xslt: params.{name} is a list or a map, and a parameter needs a string; use one item, or join"
         raise MessageError(fault, code="M261", place=f"params.{name}")
-    return "true" if value is True else "false" if value is False else str(value)
+    if type(value) is bool:
+        return "true" if value else "false"
+    return str(value)
 
 
 def load_stylesheet(name: str, params: Mapping[str, Expression], context: Context) -> Xslt:
     """Compiles the stylesheet and its parameters. Raises OptionError."""
-    transform, warnings = _load(name, context)
+    transform, warnings = _load_transform(name, context)
     return Xslt(transform, {key: context.expression(text) for key, text in params.items()}, warnings)
 
 
-def _load(name: str, context: Context) -> tuple[Transform, list[Problem]]:
+def _load_transform(name: str, context: Context) -> tuple[Transform, list[Problem]]:
     try:
         sheet = context.stylesheet(name)
     except OptionError as error:
         with suppress(OptionError):  # lxml also follows an include by its xml:base
-            unread = f"the version of this stylesheet is not known, and it runs by 1.0: {error.problems[0].message}"
-            return _on_lxml(name, context), [Problem("W420", unread, severity="warning")]
+            warning = f"the version of this stylesheet is not known, and it runs by 1.0: {error.problems[0].message}"
+            return _compile_on_lxml(name, context), [Problem("W420", warning, severity="warning")]
         raise
-    return (_load_later if sheet.version >= 2 else _load_first)(sheet, name, context)
+    if sheet.version >= 2:
+        return _load_later_version(sheet, name, context)
+    return _load_version_1(sheet, name, context)
 
 
-def _load_first(sheet: Any, name: str, context: Context) -> tuple[Transform, list[Problem]]:
+def _load_version_1(sheet: Any, name: str, context: Context) -> tuple[Transform, list[Problem]]:
     """A stylesheet that declares XSLT 1.0. lxml skips many parts that it does not know."""
-    if found := sheet.later_feature():
-        message = f"{found} is not XSLT 1.0"
+    if feature := sheet.later_feature():
+        message = f"{feature} is not XSLT 1.0"
         hint = 'write version="2.0" or version="3.0" in the stylesheet'
-    elif found := sheet.foreign_code():
-        message = f"{found} is an extension of another product"
+    elif feature := sheet.foreign_code():
+        message = f"{feature} is an extension of another product"
         hint = "write it in XSLT, or in a step of its own"
     else:
-        return _on_lxml(name, context), []
+        return _compile_on_lxml(name, context), []
     if context.config_format.applies("xslt_unknown_parts"):
         raise OptionError("stylesheet", message, hint, code="E420")
-    return _on_lxml(name, context), [Problem("W422", message, hint, severity="warning")]
+    return _compile_on_lxml(name, context), [Problem("W422", message, hint, severity="warning")]
 
 
-def _load_later(sheet: Any, name: str, context: Context) -> tuple[Transform, list[Problem]]:
+def _load_later_version(sheet: Any, name: str, context: Context) -> tuple[Transform, list[Problem]]:
     """A stylesheet that declares a later version. In format 1, one that lxml compiles is never an error."""
     if context.config_format.applies("xslt_version"):
-        return _on_saxon(sheet, context), []
+        return _compile_on_saxon(sheet, context), []
     try:
-        as_first = _on_lxml(name, context)
+        as_version_1 = _compile_on_lxml(name, context)
     except OptionError:
-        return _on_saxon(sheet, context), []
+        return _compile_on_saxon(sheet, context), []
     if not sheet.later_feature():
         message = f"{sheet.name} says XSLT {sheet.version}, and runs by the rules of 1.0 in format 1"
         hint = 'write version="1.0" in the stylesheet to keep its results, or esb = 2'
-        return as_first, [Problem("W420", message, hint, severity="warning")]
+        return as_version_1, [Problem("W420", message, hint, severity="warning")]
     try:
-        return _on_saxon(sheet, context), []
+        return _compile_on_saxon(sheet, context), []
     except OptionError as error:
         problem = error.problems[0]
         warning = Problem(
@@ -188,7 +195,7 @@ def _load_later(sheet: Any, name: str, context: Context) -> tuple[Transform, lis
         return MissingTransform(problem), [warning]
 
 
-def _on_saxon(sheet: Any, context: Context) -> Transform:
+def _compile_on_saxon(sheet: Any, context: Context) -> Transform:
     try:
         transform: Transform = sheet.compile(context.time_zone)
     except ValueError as error:
@@ -196,17 +203,17 @@ def _on_saxon(sheet: Any, context: Context) -> Transform:
     return transform
 
 
-def _on_lxml(name: str, context: Context) -> Transform:
+def _compile_on_lxml(name: str, context: Context) -> Transform:
     path = context.resource(name)
-    allowed = next((place for place in path.parents if place.name in _ALLOWED_FOLDERS), None)
+    allowed = next((parent for parent in path.parents if parent.name in _ALLOWED_FOLDERS), None)
     folder = context.folder if allowed is None else allowed.parent
     try:
-        return LxmlTransform(TransformPool(partial(_compile, path, folder, cache(Path.read_bytes))))
+        return LxmlTransform(TransformPool(partial(_compile_copy, path, folder, cache(Path.read_bytes))))
     except (etree.XMLSyntaxError, etree.XSLTParseError) as error:
         raise OptionError("stylesheet", f"no stylesheet: {error}", "XSLT 1.0 in XML", code="E234") from error
 
 
-def _compile(path: Path, folder: Path, read: Callable[[Path], bytes]) -> Any:
+def _compile_copy(path: Path, folder: Path, read: Callable[[Path], bytes]) -> Any:
     """`read` remembers the files, so that a later copy is the same stylesheet."""
     own_entities: Mapping[str, Any] = {**PARSER_OPTIONS, "resolve_entities": "internal"}
     parser = etree.XMLParser(**own_entities)

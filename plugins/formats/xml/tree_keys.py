@@ -36,7 +36,8 @@ class TreeKeys(dict[str, str]):
         key = self.marker + self._name_of(tag)
         if tag == NIL_TAG and self.marker:
             key = NIL
-        if self._tag_of_key.setdefault(key, tag) != tag:
+        first_tag = self._tag_of_key.setdefault(key, tag)
+        if first_tag != tag:
             self.ambiguous.add(key)
         self[tag] = key
         return key
@@ -61,13 +62,13 @@ class TreeKeys(dict[str, str]):
 def attribute_keys(element: Element, keys: TreeKeys) -> dict[str, str]:
     """The key of each attribute. When two differ only by namespace, the attributes in a namespace have the document's
     prefix."""
-    named = {tag: keys[tag] for tag in element.attrib}
-    if len(set(named.values())) == len(named):
-        return named
-    times = Counter(named.values())
+    key_of_tag = {tag: keys[tag] for tag in element.attrib}
+    if len(set(key_of_tag.values())) == len(key_of_tag):
+        return key_of_tag
+    key_counts = Counter(key_of_tag.values())
     prefixes = {uri: prefix for prefix, uri in element.nsmap.items() if prefix}
-    for tag, key in named.items():
-        if times[key] > 1 and tag.startswith("{"):
+    for tag, key in key_of_tag.items():
+        if key_counts[key] > 1 and tag.startswith("{"):
             uri, _, local = tag[1:].partition("}")
-            named[tag] = f"{keys.marker}{prefixes.get(uri, 'xml')}:{local}"
-    return named
+            key_of_tag[tag] = f"{keys.marker}{prefixes.get(uri, 'xml')}:{local}"
+    return key_of_tag

@@ -30,14 +30,14 @@ def declare_value_prefixes(root: str, known: Mapping[str, str], original: Callab
     its own faults stay."""
     if ":" not in root or not _may_lack_prefix(root, known):
         return root
-    lacking = _Prefixes(root).lacking
+    lacking = _PrefixScan(root).lacking
     if not lacking:
         return root
-    before = _Prefixes(original())
+    in_original = _PrefixScan(original())
     declarations = ""
     for prefix, place in sorted(lacking.items()):
-        uri = before.declared.get(prefix) or known.get(prefix) or (place and _USUAL_PREFIXES.get(prefix))
-        if prefix in before.lacking or not (uri or place):
+        uri = in_original.declared.get(prefix) or known.get(prefix) or (place and _USUAL_PREFIXES.get(prefix))
+        if prefix in in_original.lacking or not (uri or place):
             continue
         if not uri:
             message = f'the value of {place} has the prefix "{prefix:.60}", which is not under [namespaces]'
@@ -53,18 +53,18 @@ def _may_lack_prefix(root: str, known: Mapping[str, str]) -> bool:
     has_names = XSI in root or "faultcode" in root or _ENVELOPE_1_2 in root
     if not has_names and not any(f"{prefix}:" in root for prefix in known.keys() - declared):
         return False
-    ends = (found.start() for found in _NAME_END.finditer(root))
-    used = {found[1] for end in ends if (found := _PREFIX_END.search(root, max(end - _MAX_PREFIX_CHARS, 0), end))}
+    ends = (match.start() for match in _NAME_END.finditer(root))
+    used = {match[1] for end in ends if (match := _PREFIX_END.search(root, max(end - _MAX_PREFIX_CHARS, 0), end))}
     return any(has_names or prefix in known for prefix in used - declared)
 
 
 def _start_tag(root: str) -> re.Match[str]:
-    found = _START_TAG.match(root)
-    assert found is not None
-    return found
+    match = _START_TAG.match(root)
+    assert match is not None
+    return match
 
 
-class _Prefixes:
+class _PrefixScan:
     """`lacking` has the prefixes that a value uses where they are not declared: with the path of the value if that is
     certainly a name, else with "". `declared` has the first URI of each prefix, wherever it is declared."""
 
@@ -78,30 +78,31 @@ class _Prefixes:
 
             parser = expat.ParserCreate(namespace_separator=" ")
             parser.buffer_text = True
-            parser.StartNamespaceDeclHandler = self._declare
+            parser.StartNamespaceDeclHandler = self._on_declaration
             parser.EndNamespaceDeclHandler = self._scope.remove
-            parser.StartElementHandler = self._start
+            parser.StartElementHandler = self._on_start_tag
             parser.EndElementHandler = lambda _: self._path.pop()
-            parser.CharacterDataHandler = self._text
+            parser.CharacterDataHandler = self._on_text
             try:
                 parser.Parse(root, True)
             except expat.ExpatError:  # expat knows fewer letters in names than XML has today
                 return
 
-    def _declare(self, prefix: str | None, uri: str) -> None:
+    def _on_declaration(self, prefix: str | None, uri: str) -> None:
         self._scope.append(prefix)
         self.declared.setdefault(prefix or "", uri)
 
-    def _start(self, name: str, attributes: dict[str, str]) -> None:
+    def _on_start_tag(self, name: str, attributes: dict[str, str]) -> None:
         self._path.append(name)
         for key, value in attributes.items():
-            self._use(value, ".@xsi:type", is_name=key == f"{XSI} type")
+            self._check_value(value, ".@xsi:type", is_name=key == f"{XSI} type")
 
-    def _text(self, text: str) -> None:
+    def _on_text(self, text: str) -> None:
         is_fault = [name.rpartition(" ")[2] for name in self._path[-2:]] == ["Fault", "faultcode"]
-        self._use(text, "", is_name=is_fault or self._path[-1] == f"{_ENVELOPE_1_2} Value")
+        self._check_value(text, "", is_name=is_fault or self._path[-1] == f"{_ENVELOPE_1_2} Value")
 
-    def _use(self, value: str, attribute: str, *, is_name: bool) -> None:
-        if (found := _NAME.fullmatch(value)) and found[1] not in self._scope and not self.lacking.get(found[1]):
+    def _check_value(self, value: str, attribute: str, *, is_name: bool) -> None:
+        match = _NAME.fullmatch(value)
+        if match and match[1] not in self._scope and not self.lacking.get(match[1]):
             path = ".".join(name.rpartition(" ")[2] for name in self._path) if is_name else ""
-            self.lacking[found[1]] = path and f"body.{path}{attribute}"
+            self.lacking[match[1]] = path and f"body.{path}{attribute}"

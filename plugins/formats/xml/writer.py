@@ -59,7 +59,13 @@ class Writer:
 
     def origin_names(self, origin: Origin, path: Path = (), parent_namespace: Namespace | None = None) -> OriginNames:
         """The names for writing into a document that was read from XML, below the element at `path`."""
-        return OriginNames(origin, self._names.for_document(), path, None, parent_namespace)
+        return OriginNames(
+            origin=origin,
+            new_names=self._names.for_document(),
+            path=path,
+            scope=None,
+            parent_namespace=parent_namespace,
+        )
 
     def write(
         self, tree: Any, origin: Origin | None = None, doctype: str = "", original: Callable[[], str] = str
@@ -79,10 +85,10 @@ class Writer:
         out: list[str] = []
         separator = "\n" if options.indent else ""
         if options.jsonml:
-            self._write_jsonml(out, tree, names, "body", options.depth)
+            self._write_jsonml(out, tree, names, place="body", depth=options.depth)
         else:
             key, value = self.split_root(tree)
-            self._write_element(out, key, value, names, separator, f"body.{key}", options.depth)
+            self._write_element(out, key, value, names, separator, place=f"body.{key}", depth=options.depth)
         if not out:
             raise EncodeError("the root is null and would be left out", code="M294", place="body")
         out[0] += names.root_declarations(out[0])
@@ -107,9 +113,10 @@ class Writer:
     def write_fragments(self, key: str, value: Any, names: OriginNames, place: str) -> list[str]:
         """The elements of one field, each as a document of its own."""
         fragments = []
-        for item in value if isinstance(value, list) else [value]:
+        items = value if isinstance(value, list) else [value]
+        for item in items:
             out: list[str] = []
-            self._write_element(out, key, item, names, "", place, self._options.depth)
+            self._write_element(out, key, item, names, separator="", place=place, depth=self._options.depth)
             if out:
                 out[0] = f"{out[0]}{names.root_declarations(out[0])}"
                 fragments.append("".join(out))
@@ -159,31 +166,32 @@ class Writer:
             return
         if not isinstance(value, str) and isinstance(value, Mapping):
             tree = dict(value.items())
-            self._write_object(out, key, tree, self._layouts[tuple(tree)], names, separator, place, depth)
+            layout = self._layouts[tuple(tree)]
+            self._write_object(out, key, tree, layout, names, separator, place, depth)
             return
-        name, declarations, below = names.element(key, place)
+        name, declarations, inner_names = names.element(key, place)
         out.append(f"<{name}{declarations}")
         if isinstance(value, str):
-            self._write_end(out, name, escape(value, place))
+            self._write_text_and_end(out, name, escape(value, place))
         elif value is None:
-            self._write_null(out, name, below, place)
+            self._write_null(out, name, inner_names, place)
         elif isinstance(value, (list, tuple)):
             raise EncodeError("a list of lists has no names in XML", place=place)
         else:
-            self._write_end(out, name, escape(self.format_value(value, place), place))
+            self._write_text_and_end(out, name, escape(self.format_value(value, place), place))
 
-    def _write_end(self, out: list[str], name: str, text: str) -> None:
+    def _write_text_and_end(self, out: list[str], name: str, text: str) -> None:
         out.append(f">{text}</{name}>" if text or self._has_long_form else "/>")
 
-    def _write_null(self, out: list[str], name: str, below: NewNames | OriginNames, place: str) -> None:
+    def _write_null(self, out: list[str], name: str, inner_names: NewNames | OriginNames, place: str) -> None:
         """Writes null in the form of the option `nulls`. It has no default, because each form has another meaning."""
         if self._options.nulls is None:
             message = 'null has no form of its own in XML; write nulls = "nil", "omit" or "empty"'
             raise EncodeError(message, code="M294", place=place)
         if self._options.nulls == "nil":
-            prefix, declarations = below.declare_prefix("xsi", XSI)
+            prefix, declarations = inner_names.declare_prefix("xsi", XSI)
             out.append(f'{declarations} {prefix}:nil="true"')
-        self._write_end(out, name, "")
+        self._write_text_and_end(out, name, "")
 
     def _write_object(
         self,
@@ -215,15 +223,15 @@ class Writer:
         if children:
             text = self._text_of(tree, children, place) if layout.has_text else ""
             out.append(f">{text}")
-            inner = separator + self._indentation if separator and not text else ""
-            self._write_children(out, children, names, inner, place, depth - 1)
-            out.append(f"{separator}</{name}>" if inner else f"</{name}>")
+            child_separator = separator + self._indentation if separator and not text else ""
+            self._write_children(out, children, names, child_separator, place, depth - 1)
+            out.append(f"{separator}</{name}>" if child_separator else f"</{name}>")
             return
         value = tree.get(TEXT_KEY, "")
         if value is None:
             self._write_null(out, name, names, place)
         else:
-            self._write_end(out, name, plain_text(value) or self._text_of(tree, [], place))
+            self._write_text_and_end(out, name, plain_text(value) or self._text_of(tree, [], place))
 
     def _children_of(self, tree: Mapping[str, Any], keys: Sequence[str]) -> list[tuple[str, Any]]:
         """The fields with these keys that are not left out."""
@@ -236,10 +244,10 @@ class Writer:
         """The escaped text of an object with these children."""
         value = tree.get(TEXT_KEY)
         if children and MIXED_KEY in tree:
-            return escape(self._text_before(children, value, place), place)
+            return escape(self._text_before_children(children, value, place), place)
         return "" if value is None else escape(self.format_value(value, f"{place}.{TEXT_KEY}"), place)
 
-    def _text_before(self, children: list[tuple[str, Any]], text: Any, place: str) -> str:
+    def _text_before_children(self, children: list[tuple[str, Any]], text: Any, place: str) -> str:
         """The part of a mixed text that is written before its elements: the text without the texts of the elements.
         Raises EncodeError unless the order may be lost."""
         if not self._options.may_lose_order:
@@ -274,8 +282,8 @@ class Writer:
                 layout = self._layouts[tuple(value)]
                 if layout.has_only_children and key in ready_keys and depth > 0 and value[layout.children[0]]:
                     out.append(f"{separator}<{key}>")
-                    inner = separator and separator + self._indentation
-                    self._write_children(out, value.items(), names, inner, f"{place}.{key}", depth - 1)
+                    child_separator = separator and separator + self._indentation
+                    self._write_children(out, value.items(), names, child_separator, f"{place}.{key}", depth - 1)
                     out.append(f"{separator}</{key}>")
                 else:
                     out.append(separator)
@@ -304,17 +312,25 @@ class Writer:
         is_table = len(items) >= MIN_ITEMS and set(map(type, items)) == {dict}
         if is_table and depth > least_depth and isinstance(names, NewNames) and names.allows_columns:
             write_field = partial(self._field_text, names)
-            columns = ColumnWriter(names, self._layouts, self._indentation, least_depth, write_field)
+            columns = ColumnWriter(
+                names=names,
+                layouts=self._layouts,
+                indentation=self._indentation,
+                least_depth=least_depth,
+                write_field=write_field,
+            )
             out += columns.write(key, items, separator, depth)
         else:
             self._write_children(out, zip(repeat(key), items), names, separator, place, depth, are_items=True)
 
     def _field_text(self, names: NewNames, key: str, value: Any, separator: str, depth: int) -> str:
         out: list[str] = []
-        self._write_children(out, [(key, value)], names, separator, "", depth)
+        self._write_children(out, [(key, value)], names, separator, place="", depth=depth)
         return "".join(out)
 
-    def _write_attribute(self, out: list[str], key: Any, value: Any, below: NewNames | OriginNames, place: str) -> None:
+    def _write_attribute(
+        self, out: list[str], key: Any, value: Any, inner_names: NewNames | OriginNames, place: str
+    ) -> None:
         if not isinstance(key, str):
             raise EncodeError(f"names must be strings, not {key!r}", code="M224", place=place)
         place = f"{place}.{key}"
@@ -327,28 +343,29 @@ class Writer:
             value = ""
         if isinstance(value, (Mapping, list, tuple)):
             raise EncodeError("an attribute holds one value", code="M227", place=place)
-        name, declarations = below.attribute(key[1:], place)
-        out.append(f'{declarations} {name}="{escape(self.format_value(value, place), place, SPECIAL_IN_ATTRIBUTE)}"')
+        name, declarations = inner_names.attribute(key[1:], place)
+        text = escape(self.format_value(value, place), place, SPECIAL_IN_ATTRIBUTE)
+        out.append(f'{declarations} {name}="{text}"')
 
     def _write_jsonml(self, out: list[str], tree: Any, names: NewNames | OriginNames, place: str, depth: int) -> None:
         key, attributes, content = split_element(tree, place)
         if depth <= 0:
             raise EncodeError("nested deeper than the option depth allows", code="M214", place=place[:80])
         declared, fields = split_declarations({f"@{name}": value for name, value in attributes.items()}, place)
-        name, declarations, below = names.element(key, place, declared)
+        name, declarations, inner_names = names.element(key, place, declared)
         out.append(f"<{name}{declarations}")
         for attribute, value in fields.items():
-            self._write_attribute(out, attribute, value, below, place)
+            self._write_attribute(out, attribute, value, inner_names, place)
         if not any(item != "" for item in content):
-            self._write_end(out, name, "")
+            self._write_text_and_end(out, name, "")
             return
         out.append(">")
         for index, item in enumerate(content):
-            inner = f"{place}[{index + 2}]"
+            item_place = f"{place}[{index + 2}]"
             if isinstance(item, (list, tuple)):
-                self._write_jsonml(out, item, below, inner, depth - 1)
+                self._write_jsonml(out, item, inner_names, item_place, depth - 1)
             else:
-                out.append(escape(self.format_value(item, inner), inner))
+                out.append(escape(self.format_value(item, item_place), item_place))
         out.append(f"</{name}>")
 
 

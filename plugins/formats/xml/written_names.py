@@ -33,12 +33,12 @@ def split_declarations(element: Mapping[str, Any], place: str) -> tuple[dict[str
             return {}, element
     except TypeError:  # the writer refuses a key that is no string
         return {}, element
-    found = {key: uri for key, uri in element.items() if is_declaration(key) and uri is not None}
-    for key, uri in found.items():
+    uri_of_key = {key: uri for key, uri in element.items() if is_declaration(key) and uri is not None}
+    for key, uri in uri_of_key.items():
         if not _can_declare(key, uri):
             raise EncodeError(f"{key[:60]!r} cannot declare this namespace", code="M224", place=f"{place}.{key}")
-    others = {key: value for key, value in element.items() if not is_declaration(key)}
-    return {key.partition(":")[2]: uri for key, uri in found.items()}, others
+    other_fields = {key: value for key, value in element.items() if not is_declaration(key)}
+    return {key.partition(":")[2]: uri for key, uri in uri_of_key.items()}, other_fields
 
 
 def _can_declare(key: str, uri: Any) -> bool:
@@ -100,8 +100,8 @@ class NewNames:
     def element(self, key: str, place: str, declared: Mapping[str, str] | None = None) -> tuple[str, str, NewNames]:
         """(name, declarations at this element, names below it). `declared` are the element's own namespaces."""
         if declared:
-            name, _, below = self.within(declared, place).element(key, place)
-            return name, _declarations(declared), below
+            name, _, inner_names = self.within(declared, place).element(key, place)
+            return name, _format_declarations(declared), inner_names
         if key not in self.ready_keys:
             prefix = self.split_key(key, place)[0]
             if prefix and prefix != "xml":
@@ -118,8 +118,8 @@ class NewNames:
 
     def attribute(self, key: str, place: str) -> tuple[str, str]:
         """(name, declarations). Without a prefix an attribute is in no namespace."""
-        name, declares, _ = self.element(key, place)
-        return name, declares
+        name, declarations, _ = self.element(key, place)
+        return name, declarations
 
     def declare_prefix(self, prefix: str, uri: str) -> tuple[str, str]:
         """(prefix, declarations) for a namespace that the writer itself needs, such as `xsi`."""
@@ -191,22 +191,25 @@ class OriginNames:
         elif namespace is None:
             inherited = None if "" in names.declared else self._parent_namespace
             namespace = inherited or Namespace(names.default, "")
-        own = prefix if not declared or prefix in declared else moved.get(namespace.uri, namespace).prefix
-        if declared and own in declared:
-            moved = {**moved, namespace.uri: Namespace(declared[own], own)}
+        own_prefix = prefix if not declared or prefix in declared else moved.get(namespace.uri, namespace).prefix
+        if declared and own_prefix in declared:
+            moved = {**moved, namespace.uri: Namespace(declared[own_prefix], own_prefix)}
             namespace = moved[namespace.uri]
         elif moved and path in self._origin.namespaces:
             namespace = moved.get(namespace.uri, namespace)
         scope = dict(self._scope) if self._scope is not None else self._root_scope(namespace)
         scope.update(declared or ())
-        declares = _declarations(scope) if self._scope is None else _declarations(declared) if declared else ""
-        declares += _declare(scope, namespace)
-        below = OriginNames(self._origin, names, path, scope, namespace)
-        below._moved = moved
-        below._prefixes_here.update(declared or ())
         if self._scope is None:
-            below._prefixes_here.update(scope)
-        return _qualified_name(namespace.prefix, local), declares, below
+            declarations = _format_declarations(scope)
+        else:
+            declarations = _format_declarations(declared) if declared else ""
+        declarations += _declare(scope, namespace)
+        inner_names = OriginNames(self._origin, names, path, scope, parent_namespace=namespace)
+        inner_names._moved = moved
+        inner_names._prefixes_here.update(declared or ())
+        if self._scope is None:
+            inner_names._prefixes_here.update(scope)
+        return _qualified_name(namespace.prefix, local), declarations, inner_names
 
     def attribute(self, key: str, place: str) -> tuple[str, str]:
         namespace = self._origin.namespaces.get((*self._path, f"@{key}"))
@@ -215,19 +218,19 @@ class OriginNames:
             namespace = Namespace(self._new_names.namespaces[prefix], prefix)
         if namespace is None:
             return local, ""
-        used, declares = self.declare_prefix(namespace.prefix, namespace.uri)
-        return f"{used}:{local}", declares
+        written_prefix, declarations = self.declare_prefix(namespace.prefix, namespace.uri)
+        return f"{written_prefix}:{local}", declarations
 
     def declare_prefix(self, prefix: str, uri: str) -> tuple[str, str]:
         """(prefix, declarations) for a namespace. The prefix gets a number when the element uses it for another URI."""
         assert self._scope is not None
-        free = prefix
+        free_prefix = prefix
         number = 0
-        while free in self._prefixes_here and self._scope.get(free) != uri:
+        while free_prefix in self._prefixes_here and self._scope.get(free_prefix) != uri:
             number += 1
-            free = f"{prefix}{number}"
-        self._prefixes_here.add(free)
-        return free, _declare(self._scope, Namespace(uri, free))
+            free_prefix = f"{prefix}{number}"
+        self._prefixes_here.add(free_prefix)
+        return free_prefix, _declare(self._scope, Namespace(uri, free_prefix))
 
     def root_declarations(self, start_tag: str) -> str:
         """Always "": every element declares its own namespaces."""
@@ -246,7 +249,7 @@ def _declare(scope: dict[str, str], namespace: Namespace) -> str:
     return format_declaration(namespace.prefix, namespace.uri)
 
 
-def _declarations(scope: Mapping[str, str]) -> str:
+def _format_declarations(scope: Mapping[str, str]) -> str:
     return "".join([format_declaration(prefix, scope[prefix]) for prefix in sorted(scope)])
 
 
@@ -265,5 +268,5 @@ def encoding_label(name: str) -> str:
         return name.replace("iso8859", "ISO-8859")
     if name.startswith("cp125"):
         return f"windows-{name[2:]}"
-    known = {"utf-8": "UTF-8", "utf-8-sig": "UTF-8", "ascii": "US-ASCII", "utf-16": "UTF-16", "latin-1": "ISO-8859-1"}
-    return known.get(name, name.replace("_", "-"))
+    labels = {"utf-8": "UTF-8", "utf-8-sig": "UTF-8", "ascii": "US-ASCII", "utf-16": "UTF-16", "latin-1": "ISO-8859-1"}
+    return labels.get(name, name.replace("_", "-"))

@@ -29,7 +29,8 @@ class XPath:
             raise ExpressionError("xpath takes a string: the path", text=str(path))
         prefixes: Mapping[str, str] = scope.get("namespaces", {}) or {}
         try:
-            result = _compile(path, tuple(sorted(prefixes.items())))(self._parse_root(scope["raw"]))
+            evaluate = _compile(path, tuple(sorted(prefixes.items())))
+            result = evaluate(self._parse_root(scope["raw"]))
         except etree.XPathError as error:
             raise ExpressionError(f"xpath: {error}", text=path) from None
         if isinstance(result, list):
@@ -46,10 +47,10 @@ class XPath:
         return root
 
 
-def _text_values(found: list[Any], path: str) -> Any:
-    if not found:
+def _text_values(matches: list[Any], path: str) -> Any:
+    if not matches:
         raise MissingField(f"xpath: there is nothing at {path}", text=path)
-    texts = [item if isinstance(item, str) else "".join(item.itertext()) for item in found]
+    texts = [item if isinstance(item, str) else "".join(item.itertext()) for item in matches]
     return texts[0] if len(texts) == 1 else texts
 
 

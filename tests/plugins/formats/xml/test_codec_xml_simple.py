@@ -155,7 +155,8 @@ def test_no_changed_document_is_read_differently_or_passes_although_it_is_broken
 def test_a_learned_pattern_gives_the_tree_of_the_parser_and_passes_no_broken_document(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(SimpleReader, "_checked", lambda self, root, tree, body: tree)  # it would hide a difference
+    # The comparison would hide a difference.
+    monkeypatch.setattr(SimpleReader, "_compare_with_lxml", lambda self, root, tree, body: tree)
     dice, taken = random.Random(seed), 0
     for _ in range(15):
         model, spelling = random_model(dice), (dice.choice(["", "\n  "]), dice.choice("\"'"))
