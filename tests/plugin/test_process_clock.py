@@ -13,7 +13,8 @@ import pytest
 
 from esb.plugin import process_clock, watchdog
 from esb.plugin.process_clock import ProcessClock
-from esb.plugin.watchdog import Stall, TimeMeter, Times, Watchdog
+from esb.plugin.time_meter import TimeMeter, Times
+from esb.plugin.watchdog import Stall, Watchdog
 
 PID, CHILD = 9_000_001, 9_000_002
 

@@ -10,7 +10,7 @@ import sys
 import pytest
 from support.waiting import block_thread
 
-from esb.plugin.watchdog import Times, counted_seconds
+from esb.plugin.time_meter import Times, counted_seconds
 
 PAUSED = """
 import asyncio, os, signal, time

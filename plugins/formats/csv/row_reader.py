@@ -12,6 +12,15 @@ from esb_plugins.formats.csv import file_form, header, returned_rows
 from esb_plugins.formats.csv.cell_values import CellValues
 from esb_plugins.formats.csv.doubted_spellings import DoubtedSpellings
 from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
+from esb_plugins.formats.csv.records import (
+    checked_cells,
+    late_quote_error,
+    names_of,
+    peek_records,
+    record_error,
+    unquoted_cells,
+    without_separator_line,
+)
 from esb_plugins.formats.csv.rows import BadRow, Row, Rows, ValidRows
 from esb_plugins.formats.total_lines import FoundTitle, LineWatch
 
@@ -109,7 +118,7 @@ class RowReader:
             yield self._rows_of_records(list(islice(records, self._sampled_count)), watch)
         for record in records:
             if record.is_open:
-                raise _record_error(record)
+                raise record_error(record)
             possible_foot.append(record)
             while len(possible_foot) > foot_size or (possible_foot and record.line <= self._last_returned_line):
                 last_row = possible_foot.popleft()
@@ -137,7 +146,7 @@ class RowReader:
     def _cells_for_source(self, record: CsvRecord) -> list[str]:
         file_form.check_numbers(record, self._options)
         self._spellings.check_head_or_foot(record.cells)
-        return _checked_cells(record)
+        return checked_cells(record)
 
     def _start_watch(self) -> LineWatch:
         """A part and returned rows were checked with their file."""
@@ -223,7 +232,7 @@ class RowReader:
         records = iter(self._reader)
         if not self._is_part:
             self._records_above = self._reader.skip_lines(options.skip_first)
-            records = _without_separator_line(records, options.dialect.delimiter)
+            records = without_separator_line(records, options.dialect.delimiter)
             for record in islice(records, options.head):
                 self.head.append(self._cells_for_source(record))
                 self._records_above.append(record)
@@ -244,7 +253,7 @@ class RowReader:
     def _without_header(self, records: Iterator[CsvRecord]) -> Iterator[CsvRecord]:
         if self._added_at:
             return map(self._restore_returned, records)
-        first, records = _peek(records, 1)
+        first, records = peek_records(records, 1)
         if self._records_above and not self.head:
             header.check_skipped_is_no_row(self._records_above[-1], len(self.columns), first)
         if self._known_header and self._records_above:
@@ -258,12 +267,12 @@ class RowReader:
         if self._is_part:
             self._set_columns(record)
             return records
-        first, records = _peek(records, SAMPLE_ROWS)
+        first, records = peek_records(records, SAMPLE_ROWS)
         self._added_at = returned_rows.find_added_columns(record, options.columns, first)
         if self._added_at:
             record = self._restore_returned(record)
-            self.columns = spell_columns(_names_of(record, self._dialect), options.named)
-            first, records = _peek(map(self._restore_returned, records), SAMPLE_ROWS)
+            self.columns = spell_columns(names_of(record, self._dialect), options.named)
+            first, records = peek_records(map(self._restore_returned, records), SAMPLE_ROWS)
         elif not (options.columns or options.types or options.sums or options.has_found_title):
             header.check_header_is_no_row(record, self._records_above, first)
         self._set_columns(record, () if self._added_at else first)
@@ -284,17 +293,17 @@ class RowReader:
         if record is None:
             raise DecodeError("there is no header line", code="M218", line=self._reader.line or 1)
         header.check_markup(record)
-        _checked_cells(record)
+        checked_cells(record)
         if options.spaces_as_header and options.dialect.has_spaces(record.text):
             record = self._reader.skip_spaces(record)
             self._dialect = self._dialect._replace(skip_spaces=True)
-        error = _late_quote_error(record, self._stream_dialect, options.keeps_spaces, is_header=True)
+        error = late_quote_error(record, self._stream_dialect, options.keeps_spaces, is_header=True)
         if error:
             raise error
         self._reader.width = len(record.cells) + self._lacks_first_name(record)
         if any(
             options.dialect.never_needs_quotes(name, options.null, options.comment)
-            for name in _names_of(record, self._stream_dialect)
+            for name in names_of(record, self._stream_dialect)
             if name
         ):
             self._repeated_header = record.text.rstrip("\r\n")
@@ -322,7 +331,7 @@ class RowReader:
         if self._lacks_first_name(record):  # rejected rows need a header of their own width
             text = f"{self._dialect.delimiter}{' ' * self._dialect.skip_spaces}{record.text}"
             record = CsvRecord(["", *record.cells], text, record.line)
-        names = _names_of(record, self._dialect)
+        names = names_of(record, self._dialect)
         self._check_delimiter(names, record)
         if len(names) == 1:
             header.check_title(names[0], first)
@@ -343,7 +352,7 @@ class RowReader:
             self._has_unused_end = are_full and self._known_header.has_all_used(options.of_route)
         self.header_text = record.text
         if options.has_found_delimiter and not self._is_part:
-            self.header_text = file_form.part_header(record.text, _names_of(record, self._dialect), options)
+            self.header_text = file_form.part_header(record.text, names_of(record, self._dialect), options)
 
     def _with_empty_end(self, record: CsvRecord, width: int, count: int) -> CsvRecord:
         """The first `width` cells of a record, and `count` empty ones."""
@@ -363,7 +372,7 @@ class RowReader:
         ):
             return
         other = dialect.find_delimiter(names[0])
-        if other and _unquoted_cells(record.text, dialect)[0]:
+        if other and unquoted_cells(record.text, dialect)[0]:
             shown = "\\t" if other == "\t" else other
             message = f'the header (line {record.line}) is one column, {names[0][:80]!r}; write delimiter = "{shown}"'
             raise DecodeError(message, code="M218", line=record.line)
@@ -374,13 +383,13 @@ class RowReader:
             texts = record.cells or record.text.split(self._dialect.delimiter)
             self._known_header.check_row(texts, record.line, self.row_count if self._options.header else 0)
         if record.fault:
-            return BadRow(_record_error(record), record.text, record.line)
+            return BadRow(record_error(record), record.text, record.line)
         cells = record.cells
         columns = self.columns
         dialect = self._dialect
         keeps_spaces = self._options.keeps_spaces
         if dialect.may_have_late_quote(record.text):
-            quote_error = _late_quote_error(record, dialect, keeps_spaces)
+            quote_error = late_quote_error(record, dialect, keeps_spaces)
             if quote_error:
                 return BadRow(quote_error, record.text, record.line)
         if len(cells) != len(columns):
@@ -397,7 +406,7 @@ class RowReader:
             raw = zip(columns, self._dialect.split_raw(record.text), strict=False)
             values.update({name: None for name, cell in raw if self._dialect.is_null(cell)})
         elif null is not None and null in cells:
-            unquoted = _unquoted_cells(record.text, dialect) if dialect.quote in record.text else []
+            unquoted = unquoted_cells(record.text, dialect) if dialect.quote in record.text else []
             for index, cell in enumerate(cells):
                 if cell == null and (index >= len(unquoted) or unquoted[index]):
                     values[columns[index]] = None
@@ -436,76 +445,3 @@ def _note_long_row_guess(numbers: Iterable[int], line: int, *, is_certain: bool)
     remedy = f'put quotes around the cell if line {line} has a delimiter in one, or else write short = "pad"'
     rows = GuessedRows(tuple(numbers), cure=("short", "pad"), is_misread=True)
     note_guess("a row that is too long only ends in empty cells", remedy, is_notice=is_certain, rows=rows)
-
-
-def _record_error(record: CsvRecord) -> DecodeError:
-    if record.code != "M210":
-        return DecodeError(record.fault, code=record.code, line=record.line)
-    if "unexpected end" in record.fault:
-        message = f"a quote that is opened in the record on line {record.line} is never closed"
-    else:
-        message = f"wrong quoting on line {record.line}: {record.fault}"
-    if "expected after" in record.fault or '\\"' in record.text:
-        message += "; if the quotes within a cell have a backslash before them, write escape = '\\'"
-    return DecodeError(message, code="M210", line=record.line)
-
-
-def _without_separator_line(records: Iterator[CsvRecord], delimiter: str) -> Iterator[CsvRecord]:
-    """The records without a first line `sep=;`."""
-    first = next(records, None)
-    return records if first is None or first.is_separator_line(delimiter) else chain([first], records)
-
-
-def _late_quote_error(
-    record: CsvRecord, dialect: CsvDialect, keeps_spaces: bool, *, is_header: bool = False
-) -> DecodeError | None:
-    """The error for a cell with white space before its quote. Behind a delimiter of a row a space is always one: the
-    quotes may hold the next delimiter."""
-    index = dialect.find_late_quote(record.text)
-    if index is None:
-        return None
-    is_space = dialect.split_raw(record.text)[index].lstrip(" ").startswith(dialect.quote)
-    remedy = 'write spaces = "skip"' if is_space else 'remove it, or write spaces = "keep" to keep it and the quotes'
-    if is_header or not (is_space and index):
-        if keeps_spaces:
-            return None
-        note_guess("white space before a quote is taken for a mistake, and refused", remedy, is_information=True)
-    found = "a space" if is_space else "a tab or a no-break space"
-    return DecodeError(
-        f"there is {found} before a quote on line {record.line}; {remedy}", code="M210", line=record.line
-    )
-
-
-def _checked_cells(record: CsvRecord) -> list[str]:
-    if record.fault:
-        raise _record_error(record)
-    return record.cells
-
-
-def _peek(records: Iterator[CsvRecord], count: int) -> tuple[list[CsvRecord], Iterator[CsvRecord]]:
-    """The first records, and all records. An error is raised after the records before it."""
-    first: list[CsvRecord] = []
-    try:
-        first.extend(islice(records, count))
-    except DecodeError as error:
-        return first, _until_error(first, error)
-    return first, chain(first, records)
-
-
-def _until_error(records: Sequence[CsvRecord], error: DecodeError) -> Iterator[CsvRecord]:
-    yield from records
-    raise error
-
-
-def _names_of(record: CsvRecord, dialect: CsvDialect) -> list[str]:
-    """The cells of a header. Spaces belong to a name only within quotes."""
-    if dialect.quote not in record.text:
-        return [name.strip() for name in _checked_cells(record)] or [""]
-    unquoted = _unquoted_cells(record.text, dialect)
-    return [name.strip() if unquoted[index] else name for index, name in enumerate(_checked_cells(record))] or [""]
-
-
-def _unquoted_cells(text: str, dialect: CsvDialect) -> list[bool]:
-    """For each cell of a record, whether it is written without quotes."""
-    padding = " " if dialect.skip_spaces else ""
-    return [not (dialect.quote and cell.lstrip(padding).startswith(dialect.quote)) for cell in dialect.split_raw(text)]

@@ -1,0 +1,86 @@
+"""Examines the records of a CSV file before they become rows: their faults, their quotes and their names."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import chain, islice
+
+from esb import (
+    CsvDialect,
+    CsvRecord,
+    DecodeError,
+    note_guess,
+)
+
+
+def record_error(record: CsvRecord) -> DecodeError:
+    if record.code != "M210":
+        return DecodeError(record.fault, code=record.code, line=record.line)
+    if "unexpected end" in record.fault:
+        message = f"a quote that is opened in the record on line {record.line} is never closed"
+    else:
+        message = f"wrong quoting on line {record.line}: {record.fault}"
+    if "expected after" in record.fault or '\\"' in record.text:
+        message += "; if the quotes within a cell have a backslash before them, write escape = '\\'"
+    return DecodeError(message, code="M210", line=record.line)
+
+
+def without_separator_line(records: Iterator[CsvRecord], delimiter: str) -> Iterator[CsvRecord]:
+    """The records without a first line `sep=;`."""
+    first = next(records, None)
+    return records if first is None or first.is_separator_line(delimiter) else chain([first], records)
+
+
+def late_quote_error(
+    record: CsvRecord, dialect: CsvDialect, keeps_spaces: bool, *, is_header: bool = False
+) -> DecodeError | None:
+    """The error for a cell with white space before its quote. Behind a delimiter of a row a space is always one: the
+    quotes may hold the next delimiter."""
+    index = dialect.find_late_quote(record.text)
+    if index is None:
+        return None
+    is_space = dialect.split_raw(record.text)[index].lstrip(" ").startswith(dialect.quote)
+    remedy = 'write spaces = "skip"' if is_space else 'remove it, or write spaces = "keep" to keep it and the quotes'
+    if is_header or not (is_space and index):
+        if keeps_spaces:
+            return None
+        note_guess("white space before a quote is taken for a mistake, and refused", remedy, is_information=True)
+    found = "a space" if is_space else "a tab or a no-break space"
+    return DecodeError(
+        f"there is {found} before a quote on line {record.line}; {remedy}", code="M210", line=record.line
+    )
+
+
+def checked_cells(record: CsvRecord) -> list[str]:
+    if record.fault:
+        raise record_error(record)
+    return record.cells
+
+
+def peek_records(records: Iterator[CsvRecord], count: int) -> tuple[list[CsvRecord], Iterator[CsvRecord]]:
+    """The first records, and all records. An error is raised after the records before it."""
+    first: list[CsvRecord] = []
+    try:
+        first.extend(islice(records, count))
+    except DecodeError as error:
+        return first, _until_error(first, error)
+    return first, chain(first, records)
+
+
+def _until_error(records: Sequence[CsvRecord], error: DecodeError) -> Iterator[CsvRecord]:
+    yield from records
+    raise error
+
+
+def names_of(record: CsvRecord, dialect: CsvDialect) -> list[str]:
+    """The cells of a header. Spaces belong to a name only within quotes."""
+    if dialect.quote not in record.text:
+        return [name.strip() for name in checked_cells(record)] or [""]
+    unquoted = unquoted_cells(record.text, dialect)
+    return [name.strip() if unquoted[index] else name for index, name in enumerate(checked_cells(record))] or [""]
+
+
+def unquoted_cells(text: str, dialect: CsvDialect) -> list[bool]:
+    """For each cell of a record, whether it is written without quotes."""
+    padding = " " if dialect.skip_spaces else ""
+    return [not (dialect.quote and cell.lstrip(padding).startswith(dialect.quote)) for cell in dialect.split_raw(text)]
