@@ -1,4 +1,4 @@
-"""Tells a delivery that can end the process from one that only waits for its response.
+"""Observes when the code of a delivery runs, so that a crash is not blamed on a delivery that only waited.
 
 Only a delivery that was under way in two crashes is watched, so that other deliveries pay nothing.
 """
@@ -27,16 +27,25 @@ _current_follower: ContextVar[Follower | None] = ContextVar("activity", default=
 
 
 class Follower(Protocol):
-    """Runs the tasks and the calls in threads that some code starts, to see when they are active."""
+    """An observer through which the tasks and thread calls of some code are run, so that it sees when they are
+    active."""
 
-    async def follow(self, coroutine: Coroutine[Any, Any, R]) -> R: ...
+    async def follow(self, coroutine: Coroutine[Any, Any, R]) -> R:
+        """Awaits a coroutine of the observed code."""
+        ...
 
-    def call(self, code: Callable[[], R], /) -> R: ...
+    def call(self, code: Callable[[], R], /) -> R:
+        """Runs a call of the observed code in the current thread."""
+        ...
 
 
 class Activity:
-    """Calls `report` with True when the code of an attempt begins to run, and with False when all of it waits. The
-    tasks that it starts count too, and its calls of `asyncio.to_thread`. Threads call `report` too, one at a time."""
+    """Reports whether the code of one attempt is running or waiting.
+
+    It calls `report` with True when that code begins to run, and with False when all of it waits. The tasks and the
+    `asyncio.to_thread` calls of the attempt count too. `report` may be called from any thread, but never from two at
+    once.
+    """
 
     def __init__(self, report: Callable[[bool], None]) -> None:
         self._report = report
@@ -46,7 +55,10 @@ class Activity:
         self._peak_kb = _read_peak_kb()
 
     async def watch(self, attempt: Callable[[], Awaitable[R]]) -> R:
-        """Runs the attempt. Nothing is reported afterwards, also when a task of it goes on."""
+        """Runs the attempt and reports its activity.
+
+        Nothing is reported afterwards, even if one of its tasks goes on.
+        """
 
         async def run() -> R:
             return await attempt()
@@ -65,7 +77,7 @@ class Activity:
         return await (coroutine if self._has_ended else step_through(coroutine, self.call))
 
     def call(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> R:
-        """Runs active code."""
+        """Runs a call, and reports the attempt as active until it returns."""
         self._change_running_count(1)
         try:
             return code(*arguments, **options)
@@ -98,12 +110,16 @@ def step_through(coroutine: Coroutine[Any, Any, R], call: Callable[[Any, Any], A
 
 
 def current_follower() -> Follower | None:
+    """Returns the follower that observes the running code, or None if there is none."""
     return _current_follower.get()
 
 
 @contextmanager
 def followed_by(follower: Follower) -> Iterator[None]:
-    """The follower gets the calls of `asyncio.to_thread` in the block, and after `follow_tasks` its new tasks."""
+    """Lets the follower observe the `asyncio.to_thread` calls of the block.
+
+    It also observes the tasks that the block starts, if `follow_tasks` was called for the loop.
+    """
     token = _current_follower.set(follower)
     try:
         yield
@@ -113,16 +129,18 @@ def followed_by(follower: Follower) -> Iterator[None]:
 
 
 def _read_peak_kb() -> int:
+    """Returns the most memory that the process has used so far."""
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
 
 
 def as_followed(code: Callable[[], R]) -> Callable[[], R]:
-    """The call for a thread. It counts as running for the attempt or poll that is watched here, if there is one."""
+    """Wraps a call for another thread, so that the current follower observes it there, if there is one."""
     follower = _current_follower.get()
     return code if follower is None else lambda: follower.call(code)
 
 
 def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
+    """Creates a task that the current follower observes. This is the task factory of the loop."""
     if (follower := _current_follower.get()) is None:
         return asyncio.Task(coroutine, loop=loop, **options)
     task = asyncio.Task(follower.follow(coroutine), loop=loop, **options)
@@ -131,6 +149,7 @@ def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any
 
 
 def follow_tasks(loop: asyncio.AbstractEventLoop) -> None:
+    """Lets followers observe the new tasks of the loop. A loop that already has a task factory keeps it."""
     if loop.get_task_factory() is None:
         loop.set_task_factory(_create_task)
 

@@ -1,4 +1,7 @@
-"""Opens sources and targets. Each opening of one with `blocking = true` lives in a thread of its own."""
+"""Opens sources and targets, and runs each instance of one with `blocking = true` in a thread of its own.
+
+Begin with `open_component`.
+"""
 
 from __future__ import annotations
 
@@ -38,8 +41,10 @@ R = TypeVar("R")
 
 
 class ComponentThread:
-    """Opens a component, runs its calls in turn, and closes it. The thread is a daemon: a call that never returns does
-    not delay the exit of the process."""
+    """A thread that opens a component, runs its calls one after the other, and closes it.
+
+    The thread is a daemon: a call that never returns does not delay the exit of the process.
+    """
 
     def __init__(self, component: Component[Any], options: Any, context: Context) -> None:
         self._component = component
@@ -55,7 +60,10 @@ class ComponentThread:
         self._thread.start()
 
     async def open(self) -> None:
-        """Opens the component. Also after an error or a cancellation, only `close` ends the thread."""
+        """Opens the component.
+
+        The caller must call `close` to end the thread, even after an error or a cancellation.
+        """
         await self._submit(lambda: self._run_interruptibly(self._open_in_thread))
 
     async def call(self, method: str, argument: object) -> Any:
@@ -75,11 +83,13 @@ class ComponentThread:
         return asyncio.shield(self._closed)
 
     def _submit(self, work: Callable[[], Any]) -> asyncio.Future[Any]:
+        """Queues work for the thread, and returns the future of its result."""
         future: Future[Any] = Future()
         self._jobs.put((work, future))
         return asyncio.wrap_future(future)
 
     def _run_jobs(self) -> None:
+        """Runs the queued jobs until `close` ends the queue. This is the main function of the thread."""
         for work, future in iter(self._jobs.get, None):
             is_wanted = future.set_running_or_notify_cancel()
             if is_wanted:
@@ -95,6 +105,7 @@ class ComponentThread:
         self._manager = manager
 
     def _close_in_thread(self) -> None:
+        """Closes the component if it was opened. A failure is only logged."""
         manager = self._manager
         self._manager = None
         self._opened = None
@@ -108,6 +119,7 @@ class ComponentThread:
         self._context.logger().warning("%s: %s failed: %s", self._context.name, activity, describe(error))
 
     def _run_interruptibly(self, call: Callable[[], Any]) -> Any:
+        """Runs a call of the component, during which `_interrupt` may raise an error in this thread."""
         try:
             self._is_in_call = True
             return _run_to_end(call())
@@ -122,6 +134,7 @@ class ComponentThread:
                     raise_in_thread(threading.get_ident(), None)
 
     def _interrupt(self) -> None:
+        """Raises CancelledError in the thread, if it is still in a call of the component."""
         with self._lock:
             if self._is_in_call and self._thread.ident is not None:
                 self._is_interrupted = True
@@ -129,8 +142,10 @@ class ComponentThread:
 
 
 def _run_to_end(result: Any) -> Any:
-    """The result of a plain or an `async` function. A coroutine must finish without waiting, since the thread has no
-    event loop."""
+    """Runs a coroutine to its end and returns its result.
+
+    Any other value is returned as it is. Raises TypeError if the coroutine waits, since the thread has no event loop.
+    """
     if not isinstance(result, Coroutine):
         return result
     try:
@@ -178,12 +193,12 @@ class BlockingSource:
         await self._thread.call("run", BlockingAccept(accept, asyncio.get_running_loop()))
 
     async def close(self) -> None:
-        """Returns when `run` has returned and the source is closed."""
+        """Stops the source, and waits until `run` has returned and the source is closed."""
         await self._thread.close()
 
 
 class BlockingAccept:
-    """`accept` for a thread: it blocks until the message is on disk."""
+    """The `accept` of a blocking source. It blocks the source's thread until the message is on disk."""
 
     def __init__(self, accept: Accept, loop: asyncio.AbstractEventLoop) -> None:
         self._accept = accept
@@ -196,6 +211,7 @@ class BlockingAccept:
         return self._run_on_loop(self._accept.many(messages))
 
     def _run_on_loop(self, accepting: Coroutine[Any, Any, R]) -> R:
+        """Runs a call of the real `accept` on the event loop, and blocks until it has ended."""
         with expected_wait():
             return asyncio.run_coroutine_threadsafe(accepting, self._loop).result()
 
@@ -217,7 +233,7 @@ class BlockingTarget:
         self._is_closed = False
 
     async def deliver(self, delivery: Delivery, /) -> Receipt | None:
-        """Delivers in an idle thread. After a cancellation it waits until that thread has closed its opening."""
+        """Sends a delivery in an idle thread. After a cancellation it waits until that instance is closed."""
         with delivery.exchange.before_sending():
             with_body = replace(delivery, content=await delivery.body())
             thread = await self._acquire()
@@ -237,7 +253,7 @@ class BlockingTarget:
         return receipt
 
     async def close(self) -> None:
-        """Returns when all instances of the pool are closed."""
+        """Closes all instances of the pool, and waits for them."""
         if self._growth_task is not None:
             self._growth_task.cancel()
         self._is_closed = True
@@ -245,7 +261,11 @@ class BlockingTarget:
         await asyncio.gather(*(thread.close() for thread in self._threads))
 
     async def _acquire(self) -> ComponentThread:
-        """The next idle thread, in the order of the callers. Raises a DeliveryError when none is or can be opened."""
+        """Waits for an idle thread and takes it.
+
+        Callers are served in their order. Raises DeliveryError if the pool is closed, or if it is empty and no instance
+        can be opened.
+        """
         async with self._acquire_lock:
             while not self._is_closed:
                 if self._idle:
@@ -260,6 +280,7 @@ class BlockingTarget:
         raise Unavailable("it was closed in the meantime")
 
     async def _grow(self) -> None:
+        """Opens one more instance in the background. A failure is only logged, since the open instances go on."""
         try:
             await self._open_another()
         except DeliveryError as error:
@@ -270,6 +291,7 @@ class BlockingTarget:
             self._pool_changed.set()
 
     async def _open_another(self) -> None:
+        """Opens an instance in a new thread, and adds it to the idle ones. Raises DeliveryError."""
         thread = self._new_thread()
         self._threads.add(thread)
         try:

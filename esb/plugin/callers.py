@@ -58,7 +58,7 @@ class Caller(Struct, frozen=True):
     """Values of JSON. They are stored with each message."""
 
     def about(self) -> dict[str, Any]:
-        """The values that a source adds to `Incoming.about`; none for a source without `auth`."""
+        """Returns the values that a source adds to `Incoming.about`, or none for a source without `auth`."""
         return {"caller": self.id, "scopes": list(self.scopes), "claims": self.claims} if self.id else {}
 
 

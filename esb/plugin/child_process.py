@@ -15,13 +15,15 @@ LENGTH_BYTES: Final = 4
 
 
 def frame(payload: bytes) -> bytes:
-    """The payload behind its length."""
+    """Returns the payload with its length in front, so that the reader of a pipe knows where it ends."""
     return len(payload).to_bytes(LENGTH_BYTES) + payload
 
 
 class ChildProcess:
-    """A Python with the import path of the bus. `streams` are its standard input, output and error, and it inherits no
-    other file or socket. Raises OSError."""
+    """A Python process with the import path of the bus.
+
+    `streams` are its standard input, output and error, and it inherits no other file or socket. Raises OSError.
+    """
 
     def __init__(
         self,
@@ -49,7 +51,7 @@ class ChildProcess:
             _kill_on_close(lifeline.fileno(), self.pid)
 
     def poll(self) -> int | None:
-        """The exit code, or None while the process runs."""
+        """Returns the exit code, or None while the process runs."""
         return self._process.poll()
 
     def kill(self) -> None:

@@ -17,10 +17,16 @@ class Codec(Protocol):
 
     media_type: str
 
-    def decode(self, body: bytes, /) -> Decoded: ...
+    def decode(self, body: bytes, /) -> Decoded:
+        """Reads a whole body into a tree. Raises DecodeError if the body is not valid in this format."""
+        ...
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
-        """The same tree gives the same bytes. `memory` is the `memory` that `decode` returned with this tree."""
+        """Writes a tree as bytes.
+
+        The same tree must give the same bytes. `memory` is the `Decoded.memory` that came with this tree. Raises
+        EncodeError for a value that the format cannot hold.
+        """
         ...
 
     def decode_part(self, raw: bytes, /) -> Decoded:
@@ -39,7 +45,7 @@ class HeadedCodec(Codec, Protocol):
     bodies has the header once."""
 
     def head(self, tree: Any, /) -> bytes:
-        """The header at the beginning of `encode(tree)`; b"" when these options write none."""
+        """Returns the header at the beginning of `encode(tree)`, or b"" when these options write none."""
         ...
 
 
@@ -59,6 +65,9 @@ class EnvelopeCodec(Codec, Protocol):
     `Component` declares `joins=True`."""
 
     def join(self, bodies: Sequence[bytes], envelope: Envelope, /) -> bytes:
-        """One document with all bodies, in their order. The same arguments give the same bytes. Runs in a thread.
-        Raises `DecodeError` or `EncodeError` when the bodies do not fit into one envelope: the batch is then halved."""
+        """Joins the bodies to one document, in their order.
+
+        The same arguments give the same bytes. Runs in a thread. Raises `DecodeError` or `EncodeError` when the bodies
+        do not fit into one envelope: the batch is then halved.
+        """
         ...

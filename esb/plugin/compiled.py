@@ -35,7 +35,7 @@ class Program(Protocol):
             return False
 
     def reads(self, variable: str, /) -> bool:
-        """Whether the expression has this variable."""
+        """Returns whether the expression uses this variable."""
         ...
 
     def evaluate_item(self, message: Message, item: Any, names: tuple[str, ...] = (), /) -> Any:
@@ -50,26 +50,33 @@ class Text(Protocol):
 
     text: str
 
-    def fill(self, given: Message | Mapping[str, Any], /, quote: str | None = None) -> Any: ...
+    def fill(self, given: Message | Mapping[str, Any], /, quote: str | None = None) -> Any:
+        """Returns the template with a value in place of each placeholder."""
+        ...
 
     def with_secrets(self, sent: SentSecrets, /, quote: str | None = None) -> Text:
-        """The template with the current secrets in place of their references, for one request. `sent` gets them.
-        Raises Unauthorized when one cannot be read."""
+        """Returns the template with the current secrets in place of their references, for one request.
+
+        `sent` gets them. Raises Unauthorized when one cannot be read.
+        """
         ...
 
     def key(self, message: Message, /, *, required: bool = True) -> str:
-        """The template as a key, by the rules of the configuration's format. In format 2 each placeholder is written
-        by `key_of`, and one without a value raises MessageError unless `required` is false. `Fold.key` should return
-        this object unchanged: it then also finds the groups that were opened in format 1."""
+        """Returns the template as a key, by the rules of the configuration's format.
+
+        In format 2 each placeholder is written by `key_of`, and one without a value raises MessageError unless
+        `required` is false. `Fold.key` should return this object unchanged: it then also finds the groups that were
+        opened in format 1.
+        """
         ...
 
     def lookup_keys(self, message: Message, /) -> Sequence[Any]:
-        """The keys to look for in a lookup, the best one first."""
+        """Returns the keys to look for in a lookup, the best one first."""
         ...
 
 
 class MappedRequest:
-    """The `Text` of a request that is a map. Its value is a tree, and no key."""
+    """Makes a map usable as the `Text` of a request. Filling it gives a tree, so it cannot serve as a key."""
 
     def __init__(self, request: RequestMap, mapping: Any) -> None:
         self.text: str = request
@@ -96,8 +103,13 @@ maps. Raises ValueError, whose text continues the placeholder: "holds a line bre
 
 
 class TextFormat(Protocol):
-    """The format of a text template. It gets the template's literal texts in order, and so knows the present place.
-    It may have `escapes`, a pattern as from `Component.escapes`. The findings are the template's `warnings`."""
+    """The rules by which a text template escapes its values for one format.
+
+    It gets the literal texts of the template in order, and so knows the syntax around each placeholder.
+
+    It may have the member `escapes`, a pattern like the result of `Component.escapes`. Its matches become the
+    `warnings` of the template.
+    """
 
     @property
     def place(self) -> str:
@@ -110,9 +122,12 @@ class TextFormat(Protocol):
         ...
 
     def literal(self, text: str, /) -> str:
-        """Moves on behind a literal text, and returns it as it is written."""
+        """Advances past a literal text of the template, and returns that text as it is to be written."""
         ...
 
     def writer(self) -> ValueWriter:
-        """The writer for a placeholder at the present place. Raises ValueError with advice where none may stand."""
+        """Returns the writer for a placeholder at the present place.
+
+        Raises ValueError with advice where none may stand.
+        """
         ...

@@ -72,9 +72,13 @@ class ListKey(Protocol):
     @property
     def scope(self) -> tuple[str, ...]: ...
 
-    def __call__(self, body: bytes, /) -> str | None: ...
+    def __call__(self, body: bytes, /) -> str | None:
+        """Returns the key of the row in this body, or None if it has none."""
+        ...
 
-    def read_scopes(self, chunks: Iterable[bytes], /) -> set[str]: ...
+    def read_scopes(self, chunks: Iterable[bytes], /) -> set[str]:
+        """Reads a list, and returns the scopes whose rows it replaces."""
+        ...
 
 
 Trait = Literal[
@@ -204,6 +208,7 @@ class _CommonFields(Struct, Generic[O], frozen=True, kw_only=True):
     about: str
     """One line for `esb plugin list` and the editor."""
     options: type[O]
+    """The Struct into which the component's keys in the configuration are read."""
     main: str
     """The option that takes the value beside the component's key."""
     open: Callable[[O, Context], AbstractAsyncContextManager[Any]]
@@ -286,7 +291,7 @@ class _AdapterFields(_CommonFields[O], Generic[O], frozen=True, kw_only=True):
     address_option: str = ""
     """The option that gets the address of a `[connection.NAME]`, if that is not the main one."""
     pooled: bool = False
-    """Sources and targets: its `ClientPool` names a server, so its connections can have `pool_size`."""
+    """Whether the component's `ClientPool` names a server, so that its connections can have `pool_size`."""
     shares_connection_with: Sequence[str] = ()
     """The other components of its kind that can use a connection which names this one."""
     secret_options: Sequence[str] | None = None
@@ -300,18 +305,20 @@ class _SourceFields(_AdapterFields[O], Generic[O], frozen=True, kw_only=True):
     properties: Callable[[O], Mapping[str, str]] | None = None
     """The field of `source` for each of `reply_to`, `correlation_id` and `expiration` that a sender can state."""
     placement: Literal["every node", "one node"] = "every node"
+    """Whether all nodes of a group run the source by default, or only one of them."""
     single_node: Callable[[O], bool] | None = None
-    """With these options the source runs on one node, whatever its `placement` is."""
+    """Whether the source must run on one node with these options, whatever its `placement` is."""
     shares: Callable[[O], bool] | None = None
-    """With these options several processes of one machine may run the source at once, each with its `Context.share`."""
+    """Whether several processes of one machine may run the source at once with these options. Each has its own
+    `Context.share`."""
     rereads: Callable[[O], bool] | None = None
-    """With these options only the source's checkpoint says what it has read, and a second node would read it again. So
-    no other node takes it over while the broker is away."""
+    """Whether only the source's checkpoint says what it has read with these options. A second node would then read
+    everything again, so no other node takes the source over while the broker is away."""
     source_id_lifetime: Callable[[O], float | None] | None = None
     """Seconds after which the source cannot repeat a message with these options, so that its `source_id` is deleted.
     Only hours in which the source stores new messages count, and its newest 10,000 ids stay. None: 90 days."""
     answers: bool = False
-    """The sender gets the route's `reply`."""
+    """Whether the source can give the route's `reply` to its sender."""
     on_closed: Callable[[O, Context], Awaitable[None]] | None = None
     """Notifies senders that the route is paused or off."""
     on_removed: Callable[[O, Context], Awaitable[None]] | None = None
@@ -323,7 +330,7 @@ class _SourceFields(_AdapterFields[O], Generic[O], frozen=True, kw_only=True):
     """Asks the broker, on a connection of its own, how many messages wait. The bus calls it from time to time, also
     while the source is paused. Raises DeliveryError."""
     knows_lag: Callable[[O], bool] | None = None
-    """With these options `lag` is called. Without it always."""
+    """Whether `lag` can be called with these options. Without this function it is always called."""
     seek: Callable[[O, Context, Seek], Awaitable[Mapping[str, int]]] | None = None
     """Sets the position at the broker while the source is closed, and returns the next offset of each partition that
     it has set. Raises OptionError for a wrong position, and DeliveryError."""
@@ -335,13 +342,14 @@ class _TargetFields(_SourceFields[O], Generic[O], frozen=True, kw_only=True):
     idempotent: Literal["yes", "by id", "no"] = "no"
     """Whether a repeated delivery has no further effect: always, when the peer gets the delivery id, or never."""
     safe_to_repeat: Callable[[O], bool] | None = None
-    """With these options a repeated delivery has no further effect, even when the peer does not recognise its id."""
+    """Whether a repeated delivery has no further effect with these options, even when the peer does not recognise its
+    id."""
     order_by: Callable[[O], str | None] | None = None
     """The default of the target's `order_by` with these options: the text of one of its templates. A message for which
     that is empty has no order."""
     overwrites: Callable[[O], OverwrittenKey | None] | None = None
-    """With these options a delivery replaces or deletes an earlier one with the same key. Without an `order_by` the
-    target keeps the order of that key, and a dead letter does not hold it up."""
+    """Returns the key by which a delivery replaces or deletes an earlier one, or None if none does. Without an
+    `order_by` the target keeps the order of that key, and a dead letter does not hold it up."""
     key_option: Callable[[O], str | None] | None = None
     """The option, of the type `Template | None`, for the key of a message at the broker. In format 2 its default, and
     that of `order_by`, is the `key` of the sources that reach the target."""
@@ -352,16 +360,18 @@ class _TargetFields(_SourceFields[O], Generic[O], frozen=True, kw_only=True):
     """Whether the target gives a response with these options; unknown without it. "once": a request changes something,
     so a released message keeps its response, and the id of the request stays the same."""
     takes_fields: Callable[[O], Iterable[str] | None] | None = None
-    """With these options the target takes only its placeholders and these fields of the body. None: the whole body."""
+    """Returns the only fields of the body that the target uses besides its placeholders, or None if it uses the whole
+    body."""
     response_hint: str = ""
     """Advice for the error of `esb check` when a response is needed, and `responds` is "no"."""
     builds_request: Callable[[O], Callable[[O, Context], Callable[[Delivery], BuiltRequest]] | None] | None = None
-    """With these options the target builds or wraps its request: the function that makes the builder. The builder
-    serves traces, dry runs and tests. It reads no secret, and gets no `content` for a large body."""
+    """Returns the factory of a request builder, if the target builds or wraps its request with these options. The
+    builder serves traces, dry runs and tests. It reads no secret, and gets no `content` for a large body."""
     receivers: Callable[[BuiltRequest], set[str]] | None = None
     """The addresses that get a built request. An address that a correction removes was a wrong target."""
     reads_response: Callable[[O, Context], Callable[[Reply, Delivery], Receipt]] | None = None
-    """Makes the function that reads an answer of a `[[test]]` as the target would. That raises DeliveryError."""
+    """Returns a function that reads an answer of a `[[test]]` as the target would. That function raises
+    DeliveryError."""
     shadow_targets: Callable[[O, Mapping[str, str]], Sequence[str]] | None = None
     """The targets that get a copy of a delivery with these values, so that their answers are compared."""
     ping: Callable[[O, Context], Awaitable[tuple[bool, str]]] | None = None
@@ -395,8 +405,9 @@ class _StepFields(_CodecFields[O], Generic[O], frozen=True, kw_only=True):
     stateful: bool = False
     """The step is a `Fold`."""
     asks: Callable[[O], Sequence[str]] | None = None
-    promises: Callable[[O], Mapping[str, Promise]] | None = None
     """The targets that the step sends requests to. It is then a `RemoteStep`."""
+    promises: Callable[[O], Mapping[str, Promise]] | None = None
+    """The promise that holds for every request of the step, for each target in `asks` that has one."""
     outcomes: Mapping[str, tuple[str, ...]] = {}
     """Steps: the options that take an outcome such as `"reply 404"`, each with its further words. The step sets the
     value as `outcome` of its MessageError."""
@@ -428,7 +439,7 @@ class Component(_StepFields[O], Generic[O], frozen=True, kw_only=True):
 
 
 def takes_secrets(component: Component[Any], path: str) -> bool:
-    """Whether the option with this dotted path is one of `secret_options`, or within one."""
+    """Returns whether the option with this dotted path is one of `secret_options`, or within one."""
     default = ("headers",) if component.kind == "target" else ()
     names = default if component.secret_options is None else component.secret_options
     return any(path == name or path.startswith(f"{name}.") for name in names)

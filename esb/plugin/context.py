@@ -39,43 +39,58 @@ class Auth(Protocol):
     """A login of `[auth.NAME]`."""
 
     def set_token_client(self, post: PostForm, /) -> None:
-        """Outbound: sets the function that reaches a token endpoint. An HTTP adapter calls this before `headers`."""
+        """Sets the function that reaches a token endpoint, for outgoing calls.
+
+        An HTTP adapter calls this before `headers`.
+        """
         ...
 
     async def headers(self) -> Mapping[str, str]:
-        """Outbound: the login headers for a request. Raises `Unauthorized` or `Unavailable`."""
+        """Returns the login headers for an outgoing request. Raises `Unauthorized` or `Unavailable`."""
         ...
 
     def invalidate_token(self) -> None:
-        """Outbound: discards a cached token, after the peer has answered 401."""
+        """Discards the cached token for outgoing calls, after the peer has answered 401."""
         ...
 
     def caller(self, headers: Mapping[str, str], /) -> str:
-        """Inbound: the id of the API key in these headers. Raises `Unauthorized`, also for any other kind of login."""
+        """Returns the id of the API key in the headers of an incoming request.
+
+        Raises `Unauthorized`, also for any other kind of login.
+        """
         ...
 
     async def authenticate(self, credentials: Credentials, /) -> Caller:
-        """Inbound: the caller that the credentials prove. Raises `Unauthorized`, and `Busy` when they cannot be checked
-        now. A source calls `Context.authenticate`, which also records refusals."""
+        """Returns the caller that the credentials of an incoming request prove.
+
+        Raises `Unauthorized`, and `Busy` when they cannot be checked now. A source calls `Context.authenticate`, which
+        also records refusals.
+        """
         return Caller(self.caller(credentials.headers))
 
     def security_schemes(self) -> Mapping[str, Mapping[str, Any]]:
-        """Inbound: the ways to log in, as Security Scheme Objects of OpenAPI 3.1 by name. Each of them is enough."""
+        """Returns the ways in which a sender can log in, as Security Scheme Objects of OpenAPI 3.1 by name.
+
+        Each of them is enough.
+        """
         return {}
 
 
 @renamed(fitting="matching_rules")
 class DecisionTable(Protocol):
-    """A `[decision.NAME]`."""
+    """The rules of a `[decision.NAME]`, as a step uses them."""
 
     def matching_rules(self, message: Message, /) -> Iterable[Any]:
-        """The rows whose conditions are true for the message, in order."""
+        """Returns the rows whose conditions are true for the message, in order."""
         ...
 
 
 @renamed(whereabouts="message_status", set_aside="body_reference", left_behind="load_body")
 class Services(Protocol):
-    """Services of the bus for components, reached through `Context`."""
+    """The services of the bus for components.
+
+    Plugins call them through the methods of `Context`, which describe them.
+    """
 
     def expression(self, text: str, /) -> Program: ...
 
@@ -189,8 +204,8 @@ class Context(Struct, frozen=True, kw_only=True):
     auth: Auth | None = None
     """The login of `auth = "NAME"`."""
     logging_in: LoginGuard = nullcontext
-    """Stands around the login of a session, so that refusals count for the account. Raises Unauthorized while another
-    refusal could lock it."""
+    """The context manager to enter around the login of a session, so that refusals count for the account. It raises
+    Unauthorized while another refusal could lock the account."""
     time_zone: str = "UTC"
     """The time zone of the bus."""
     config_format: ConfigFormat = field(default_factory=ConfigFormat)
@@ -260,62 +275,72 @@ class Context(Struct, frozen=True, kw_only=True):
         return self.services.template(text)
 
     def text_template(self, text: str, format: TextFormat) -> Any:
-        """Compiles a template that may have blocks. It has `fill(message)`, `programs` and `add_reads`. Raises
-        OptionError with
-        the offset of the fault."""
+        """Compiles a template that may have blocks.
+
+        The result has `fill(message)`, `programs` and `add_reads`. Raises OptionError with the offset of the fault.
+        """
         return self.services.text_template(text, format)
 
     def secret(self, reference: str) -> str:
-        """The current value of `secret:NAME`."""
+        """Returns the current value of `secret:NAME`."""
         return self.services.secret(reference)
 
     def keys(self, reference: str) -> Keys:
-        """The current keys of `secret:NAME`, each with its id. Raises SecretMissing."""
+        """Returns the current keys of `secret:NAME`, each with its id. Raises SecretMissing."""
         return parse_keys(self.services.secret(reference), reference)
 
     def codec(self, name: str, options: Mapping[str, Any] | None = None) -> Codec:
+        """Returns the codec of the format with this name, opened with these options."""
         return self.services.codec(name, options or {})
 
     def contract(self, name: str) -> Any:
-        """The contract `NAME@VERSION` (esb.config.contracts.contract.Contract)."""
+        """Returns the contract `NAME@VERSION` (esb.config.contracts.contract.Contract)."""
         return self.services.contract(name)
 
     def mapping(self, name: str, each: str | None = None, by: str | Sequence[str] = ()) -> Any:
-        """The compiled `[map.NAME]`. With `each` its result is a list: it maps each item of that expression, or each
-        group of items with the keys `by`."""
+        """Returns the compiled `[map.NAME]`.
+
+        With `each` its result is a list: it maps each item of that expression, or each group of items with the keys
+        `by`.
+        """
         return self.services.mapping(name) if each is None else self.services.mapping(name, each, by)
 
     def lookup(self, name: str) -> Any:
-        """The rows of `[lookup.NAME]` (esb.config.tables.lookup.Lookup)."""
+        """Returns the rows of `[lookup.NAME]` (esb.config.tables.lookup.Lookup)."""
         return self.services.lookup(name, *self.named_columns)
 
     def decision(self, name: str) -> Any:
-        """The decision table `[decision.NAME]` (esb.engine.routing.component_services.ScopedDecision)."""
+        """Returns the decision table `[decision.NAME]` (esb.engine.routing.component_services.ScopedDecision)."""
         return with_new_names(self.services.decision(name, *self.named_columns), DecisionTable)
 
     def resource(self, path: str) -> Path:
-        """A file beside the configuration, such as a stylesheet. It is stored with the configuration's version. Raises
-        OptionError."""
+        """Returns the path of a file beside the configuration, such as a stylesheet.
+
+        It is stored with the configuration's version. Raises OptionError.
+        """
         return self.services.resource(str(self.folder / path))
 
     def stylesheet(self, path: str) -> Any:
-        """A stylesheet with the files that it includes (esb.config.xslt.stylesheet.Stylesheet). Raises OptionError."""
+        """Returns a stylesheet with the files that it includes (esb.config.xslt.stylesheet.Stylesheet).
+
+        Raises OptionError.
+        """
         return self.services.stylesheet(str(self.folder / path))
 
     def function(self, reference: str) -> Callable[..., Any]:
-        """The function `MODULE:FUNCTION` in the folder of `[bus] plugins`. Raises OptionError."""
+        """Returns the function `MODULE:FUNCTION` in the folder of `[bus] plugins`. Raises OptionError."""
         return self.services.function(reference)
 
     def listener(self, name: str = "default") -> Any:
-        """The `[listener.NAME]` settings (esb.config.specs.bus.Listener)."""
+        """Returns the `[listener.NAME]` settings (esb.config.specs.bus.Listener)."""
         return self.services.listener(name)
 
     def namespaces(self) -> Mapping[str, str]:
-        """`[namespaces]` of the configuration: prefix to URI."""
+        """Returns the `[namespaces]` of the configuration: the URI of each prefix."""
         return self.services.namespaces()
 
     def logger(self, subject: str = "plugins") -> ComponentLogger:
-        """The logger `esb.SUBJECT`. Its lines in JSON have the route or the target of this component."""
+        """Returns the logger `esb.SUBJECT`. Its lines in JSON have the route or the target of this component."""
         return ComponentLogger(logging.getLogger(f"esb.{subject}"), {"component": self.name})
 
     def health(self, state: Literal["up", "down", "degraded"], reason: str = "", *, code: str = "") -> None:
@@ -329,9 +354,12 @@ class Context(Struct, frozen=True, kw_only=True):
     async def authenticate(
         self, credentials: Credentials, scopes: Collection[str] = (), *, is_tentative: bool = False
     ) -> Caller:
-        """For a source: the caller of a request by its `auth`; without one a caller whose id is "". Raises
-        Unauthorized, ScopeMissing, and Busy when the login cannot be checked now. A refusal is logged, counted and
-        delayed, unless it `is_tentative`: the request may be meant for another source."""
+        """Checks a request against the source's `auth`, and returns its caller.
+
+        Without `auth` the id of the caller is "". Raises Unauthorized, ScopeMissing, and Busy when the login cannot be
+        checked now. A refusal is logged, counted and delayed, unless it `is_tentative`: the request may be meant for
+        another source.
+        """
         if self.auth is not None:
             return await self.services.authenticate(self.name, self.auth, credentials, scopes, is_tentative)
         if scopes:
@@ -339,8 +367,11 @@ class Context(Struct, frozen=True, kw_only=True):
         return ANONYMOUS
 
     async def report_login(self, address: str, refusal: Problem | None, user: str | None = None) -> None:
-        """For a source that checks a signature or a password itself, before it answers: a `refusal` is logged, counted
-        and delayed. Report each password with its `user`, also a right one. Raises TooManyRefusals."""
+        """Reports the result of a signature or a password that a source has checked itself.
+
+        Call it before the source answers: a `refusal` is logged, counted and delayed. Report each password with its
+        `user`, even a right one. Raises TooManyRefusals.
+        """
         await self.services.report_login(self.name, address, refusal, user)
 
     def count_connections(self, change: int) -> None:
@@ -348,7 +379,7 @@ class Context(Struct, frozen=True, kw_only=True):
         self.services.count_connections(self.name, change)
 
     async def checkpoint(self, name: str = "") -> bytes | None:
-        """The cursor that was last committed with a message of this source."""
+        """Returns the cursor that was last committed with a message of this source."""
         await self.share.before_checkpoint()
         return await self.services.checkpoint(self.name, name)
 
@@ -357,32 +388,43 @@ class Context(Struct, frozen=True, kw_only=True):
         await self.services.save_checkpoint(self.name, checkpoint)
 
     async def positions(self) -> Mapping[str, int]:
-        """The offset of the last stored message of each partition of this source."""
+        """Returns the offset of the last stored message of each partition of this source."""
         return await self.services.positions(self.name)
 
     async def refused_rows(self) -> AsyncIterator[RefusedRows]:
-        """For a source of files: each file of which a target has refused rows since the last call. A file comes again
-        unless the loop goes on after it. Raises StoreError."""
+        """Yields each file of this source of which a target has refused rows since the last call.
+
+        A file counts as handled when the loop asks for the next one. Otherwise it comes again in the next call. Raises
+        StoreError.
+        """
         refused = await self.services.next_refused(self.name, None)
         while refused:
             yield refused
             refused = await self.services.next_refused(self.name, refused)
 
     async def message_status(self, uid: str) -> Any:
-        """The status of a message for its sender: `route`, `caller`, `state`. None when the message is unknown."""
+        """Returns the status of a message for its sender: `route`, `caller`, `state`.
+
+        Returns None when the message is unknown.
+        """
         return await with_new_names(self.services, Services).message_status(uid)
 
     def lacks_numbers(self, body: bytes, media_type: str) -> bool:
-        """Whether a body waits for control numbers, which only a delivery to a target gets."""
+        """Returns whether a body waits for control numbers, which only a delivery to a target gets."""
         return self.services.lacks_numbers(body, media_type)
 
     async def next_number(self, counter: str, key: str) -> int:
-        """For a target: the next number of a counter, or the one that this key has got before. Raises DeliveryError."""
+        """Returns the next number of a target's counter.
+
+        A key that has got a number before gets the same one again. Raises DeliveryError.
+        """
         return await self.services.next_number(counter, key)
 
     async def record_acknowledgements(self, answers: Sequence[Acknowledgement]) -> Sequence[str]:
-        """For a target: records a partner's answers, and returns the titles of those that match nothing that was sent.
-        Raises DeliveryError."""
+        """Records a partner's answers for a target.
+
+        Returns the titles of the answers that match nothing that was sent. Raises DeliveryError.
+        """
         return await self.services.record_acknowledgements(answers)
 
     @asynccontextmanager
@@ -392,17 +434,22 @@ class Context(Struct, frozen=True, kw_only=True):
             yield with_new_names(events, Events)
 
     def body_reference(self, uid: str, data: bytes) -> str:
-        """A reference to a body that is stored with the message of this uid. A `Copy("")` with that body stores it.
-        So `keep` stores all messages of a route with a plugin's step, unless that has `stores_bodies = False`."""
+        """Returns a reference to a body that is stored with the message of this uid.
+
+        A `Copy("")` with that body stores it. So `keep` stores all messages of a route with a plugin's step, unless
+        that has `stores_bodies = False`.
+        """
         return with_new_names(self.services, Services).body_reference(uid, data)
 
     def load_body(self, reference: str) -> tuple[bytes, str] | None:
-        """The stored body of such a reference with its media type; None when it is no longer stored."""
+        """Returns the stored body of a `body_reference` with its media type, or None if it is no longer stored."""
         return with_new_names(self.services, Services).load_body(reference)
 
     async def shared(self, key: object, open: Callable[[], AbstractAsyncContextManager[Any]]) -> Any:
-        """A resource that several components use, such as a port or a pool. It is opened once and closed with the
-        bus."""
+        """Returns a resource that several components use, such as a port or a pool.
+
+        It is opened once and closed with the bus.
+        """
         return await self.services.shared(key, open)
 
     async def thread(self, call: Callable[..., Any], *arguments: Any) -> Any:
@@ -410,15 +457,21 @@ class Context(Struct, frozen=True, kw_only=True):
         return await self.services.thread(call, *arguments)
 
     def waiting(self, seconds: float) -> AbstractContextManager[None]:
-        """For a step with `blocking = true`: waiting in this block, up to that many seconds, does not count against
-        `step_timeout`. For a source: it does not count as a poll that hangs."""
+        """Announces that the block may wait for up to this many seconds.
+
+        In a step with `blocking = true` that wait does not count against `step_timeout`. In a source it does not count
+        as a poll that hangs.
+        """
         return self.services.waiting(seconds)
 
     def pause_timeout(self) -> AbstractContextManager[None]:
-        """For a target: stops the `timeout` of the current attempt in the block. Use it while the system says that it
-        holds up a request, which a second attempt would double. The timeout goes on when the target closes."""
+        """Stops the `timeout` of a target's current attempt during the block.
+
+        Use it while the system says that it holds up a request, which a second attempt would double. The timeout goes
+        on when the target closes.
+        """
         return pause_deadline_while_open()
 
     def is_preview(self) -> bool:
-        """For a step, while it is applied: its result is only shown or compared, and never sent."""
+        """Returns whether the result of the running step is only shown or compared, and never sent."""
         return self.services.is_preview()

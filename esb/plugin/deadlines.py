@@ -26,13 +26,16 @@ class Deadline(Struct, eq=False):
     own_timer: asyncio.TimerHandle | None = None
 
     def expire(self) -> None:
+        """Cancels the task of the attempt, unless this timeout has done so already."""
         if not self.timed_out:
             self.timed_out = True
             self.task.cancel()
 
     def end(self) -> bool:
-        """Ends the timeout. Returns true once, when the timeout and nothing else has cancelled the task; then the
-        cancellation is taken back."""
+        """Ends the timeout, and returns whether it was the only reason why the task was cancelled.
+
+        The cancellation by the timeout is taken back. Every further call returns False.
+        """
         is_first_call = not self.ended
         self.ended = True
         if self.own_timer is not None:
@@ -53,7 +56,7 @@ class Deadlines:
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self, task: asyncio.Task[Any]) -> Deadline:
-        """Cancels the task after the timeout, unless `end` is called before."""
+        """Starts a timeout that cancels the task, unless `Deadline.end` is called in time."""
         loop = task.get_loop()
         deadline = Deadline(task, loop.time() + self._seconds)
         running = self._running
@@ -80,7 +83,11 @@ class Deadlines:
 
 
 class PoolWaits:
-    """The waits of one target for clients. They end when it closes: an interrupted attempt has an unknown outcome."""
+    """Tracks the attempts of one target that wait for a client of a pool.
+
+    When the target closes, their waits end with NotAttempted. Cancelling the attempts instead would leave their outcome
+    unknown.
+    """
 
     def __init__(self) -> None:
         self._is_unsent_by_wait: dict[asyncio.Future[Any], bool] = {}
@@ -89,6 +96,7 @@ class PoolWaits:
 
     @contextmanager
     def watch(self, future: asyncio.Future[Any], *, is_unsent: bool = True) -> Iterator[None]:
+        """Tracks a wait during the block. `is_unsent` says that its attempt has sent nothing yet."""
         self._is_unsent_by_wait[future] = is_unsent
         self._end_if_due(future)
         try:
@@ -97,13 +105,17 @@ class PoolWaits:
             del self._is_unsent_by_wait[future]
 
     def close(self) -> None:
+        """Ends all present and future waits with NotAttempted."""
         self._is_closed = True
         for future in self._is_unsent_by_wait:
             self._end_if_due(future)
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        """Ends the waits of attempts that have sent nothing. A repeat of the others could double a message."""
+        """Ends the waits of attempts that have sent nothing, as long as the block runs.
+
+        The other attempts go on waiting, because repeating them could double a message.
+        """
         self._is_paused = True
         for future in self._is_unsent_by_wait:
             self._end_if_due(future)
@@ -119,12 +131,14 @@ class PoolWaits:
 
 
 POOL_WAITS: Final[ContextVar[PoolWaits | None]] = ContextVar("pool_waits", default=None)
+"""The waits of the target whose attempt is running."""
 DEADLINE: Final[ContextVar[Deadline | None]] = ContextVar("deadline", default=None)
+"""The timeout of the attempt that is running."""
 
 
 @contextmanager
 def pause_deadline() -> Iterator[None]:
-    """Stops the timeout of the current attempt in the block. Without effect in other code."""
+    """Stops the timeout of the current attempt during the block. Outside of an attempt it does nothing."""
     deadline = DEADLINE.get()
     if deadline is None or deadline.ended or deadline.is_paused:
         yield
@@ -145,7 +159,10 @@ def pause_deadline() -> Iterator[None]:
 
 @contextmanager
 def pause_deadline_while_open() -> Iterator[None]:
-    """`pause_deadline` that also ends when the target closes, so that a reload does not wait without a limit."""
+    """Stops the timeout like `pause_deadline`, but lets it go on when the target closes.
+
+    Otherwise a reload could wait without a limit.
+    """
     closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     waits = POOL_WAITS.get() or PoolWaits()
     with ExitStack() as pause, waits.watch(closed, is_unsent=False):

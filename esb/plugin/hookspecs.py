@@ -24,42 +24,48 @@ def blocking(function: Callable[..., R]) -> Callable[..., R]:
 
 @spec
 def esb_authenticators() -> Mapping[str, Authenticator]:
-    """Checks of callers by name, for `[auth.NAME] plugin`. Each is `async (credentials, options) -> Caller`."""
+    """Returns this plugin's checks of callers by name, for `[auth.NAME] plugin`.
+
+    Each is `async (credentials, options) -> Caller`.
+    """
     raise NotImplementedError
 
 
 @spec
 def esb_codecs() -> Iterable[Component[Any]]:
-    """The codecs of this plugin: formats that it reads and writes."""
+    """Returns the codecs of this plugin: formats that it reads and writes."""
     raise NotImplementedError
 
 
 @spec
 def esb_steps() -> Iterable[Component[Any]]:
-    """The steps of this plugin, for `do`."""
+    """Returns the steps of this plugin, for `do`."""
     raise NotImplementedError
 
 
 @spec
 def esb_sources() -> Iterable[Component[Any]]:
-    """The sources of this plugin, for `from`."""
+    """Returns the sources of this plugin, for `from`."""
     raise NotImplementedError
 
 
 @spec
 def esb_targets() -> Iterable[Component[Any]]:
-    """The targets of this plugin, for `[target.NAME]`."""
+    """Returns the targets of this plugin, for `[target.NAME]`."""
     raise NotImplementedError
 
 
 @spec
 def esb_functions() -> Mapping[str, Callable[..., Any]]:
-    """Functions for expressions, by name. They must be pure and must not wait."""
+    """Returns this plugin's functions for expressions, by name. They must be pure and must not wait."""
     raise NotImplementedError
 
 
 @spec
 def esb_secrets() -> Mapping[str, Callable[[str], str]]:
-    """Readers of secrets, by scheme. For `[secrets] erp = "vault:a/b"` the reader "vault" gets "a/b". It returns the
-    secret or raises SecretMissing. It may block, for a limited time, and is called in any thread."""
+    """Returns this plugin's readers of secrets, by scheme.
+
+    For `[secrets] erp = "vault:a/b"` the reader "vault" gets "a/b". It returns the secret or raises SecretMissing. It
+    may block, for a limited time, and is called in any thread.
+    """
     raise NotImplementedError

@@ -33,8 +33,11 @@ _PATH_NAME: Final = re.compile(r"""\.\??(@?\w+)|"([^"]*)"|'([^']*)'""")
 
 
 class Partner:
-    """The sender of the documents at one place of the configuration. Each check learns from a good document, and
-    returns "". For an unexpected one it returns the reason."""
+    """Checks the documents of one partner against the good ones that it has sent before.
+
+    A partner is the sender at one place of the configuration. Each check learns from a good document and returns "".
+    For an unexpected document it returns the reason.
+    """
 
     def __init__(self, evidence: Evidence, save: Callable[[Evidence], None], is_waived: Callable[[], bool]) -> None:
         self._evidence = evidence
@@ -54,12 +57,15 @@ class Partner:
         return self._evidence.kind is not None
 
     def learn_response(self) -> None:
-        """Takes a good response that `check_response` may not have seen."""
+        """Records that the partner has given a good response, which `check_response` may not have seen."""
         if not self.has_responded:
             self._update_evidence(replace(self._evidence, kind="data"))
 
     def check_response(self, body: bytes, media_type: str, *, is_unread: bool = False) -> str:
-        """Checks for a web page, and for a report of an error if nothing reads the response."""
+        """Checks whether a response is unexpectedly a web page.
+
+        If nothing else reads the response (`is_unread`), a report of an error is unexpected too.
+        """
         kind: Kind = "data"
         if is_web_page(body, media_type):
             kind = "web page"
@@ -76,7 +82,10 @@ class Partner:
         return ""
 
     def check_items(self, tree: Any, items: str, others: str, *, has_items: bool) -> str:
-        """Checks a page for the list of the expression `items`. `others` has the other expressions that read it."""
+        """Checks whether a page has the list that the expression `items` reads.
+
+        `others` is the text of the other expressions that read the page.
+        """
         paths = _find_paths(items)
         if not paths:
             return ""
@@ -89,12 +98,19 @@ class Partner:
         return self.check_empty(lists[0], {name for path in _find_paths(others) for name in path})
 
     def list_new_fields(self, tree: Any, items: str) -> list[tuple[str, Any]]:
-        """The names and values that no good document had, of a page that `check_items` finds unexpected."""
+        """Returns the names and values of the fields that no good document had.
+
+        Call it for a page that `check_items` has found unexpected.
+        """
         fields = find_list(tree, _find_paths(items)[0]).other_fields()
         return [field for digest, field in fields.items() if digest not in (self._evidence.names or ())]
 
     def check_empty(self, place: ListPlace, read_names: Collection[str] = (), *, is_record: bool = False) -> str:
-        """Checks a document without items. An error may have an empty list too, so it adds to no evidence."""
+        """Checks whether a document without items is really an empty list.
+
+        A report of an error may have an empty list too, so it adds nothing to existing evidence, unless the check is
+        waived.
+        """
         if not self.has_list and place.is_plainly_empty():
             self.learn(place)
         if place.value is not None:
@@ -106,14 +122,14 @@ class Partner:
         return reason
 
     def learn(self, place: ListPlace) -> None:
-        """Takes a good document."""
+        """Adds the field names of a good document to the evidence."""
         names = list(map(list, place.owners))
         if names != self._last_names:
             self._last_names = names if sum(map(len, names)) <= MAX_NAMES else None
             self._update_evidence(with_names(self._evidence, place))
 
     def note_empty(self, reason: str, place: str = "") -> None:
-        """Reports the running message, whose unexpected document counts as an empty list."""
+        """Gives the running message a notice that its unexpected document counts as an empty list."""
         meaning = f"a document counts as empty, but is not the expected one: {reason}"
         note_guess(meaning, "get the document again, or correct the name of the list", place, is_notice=True)
 
@@ -124,7 +140,10 @@ class Partner:
 
 
 class KnownDocuments:
-    """The partners of a bus. A running bus fills `evidence` from its store, and sets the two functions."""
+    """Holds the evidence about all partners of a bus.
+
+    A running bus fills `evidence` from its store, and sets `on_change` and `is_waived`.
+    """
 
     def __init__(self) -> None:
         self.evidence: dict[str, Evidence] = {}
@@ -134,7 +153,10 @@ class KnownDocuments:
         self._cached_partner = lru_cache(MAX_PARTNERS)(self._make_partner)
 
     def partner(self, place: str, *settings: str) -> Partner:
-        """The partner at a place such as `target.erp`. Other `settings`, such as a new URL, make it another one."""
+        """Returns the partner at a place such as `target.erp`.
+
+        Other `settings`, such as a new URL, make it another one.
+        """
         return self._cached_partner(place, settings)
 
     def clear(self) -> None:
@@ -151,6 +173,10 @@ class KnownDocuments:
         )
 
     def _save(self, key: str, evidence: Evidence) -> None:
+        """Keeps the evidence of a partner and reports the change.
+
+        Beyond `MAX_PARTNERS` the oldest partner is forgotten.
+        """
         with self._lock:
             self.evidence[key] = evidence
             if len(self.evidence) > MAX_PARTNERS:
@@ -162,5 +188,5 @@ class KnownDocuments:
 
 @lru_cache(1024)
 def _find_paths(expression: str) -> Sequence[Sequence[str]]:
-    """The names of each path below `body`, up to its first index or function."""
+    """Returns the names of each path below `body`, up to its first index or function."""
     return [list(map("".join, _PATH_NAME.findall(path))) for path in _BODY_PATH.findall(expression)]

@@ -21,13 +21,13 @@ PACKAGE_FILE: Final = "__init__.py"
 
 
 def find_plugins(folder: Path) -> list[Path]:
-    """The plugins of a folder, sorted."""
+    """Returns the plugins of a folder, sorted."""
     packages = (path.parent for path in folder.glob(f"*/{PACKAGE_FILE}") if path.parent.name != "tests")
     return [path for path in sorted((*folder.glob("*.py"), *packages)) if not path.name.startswith(("_", ".", "test_"))]
 
 
 def source_files(plugin: Path) -> list[Path]:
-    """The Python files of a plugin without its tests, sorted."""
+    """Returns the Python files of a plugin without its tests, sorted."""
     if not plugin.is_dir():
         return [plugin]
     return [
@@ -38,13 +38,13 @@ def source_files(plugin: Path) -> list[Path]:
 
 
 def folder_files(folder: Path) -> list[Path]:
-    """The Python files at the top of the folder, and in the subfolders that are plugins."""
+    """Returns the Python files at the top of the folder, and in the subfolders that are plugins."""
     packages = (plugin for plugin in find_plugins(folder) if plugin.is_dir())
     return [*sorted(folder.glob("*.py")), *(path for plugin in packages for path in source_files(plugin))]
 
 
 def hash_plugin(plugin: Path) -> str:
-    """The SHA-256 of a plugin's code; "" when it cannot be read."""
+    """Returns the SHA-256 of a plugin's code, or "" when it cannot be read."""
     try:
         return _hash_sources(plugin, _read_sources(plugin))
     except OSError:
@@ -56,6 +56,7 @@ def _read_sources(plugin: Path) -> dict[Path, bytes]:
 
 
 def _hash_sources(plugin: Path, sources: Mapping[Path, bytes]) -> str:
+    """Returns the SHA-256 of the code. For a folder it also covers the names and the lengths of the files."""
     digest = hashlib.sha256()
     for path, code in sources.items():
         digest.update(code if path == plugin else f"{path.relative_to(plugin)}\0{len(code)}\0".encode() + code)
@@ -120,6 +121,7 @@ def load_file(path: Path) -> ModuleType:
 
 
 def _import(name: str) -> ModuleType:
+    """Runs the code of a plugin as a new module, after forgetting the submodules of an earlier import."""
     spec = _IMPORTER.find_spec(name, None)
     assert spec is not None, "its source was just added"
     for submodule in [submodule for submodule in list(sys.modules) if submodule.startswith(f"{name}.")]:
@@ -134,6 +136,7 @@ def _import(name: str) -> ModuleType:
 
 
 def _check_ownership(plugin: Path) -> None:
+    """Raises ConfigError if anybody but root and the bus's user could change the plugin's files or folders."""
     files = source_files(plugin)
     folders = {folder for file in files for folder in file.parents if folder.is_relative_to(plugin)}
     for path in (*files, *sorted(folders), plugin.parent):

@@ -18,7 +18,8 @@ class Location(Struct, frozen=True):
 
     @classmethod
     def of_files(cls, server: str, folder: str, names: str | Sequence[str], recursive: bool = False) -> list[Location]:
-        """The files with these patterns or templates in a folder, and with `recursive` in the folders below it."""
+        """Returns the files with these patterns or templates in a folder, and with `recursive` in the folders below
+        it."""
         folder_pattern = f"{folder.rstrip('/')}{'/**' if recursive else ''}"
         patterns = [names] if isinstance(names, str) else names
         return [cls(server, f"{folder_pattern}/{pattern}", separator="/") for pattern in patterns]

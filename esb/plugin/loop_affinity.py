@@ -1,5 +1,8 @@
-"""Keeps code of others on the event loop, unless it is marked as blocking: it may use an object of one thread, such as
-a connection of sqlite3. Such code announces itself when it is opened or called, so no list of its places is needed."""
+"""Keeps third-party code on the event loop, unless it is marked as blocking.
+
+Such unmarked code may use an object that belongs to one thread, such as a connection of sqlite3. `require_loop` is
+called whenever it is opened or called, so the bus needs no list of the routes that use it.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,10 @@ class GivenUp(BaseException):
 
 
 class LoopAffinity:
-    """`is_bound`: a step or a route has unmarked code of others, so its small bodies stay on the event loop."""
+    """Records whether a step or a route has unmarked code.
+
+    If it `is_bound`, its small bodies stay on the event loop.
+    """
 
     __slots__ = ("is_bound",)
 
@@ -32,7 +38,10 @@ _IS_MOVED: Final = ContextVar("is_moved", default=False)
 
 
 def require_loop() -> None:
-    """Announces unmarked code. Raises GivenUp in a planning that was moved into a thread."""
+    """Binds the current step or route to the event loop, because unmarked code is about to run.
+
+    Raises GivenUp if the planning was moved into a thread.
+    """
     if (affinity := AFFINITY.get()) is not None:
         affinity.is_bound = True
         if _IS_MOVED.get():
@@ -55,7 +64,7 @@ class WrappedFunction:
 
 
 def loop_bound(function: Callable[..., Any]) -> Callable[..., Any]:
-    """The function with `require_loop` before each call."""
+    """Wraps a function so that `require_loop` runs before each call."""
     return WrappedFunction(function, _call_on_loop)
 
 

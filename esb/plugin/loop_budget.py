@@ -19,9 +19,14 @@ _UNSTOPPABLE_PACKAGES: Final = frozenset({"importlib", "logging", "threading", "
 
 
 def can_give_up(frames: Sequence[FrameType], plugin_packages: Collection[str]) -> bool:
-    """Whether an exception may end the code of these frames. A plugin may be filling a cache, for example, and would go
-    on with half of it. A finalizer or a callback of the garbage collector is no part of the call. A call that
-    has met unmarked code could not begin again in a thread."""
+    """Returns whether it is safe to end the code of these frames with an exception.
+
+    It is not safe in these cases:
+
+    - The call has met unmarked code, so it could not begin again in a thread.
+    - A finalizer or a callback of the garbage collector is running, which is no part of the call.
+    - A plugin or one of `_UNSTOPPABLE_PACKAGES` is running. It may be filling a cache, and would go on with half of it.
+    """
     affinity = AFFINITY.get()
     if affinity is not None and affinity.is_bound:
         return False
@@ -33,9 +38,12 @@ def can_give_up(frames: Sequence[FrameType], plugin_packages: Collection[str]) -
 
 
 class LoopBudget:
-    """Watches calls on the event loop from a thread, which sleeps while there are none. Before each call the caller
-    sets `started` to its start, and calls `wake` unless `is_awake`. `running` returns the start of any call that is
-    under way; `on_overdue` is called when `overdue` has been set to it."""
+    """Watches the calls on the event loop from a thread, which sleeps while there are none.
+
+    A call is identified by its start time. Before each call the caller sets `started`, and calls `wake` unless
+    `is_awake`. `running` returns the start of the call that is under way. When a call is over its budget, `overdue` is
+    set to its start and `on_overdue` is called.
+    """
 
     def __init__(self, running: Callable[[], float], on_overdue: Callable[[], None]) -> None:
         self.started = self.overdue = -1.0
@@ -46,10 +54,12 @@ class LoopBudget:
         self._is_closed = False
 
     def wake(self) -> None:
+        """Lets the watching thread resume its checks."""
         self.is_awake = True
         self._wakeup.set()
 
     def close(self) -> None:
+        """Ends `watch`."""
         self._is_closed = True
         self._wakeup.set()
 

@@ -21,8 +21,11 @@ log = logging.getLogger("esb.plugins")
 
 
 class Rule(Struct, frozen=True):
-    """The type of a member in words, the test for it, and the replacement for a value of another type (None: the
-    member's default)."""
+    """The check of one optional member.
+
+    `wanted` names the right type in words, and `is_right` tests a value. `convert` returns the replacement for a wrong
+    value, or None for the member's default.
+    """
 
     wanted: str
     is_right: Callable[[Any], bool]
@@ -51,16 +54,22 @@ _CONTRACT: Final = Rule("a result of context.contract()", lambda value: hasattr(
 
 @cache
 def _warn_once(opened_class: Any, name: str, fault: str) -> None:
+    """Logs a wrong member of a class. The cache suppresses repeats."""
     log.warning("E135 %s.%s %s; correct the member in the plugin, or rename it", opened_class.__name__, name, fault)
 
 
 class _Members(Struct, frozen=True, kw_only=True):
+    """The base of the lists of optional members. `_rules` has the check of each member by its name."""
+
     _rules: ClassVar[Mapping[str, Rule]]
 
     @classmethod
     def of(cls, opened: object) -> Self:
-        """The members of an opened component; a missing one, or None, has its default. One of a wrong type is logged,
-        and converted or ignored: the plugin may use the name for another purpose."""
+        """Reads the members of an opened component.
+
+        A member that is missing or None has its default. A member of a wrong type is logged, and then converted or
+        ignored, because the plugin may use the name for another purpose.
+        """
         members = {}
         opened_class: Any = type(opened)
         old_names = OLD_NAMES.get(cls, {}).items()
@@ -247,8 +256,10 @@ _NEEDED_BY_BODY: Final = {
 
 
 def step_members(step: object, effect: StepEffect, *, trusted: bool) -> StepMembers:
-    """The members of a step, with the defaults that follow from its trust. Raises OptionError when the step lacks a
-    member that its effect needs."""
+    """Returns the members of a step, with the defaults that follow from its trust.
+
+    Raises OptionError when the step lacks a member that its effect needs.
+    """
     needed = ("contract",) if effect.is_check else _NEEDED_BY_BODY.get(effect.body, ())
     if missing := [name for name in needed if getattr(step, name, None) is None]:
         text = f"{type(step).__name__} lacks {', '.join(missing)}, which its declared effect needs"

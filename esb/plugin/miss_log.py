@@ -34,8 +34,11 @@ class MissLog:
                 self._log(logging.WARNING if misses >= self._message_count else logging.INFO, message, path.text)
 
     def count_unseen(self, message: Message, hints: Mapping[str, str]) -> None:
-        """Counts a message, with paths that have never reached anything, each with the end of its line. The first miss
-        of a path without a hint is not logged: the next message may have it."""
+        """Counts a message in which paths have missed that have never reached anything.
+
+        `hints` has the end of the log line for each path. The first miss of a path without a hint is not logged, since
+        the next message may have that field.
+        """
         self._message_count += 1
         for path, hint in hints.items():
             misses = self._add_miss(path)
@@ -51,7 +54,7 @@ class MissLog:
         return counts
 
     def can_add(self, counts: MissCounts) -> bool:
-        """Whether no line of the log is due with these counts."""
+        """Returns whether `add` can take these counts without skipping a line that is due in the log."""
         _, misses = counts
         totals = (self._misses[path] + more + 1 for path, count in misses.items() for more in range(count))
         return not any(map(_is_power_of_ten, totals))
@@ -63,7 +66,7 @@ class MissLog:
         self._misses.update(misses)
 
     def _add_miss(self, path: str) -> int:
-        """Returns the number of misses when it is a power of ten, else 0."""
+        """Counts a miss of the path. Returns the new total if that is a power of ten, and otherwise 0."""
         misses = self._misses[path] = self._misses[path] + 1
         return misses if _is_power_of_ten(misses) else 0
 

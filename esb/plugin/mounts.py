@@ -8,17 +8,24 @@ from pathlib import Path
 
 
 class Mounts:
-    """The mounts on which the folders of one component were. Paths are absolute. This one is for a component without
-    a bus, and remembers nothing."""
+    """Remembers on which mounted shares the folders of one component were.
+
+    All paths are absolute. This base class serves a component without a bus, and remembers nothing.
+    """
 
     def watch(self, folder: Path) -> AbstractAsyncContextManager[None]:
-        """Enter it while the component is open. A target is down while one of its folders has lost its share."""
+        """Watches the share of a folder during the block.
+
+        Enter it for as long as the component is open. A target is down while one of its folders has lost its share.
+        """
         return nullcontext()
 
     def require(self, folder: Path) -> None:
-        """Raises Unavailable if the folder was on a mounted share, and no longer is. That error costs a delivery no
-        attempt. The folder need not exist. Blocks."""
+        """Raises Unavailable if the folder was on a mounted share, and no longer is.
+
+        That error costs a delivery no attempt. The folder need not exist. This call blocks.
+        """
 
     def list_below(self, folder: Path) -> Sequence[Path]:
-        """The subfolders that were on a share of their own."""
+        """Returns the subfolders that were on a share of their own."""
         return ()

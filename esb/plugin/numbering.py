@@ -49,5 +49,5 @@ class Numbering(Struct, frozen=True, kw_only=True):
     """Returns the parts of a body that can be acknowledged; none for a body in another format."""
 
     def is_lacking(self, body: bytes) -> bool:
-        """Whether a body lacks a number."""
+        """Returns whether a body lacks a number."""
         return self.mark in body and bool(self.counters(body))

@@ -13,6 +13,7 @@ T = TypeVar("T")
 C = TypeVar("C", bound=type)
 
 OLD_EXPORTS: Final = {"Outcome": "PlanResult", "Told": "ReplyMark", "instead": "value_for_missing"}
+"""The present name for each old name of the package `esb`."""
 OLD_NAMES: Final[dict[type, Mapping[str, str]]] = {}
 """For each class with renamed members: the present name by the old one."""
 
@@ -52,7 +53,10 @@ def move_old_fields(value: Struct, kind: type) -> None:
 
 
 def with_new_names(implementation: T, kind: type) -> T:
-    """The implementation of an interface; a view of it with the present names when it has only old ones."""
+    """Makes the present names of the interface `kind` work on an implementation that has only old ones.
+
+    Any other implementation is returned as it is.
+    """
     old_names = {
         new: old
         for old, new in OLD_NAMES[kind].items()
@@ -62,6 +66,8 @@ def with_new_names(implementation: T, kind: type) -> T:
 
 
 class _RenamedView:
+    """A proxy that finds the members of an implementation under their old names."""
+
     def __init__(self, implementation: object, old_names: Mapping[str, str]) -> None:
         self._implementation = implementation
         self._old_names = old_names

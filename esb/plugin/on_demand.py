@@ -16,7 +16,11 @@ _HOOK_BY_KIND: Final = {kind: hook for hook, kind in HOOK_KINDS.items()}
 
 
 class Components(Mapping[Key, Component[Any]]):
-    """Components by kind and name. In `items` a module's name may stand for one; reading its value imports it."""
+    """The components by kind and name.
+
+    In `items` the name of a module may take the place of a component. That module is imported when the component is
+    first looked up.
+    """
 
     def __init__(self, items: Mapping[Key, Component[Any] | str]) -> None:
         self._items = items
@@ -27,7 +31,7 @@ class Components(Mapping[Key, Component[Any]]):
         return _import_components(item, kind)[name] if isinstance(item, str) else item
 
     def loaded(self) -> list[Component[Any]]:
-        """The components of plugins that are imported at every start."""
+        """Returns the components of plugins that are imported at every start."""
         return [item for item in self._items.values() if not isinstance(item, str)]
 
     def __contains__(self, key: object) -> bool:
@@ -41,7 +45,7 @@ class Components(Mapping[Key, Component[Any]]):
 
 
 def listed_contributions() -> dict[str, Contributions]:
-    """The contributions of the plugins in `esb_plugins.ON_DEMAND` by module, without importing them."""
+    """Returns the contributions of the plugins in `esb_plugins.ON_DEMAND` by module, without importing them."""
     contributions = {}
     for name, components in import_module("esb_plugins").ON_DEMAND.items():
         module = f"esb_plugins.{name}"
@@ -51,37 +55,45 @@ def listed_contributions() -> dict[str, Contributions]:
 
 
 def file_reader(suffix: str) -> Callable[[bytes], Any] | None:
-    """The reader in `esb_plugins.FILE_READERS` for a file of the configuration; None when there is none. It raises
-    ImportError without its library, and DecodeError."""
+    """Returns the reader in `esb_plugins.FILE_READERS` for a file of the configuration, or None when there is none.
+
+    It raises ImportError without its library, and DecodeError.
+    """
     name = import_module("esb_plugins").FILE_READERS.get(suffix)
     return None if name is None else import_module(f"esb_plugins.{name}").read_file
 
 
 def wsdl_reader() -> ModuleType:
-    """The module with `read_documents`, `Definitions` and `compile_element`, for a contract in a WSDL."""
+    """Returns the module with `read_documents`, `Definitions` and `compile_element`, for a contract in a WSDL."""
     return import_module(f"esb_plugins.{import_module('esb_plugins').WSDL_READER}")
 
 
 def table_reader(
     suffix: str,
 ) -> Callable[[bytes, str, str, int, int | None, Collection[str]], Iterator[tuple[int, list[Any]]]] | None:
-    """The reader in `esb_plugins.TABLE_READERS` for a table of the configuration; None when there is none. It gets the
-    content, a sheet, a range, the largest size and the most rows, and yields the header and the rows with their lines.
-    It raises ImportError without its library, DecodeError and OptionError."""
+    """Returns the reader in `esb_plugins.TABLE_READERS` for a table of the configuration, or None when there is none.
+
+    It gets the content, a sheet, a range, the largest size and the most rows, and yields the header and the rows with
+    their lines. It raises ImportError without its library, DecodeError and OptionError.
+    """
     entry = import_module("esb_plugins").TABLE_READERS.get(suffix.lower())
     return None if entry is None else import_module(f"esb_plugins.{entry[0]}").read_table
 
 
 def table_writer(suffix: str) -> ModuleType:
-    """The module with `write_table`, `rewrite_table` and `read_version`. Raises ImportError without its library."""
+    """Returns the module with `write_table`, `rewrite_table` and `read_version`.
+
+    Raises ImportError without its library.
+    """
     return import_module(f"esb_plugins.{import_module('esb_plugins').TABLE_READERS[suffix.lower()][0]}.table_writer")
 
 
 def table_extra(suffix: str) -> str:
-    """The extra that the reader of such a table needs."""
+    """Returns the extra of esb that is needed to read a table with this suffix."""
     return str(import_module("esb_plugins").TABLE_READERS[suffix.lower()][1])
 
 
 @cache
 def _import_components(module: str, kind: Kind) -> dict[str, Component[Any]]:
+    """Imports a shipped plugin, and returns its components of this kind by name."""
     return {component.name: component for component in getattr(import_module(module), _HOOK_BY_KIND[kind])()}

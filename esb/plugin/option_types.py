@@ -1,5 +1,8 @@
-"""Option types that a component's Struct may use: quantities such as "2s", "5MB", "50/s" and "20%", expressions,
-templates, secrets and encodings."""
+"""The types that the options of a component may have besides Python's own.
+
+They are quantities such as "2s", "5MB", "50/s" and "20%", expressions, templates, secrets and encodings.
+`decode_option` converts a value of the configuration to any of them.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +51,7 @@ class Duration(float):
 
     @classmethod
     def parse(cls, value: object) -> Duration:
-        """Raises ValueError with an example of the right spelling."""
+        """Reads a duration such as `"1h30m"`. Raises ValueError with an example of the right spelling."""
         if isinstance(value, Duration):
             return value
         if isinstance(value, (int, float)) and not isinstance(value, bool):
@@ -71,11 +74,12 @@ class DurationOrOff(Duration):
 
     @classmethod
     def parse(cls, value: object) -> DurationOrOff:
+        """Reads a duration, or `"0"` without a unit. Raises ValueError."""
         return cls(0 if value == "0" else Duration.parse(value))
 
 
 def _correct_duration(text: str) -> str:
-    """The right spelling of a duration such as `5 min` or `1,5 hours`; "" when it is not known."""
+    """Returns the right spelling of a duration such as `5 min` or `1,5 hours`, or "" when it is not known."""
     if re.fullmatch(r"\d+([.,]\d+)?", text):
         return f"{text.replace(',', '.')}s"
     parts = _LOOSE_DURATION_PART.findall(text)
@@ -86,7 +90,7 @@ def _correct_duration(text: str) -> str:
 
 
 def _correct_size(text: str) -> str:
-    """The right spelling of a size such as `5 mb` or `10K`; "" when it is not known."""
+    """Returns the right spelling of a size such as `5 mb` or `10K`, or "" when it is not known."""
     match = re.fullmatch(r"(\d+(?:[.,]\d+)?)\s*([A-Za-z]+)", text)
     units = {name.lower(): name for name in _SIZE_UNITS} | {"k": "kB", "m": "MB", "g": "GB", "byte": "B", "bytes": "B"}
     unit = None if match is None else units.get(match[2].lower())
@@ -94,13 +98,14 @@ def _correct_size(text: str) -> str:
 
 
 def _correct_rate(text: str) -> str:
-    """The right spelling of a rate such as `50/sec` or `50 per minute`; "" when it is not known."""
+    """Returns the right spelling of a rate such as `50/sec` or `50 per minute`, or "" when it is not known."""
     match = _LOOSE_RATE.fullmatch(text)
     unit = None if match is None else _TIME_UNITS.get(match[2].lower())
     return f"{match[1].replace(',', '.')}/{unit}" if match is not None and unit in ("s", "m", "h", "d") else ""
 
 
 def _format_seconds(seconds: float) -> str:
+    """Writes a duration as the configuration spells it, such as `1h30m`."""
     if seconds == 0:
         return "0s"
     parts = []
@@ -127,6 +132,7 @@ class Size(int):
 
     @classmethod
     def parse(cls, value: object) -> Size:
+        """Reads a size such as `"5MB"`. Raises ValueError with an example of the right spelling."""
         if isinstance(value, Size):
             return value
         if isinstance(value, (int, float)) and not isinstance(value, bool):
@@ -153,6 +159,7 @@ class Rate(Struct, frozen=True):
 
     @classmethod
     def parse(cls, value: object) -> Rate:
+        """Reads a rate such as `"50/s"`. Raises ValueError with an example of the right spelling."""
         if isinstance(value, Rate):
             return value
         if isinstance(value, (int, float)) and not isinstance(value, bool):
@@ -178,6 +185,7 @@ class Percent(float):
 
     @classmethod
     def parse(cls, value: object) -> Percent:
+        """Reads a share such as `"20%"`. Raises ValueError with an example of the right spelling."""
         if isinstance(value, Percent):
             return value
         if isinstance(value, (int, float)) and not isinstance(value, bool):
@@ -289,16 +297,18 @@ class RequestMap(RequestTemplate):
 
     @classmethod
     def of_table(cls, table: Mapping[str, Any]) -> RequestMap:
+        """Makes the request for a table of the configuration. It has no `name` yet."""
         request = cls(json.dumps(table, ensure_ascii=False, default=str))
         request.table = table
         return request
 
     @property
     def is_list(self) -> bool:
+        """Whether the request maps each item of a list."""
         return "each" in self.table and "map" in self.table
 
     def content(self, mapped: Any) -> Any:
-        """The content of the request, from the result of the map."""
+        """Returns the content of the request, from the result of the map."""
         return mapped[self.LIST_FIELD] if self.is_list else mapped
 
 
@@ -317,6 +327,7 @@ QUOTING: Final[dict[type[Template], str | None]] = {
     DurationTemplate: None,
     RequestTemplate: None,
 }
+"""The way in which the values of each kind of template are escaped. None leaves them as they are."""
 
 
 class Secret(str):
@@ -336,8 +347,10 @@ class Encoding(str):
 
     @classmethod
     def parse(cls, value: object) -> Encoding:
-        """Raises ValueError for an unknown encoding, and for those that write characters as escapes (UTF-7,
-        ISO-2022)."""
+        """Returns the encoding under Python's name for it.
+
+        Raises ValueError for an unknown encoding, and for those that write characters as escapes (UTF-7, ISO-2022).
+        """
         hint = 'write for example "utf-8", "windows-1252", "iso-8859-15" or "utf-16"'
         try:
             codec = codecs.lookup(str(value))
@@ -354,7 +367,10 @@ class DateFormat(str):
     __slots__ = ()
 
     def write(self, value: date, zone: tzinfo) -> str:
-        """A day, or a time as the clocks of `zone` show it. A format that ends with `Z` or names UTC writes UTC."""
+        """Writes a day, or a time as the clocks of `zone` show it.
+
+        A format that ends with `Z` or names UTC writes UTC.
+        """
         form = parse_format(str(self))
         return write_date(value, form, form.zone or zone)
 
@@ -371,7 +387,10 @@ def _whole_number(value: object) -> int:
 
 
 def decode_option(kind: type, value: Any) -> Any:
-    """msgspec's `dec_hook` for the option types. Raises ValueError with an example of the right spelling."""
+    """Converts a value of the configuration to an option type, as the `dec_hook` of msgspec.
+
+    Raises ValueError with an example of the right spelling.
+    """
     if kind in (Duration, DurationOrOff, Size, Rate, Percent, Encoding):
         return kind.parse(value)
     if kind is Expression and isinstance(value, dict) and list(value) == ["text"] and isinstance(value["text"], str):

@@ -1,7 +1,8 @@
-"""Gives code of others plain texts, since many libraries refuse a subclass of `str`, and keeps their types meanwhile.
+"""Gives third-party code plain strings in place of typed texts, and restores the types in its results.
 
-A text gets its type back when the code hands on the very object that it got, or when a message has the same letters
-at the same place again. A text that the code has made has no type.
+A `TypedText` is a subclass of `str`, which many libraries refuse. A text gets its type back when the code returns the
+very object that it got, or when a message has the same text at the same path again. A text that the code has made
+itself has no type. Begin with `_call_plugin` and `_call_esb`, the two directions of a call.
 """
 
 from __future__ import annotations
@@ -24,13 +25,16 @@ from esb.message.values.typed_values import TypedText, may_repeat, with_repeat
 from esb.plugin.loop_affinity import WrappedFunction
 
 _FIELDS_WITH_TREES: Final = frozenset(("body", "tree", "local", "parent", "outer", "message", "item", "gives"))
-"""Of a Message, a Decoded, a Part, a Question, a Folded and a Rule."""
+"""The fields that can hold a tree in a Message, a Decoded, a Part, a Question, a Folded or a Rule."""
 _SERVICES_WITH_VALUES: Final = ("expression", "template", "mapping", "lookup", "decision", "codec")
 _WITHOUT_TEXTS: Final = frozenset((int, bool, bytes, float, Decimal, type(None)))
 
 
 class _PlainCopies:
-    """The plain texts of one call."""
+    """Makes the plain copies for one call, and remembers their typed originals.
+
+    `is_used` says whether it has made any.
+    """
 
     __slots__ = ("_texts_by_id", "is_used")
 
@@ -39,7 +43,7 @@ class _PlainCopies:
         self.is_used = False
 
     def plain(self, value: Any, _before: Any = None) -> Any:
-        """The value without types. A branch that has none is not copied."""
+        """Returns the value without types. A branch that has none is not copied."""
         if type(value) is str or type(value) in _WITHOUT_TEXTS:
             return value
         if isinstance(value, TypedText):
@@ -54,7 +58,10 @@ class _PlainCopies:
         return _convert_children(value, None, self.plain)
 
     def typed(self, value: Any, before: Any = None) -> Any:
-        """The value with the types again. `before` is the value that was at its place."""
+        """Returns the value with its types restored.
+
+        `before` is the value that was at the same path before the call.
+        """
         if not self.is_used:
             return value
         if type(value) is str:
@@ -73,7 +80,10 @@ class _PlainCopies:
 
 
 def _is_plain(value: Any) -> bool:
-    """Whether a value certainly has no types. Most have none, and this is much faster than `_PlainCopies.plain`."""
+    """Returns whether a value certainly has no types.
+
+    Most have none, and this is much faster than `_PlainCopies.plain`.
+    """
     kind = type(value)
     if kind is dict:
         for key, item in value.items():
@@ -93,7 +103,10 @@ def _is_plain(value: Any) -> bool:
 
 
 def _convert_children(value: Any, before: Any, convert: Callable[[Any, Any], Any]) -> Any:
-    """The value with each branch converted, beside that of `before`; the same object when none changes."""
+    """Applies `convert` to each child of a container, together with the matching child of `before`.
+
+    A dict, a list or a Struct in which nothing changes is not copied.
+    """
     kind = type(value)
     if kind is dict or kind is KeyedMap:
         items = list(map(convert, value.values(), map(before.get, value) if type(before) is dict else repeat(None)))
@@ -114,17 +127,20 @@ def _convert_children(value: Any, before: Any, convert: Callable[[Any, Any], Any
 
 
 _COPIES: Final[ContextVar[_PlainCopies | None]] = ContextVar("copies", default=None)
-"""Set while a step or a function of others runs."""
+"""The copies of the third-party step or function that is running. It is None while code of esb runs."""
 
 
 def for_caller(value: Any) -> Any:
-    """The value, which is plain when a step or a function of others asks for it."""
+    """Returns the value without types if third-party code is the caller, and otherwise unchanged."""
     copies = _COPIES.get()
     return value if copies is None else copies.plain(value)
 
 
 def _call_plugin(function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
-    """A call of esb to code of others. The `run` of a block leads back into esb."""
+    """Calls third-party code with plain arguments, and restores the types in its result.
+
+    An argument that leads back into esb, such as the `run` of a block, is wrapped in `_call_esb`.
+    """
     copies = _PlainCopies()
     plain_arguments: Sequence[Any] = arguments
     if not _is_plain(arguments):
@@ -147,7 +163,10 @@ def _call_plugin(function: Callable[..., Any], /, *arguments: Any, **options: An
 
 
 def _with_original_body(returned: Any, message: Message, plain_message: Message) -> Any:
-    """A message that a step returns unchanged gets the body that was given."""
+    """Gives a message its typed body back, if the step has returned it unchanged.
+
+    Raises TypeError if the step has changed the body in place.
+    """
     if type(returned) is not Message or returned.body is not plain_message.body or returned.changed:
         return returned
     if plain_message.body != message.body:
@@ -156,7 +175,7 @@ def _with_original_body(returned: Any, message: Message, plain_message: Message)
 
 
 def _call_esb(function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
-    """A call of code of others to esb."""
+    """Calls esb for third-party code: it restores the types of the arguments, and makes the result plain."""
     outer = _COPIES.get()
     copies = outer or _PlainCopies()
     token = _COPIES.set(None)
@@ -170,7 +189,7 @@ def _call_esb(function: Callable[..., Any], /, *arguments: Any, **options: Any) 
 
 
 class _View:
-    """An object whose methods are called through `call`."""
+    """A proxy that calls the methods of its target through `call`."""
 
     def __init__(self, target: object, call: Callable[..., Any]) -> None:
         self._target = target
@@ -196,25 +215,31 @@ def _make_view(target: object, call: Callable[..., Any]) -> Any:
 
 @lru_cache(256)
 def _view_class(class_name: str, names: tuple[str, ...]) -> type:
-    """It has the name and the members of the target, for errors and for `isinstance` with a protocol."""
+    """Makes a class of views with the name and the members of a target.
+
+    Errors show that name, and `isinstance` with a protocol needs the members.
+    """
     members = {name: property(methodcaller("__getattr__", name)) for name in names if not name.startswith("_")}
     return type(class_name, (_View,), members)
 
 
 def plain_step(step: object) -> Any:
-    """A step of others."""
+    """Wraps a third-party step, so that its methods get plain texts."""
     return _make_view(step, _call_plugin)
 
 
 def plain_function(function: Callable[..., Any]) -> Callable[..., Any]:
-    """A function of others, with its attributes."""
+    """Wraps a third-party function, so that it gets plain texts.
+
+    The wrapper has the attributes of the function. A function that is async or has `wants_types` is returned as it is.
+    """
     if iscoroutinefunction(function) or getattr(function, "wants_types", False):
         return function
     return WrappedFunction(function, _call_plugin)
 
 
 class PlainServices:
-    """The services of the bus for a component of others."""
+    """The services of the bus for a third-party component. Their expressions, tables and codecs return plain texts."""
 
     def __init__(self, services: object) -> None:
         self._services = services

@@ -1,4 +1,4 @@
-"""Tells waiting for a processor from waiting by choice, so that a busy machine only makes esb slower."""
+"""Clocks that leave out the wait for a processor, so that a busy machine makes esb slower but causes no timeouts."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Final
 
 PROC = "/proc"
 _MIN_PERIOD_S: Final = 0.05
-"""The files of the kernel are not read more often."""
+"""The shortest time between two readings of the kernel's files."""
 _TICK_S: Final = 1 / os.sysconf("SC_CLK_TCK")
 
 
@@ -32,12 +32,15 @@ class ProcessClock:
         self._totals: dict[str, float] = {}
 
     def seconds(self) -> float:
-        """The seconds that have counted since the clock was made. Ask often: only the state at each call is seen."""
+        """Returns the seconds that have counted since the clock was made.
+
+        Ask often: only the state at each call is seen.
+        """
         self.share()
         return self._seconds
 
     def share(self) -> float:
-        """The part of the time since the last reading that counts, from 0 to 1."""
+        """Returns the part of the time since the last reading that counts, from 0 to 1."""
         now = time.monotonic()
         if (passed_s := now - self._read_at) >= _MIN_PERIOD_S:
             computed_s, queued_s = self._read_usage()
@@ -47,8 +50,11 @@ class ProcessClock:
         return self._share
 
     def _read_usage(self) -> tuple[float, float]:
-        """The processor time since the last reading, and the time in which threads have waited for a processor. That is
-        infinite when one of them computes or waits now."""
+        """Returns the seconds since the last reading in which threads have computed, and have waited for a processor.
+
+        The second value is infinite if another thread is runnable now, since the length of its present wait is not
+        known.
+        """
         computed_s = 0.0
         queued_s = 0.0
         pids = [self._pid]
@@ -92,17 +98,17 @@ class ThreadClock:
             os.close(descriptor)
 
     def read(self) -> tuple[float, float]:
-        """The seconds in which the thread has computed, and those in which it has waited for a processor."""
+        """Returns the seconds in which the thread has computed, and those in which it has waited for a processor."""
         return time.thread_time(), 0.0 if self._schedstat is None else queued_seconds(os.pread(self._schedstat, 99, 0))
 
 
 def queued_seconds(schedstat: bytes) -> float:
-    """The time for which a thread has waited for a processor; 0 for an empty file."""
+    """Returns the time for which a thread has waited for a processor, or 0 for an empty file."""
     return int(schedstat.split()[1]) / 1e9 if schedstat else 0.0
 
 
 def _read_stat_fields(folder: str) -> list[bytes]:
-    """The fields of `stat` after the name, which may have blanks and brackets. The first is the state."""
+    """Returns the fields of `stat` after the name, which may have blanks and brackets. The first is the state."""
     return _read_proc_file(f"{folder}/stat").rpartition(b")")[2].split()
 
 
@@ -113,8 +119,10 @@ def _list_threads(folder: str) -> list[str]:
 
 
 def _read_proc_file(file: str) -> bytes:
-    """Empty when the thread has ended, or the system lacks the file. `open` would give up the interpreter lock twice as
-    often."""
+    """Reads a small file of the kernel, or returns b"" if the thread has ended or the system lacks the file.
+
+    The built-in `open` would give up the interpreter lock twice as often.
+    """
     with suppress(OSError):
         descriptor = os.open(file, os.O_RDONLY)
         try:

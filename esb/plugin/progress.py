@@ -1,4 +1,4 @@
-"""Observes whether the code of a source that polls goes on. A poll that hangs cannot report that itself."""
+"""Observes whether a polling source makes progress, because a poll that hangs cannot report that itself."""
 
 from __future__ import annotations
 
@@ -15,8 +15,11 @@ R = TypeVar("R")
 
 
 class Progress:
-    """Code goes on when one of its coroutines is resumed, or one of its threads uses the processor. So a download or
-    the listing of a large folder needs no reports of its own."""
+    """The `Follower` that observes the progress of one source.
+
+    The source makes progress when one of its coroutines is resumed, or one of its threads uses the processor. So a
+    download or the listing of a large folder needs no reports of its own.
+    """
 
     def __init__(self) -> None:
         self._step_count = 0
@@ -44,7 +47,7 @@ class Progress:
             self._step_count += 1
 
     def read_mark(self) -> list[int]:
-        """A value that stays the same for as long as no code runs."""
+        """Returns a value that stays the same for as long as no code runs."""
         mark = [self._step_count]
         for clock in self._thread_clocks.copy():
             with suppress(OSError):  # the thread has just ended
@@ -53,15 +56,18 @@ class Progress:
 
     @property
     def allowed_s(self) -> float:
-        """Seconds for which the source has a reason to stand still. The bus is no reason while a thread is in a call:
-        it may be copying a file from a share that hangs."""
+        """The seconds for which the source may make no progress at present.
+
+        It may wait for the bus without a limit, unless one of its threads is in a call: that thread may be copying a
+        file from a share that hangs.
+        """
         if self._open_bus_calls and not self._thread_clocks:
             return math.inf
         return max(self._allowed_s, default=0.0)
 
     @contextmanager
     def waiting(self, seconds: float) -> Iterator[None]:
-        """The source may stand still for so long in the block."""
+        """Allows the source to make no progress for this many seconds during the block."""
         self._allowed_s.append(seconds)
         try:
             yield
@@ -71,7 +77,7 @@ class Progress:
 
     @contextmanager
     def calling_bus(self) -> Iterator[None]:
-        """The source waits for the bus in the block, for example for room or for its `limit`."""
+        """Marks the block as a wait for the bus, for example for room or for the source's `limit`."""
         self._open_bus_calls += 1
         try:
             yield
@@ -81,6 +87,6 @@ class Progress:
 
 
 def expected_wait(seconds: float = math.inf) -> AbstractContextManager[None]:
-    """`Progress.waiting` of the source whose code runs here. Without effect in other code."""
+    """Allows the running source to wait during the block. In other code it does nothing."""
     follower = current_follower()
     return follower.waiting(seconds) if isinstance(follower, Progress) else nullcontext()

@@ -22,10 +22,10 @@ class Reach(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def nothing(cls, options: object) -> Reach:
-        """For options that name nothing on this machine."""
+        """Returns an empty reach. Write `reach=Reach.nothing` if the options name nothing on this machine."""
         return cls()
 
     @classmethod
     def of_sqlite(cls, file: str | None, sql: str) -> Reach:
-        """For a SQLite file. A statement that can open other files counts as a program."""
+        """Returns the reach of SQL on a SQLite file. A statement that can open other files counts as a program."""
         return cls(writes=[file], programs=_OPENS_FILES.findall(sql)[:1])

@@ -1,4 +1,8 @@
-"""Loads plugins: the shipped ones, the entry points of the group `esb`, and the files in the folder `[bus] plugins`."""
+"""Loads plugins: the shipped ones, the entry points of the group `esb`, and the files in the folder `[bus] plugins`.
+
+Begin with `load_plugins`. It turns each `Candidate` into a `PluginFile`, and returns the `Registry` of their
+components.
+"""
 
 from __future__ import annotations
 
@@ -45,11 +49,13 @@ _NAMES_BY_KIND: Final = {
 RESERVED_NAMES: Final = frozenset(f"{kind} {name}" for kind, names in _NAMES_BY_KIND.items() for name in names.split())
 
 _QUOTED_WORD = re.compile(r"""["']([a-z0-9][a-z0-9_-]{0,47})["']""")
+"""Matches any quoted word in the code of a plugin."""
 _COMPONENT_NAME = re.compile(r"""(?:\bname\s*=\s*["']|["'](?=[a-z0-9_-]+["']\s*:))([a-z0-9][a-z0-9_-]{0,47})["']""")
-"""`_QUOTED_WORD` finds any quoted word, `_COMPONENT_NAME` the `name` of a component and the keys of a dict of
-functions."""
+"""Matches the `name` of a component, and the keys of a dict of functions."""
 _DEFINED_NAME = re.compile(r"""\bname\s*=\s*["']([a-z0-9_-]{1,48})["']""")
+"""Matches only the `name` of a component."""
 _COLLECTED: WeakKeyDictionary[object, Contributions] = WeakKeyDictionary()
+"""The contributions of each local plugin module whose hooks have been called."""
 
 
 class PluginFile(Struct, frozen=True, kw_only=True):
@@ -74,8 +80,11 @@ class PluginFile(Struct, frozen=True, kw_only=True):
 
 
 class Registry(Struct, frozen=True, kw_only=True):
-    """All components and functions of the loaded plugins. `modules` are the plugin files of the folder, by name.
-    `yielding` are the shipped ones whose names are not reserved, as `target tcp`."""
+    """All components and functions of the loaded plugins.
+
+    `modules` has the plugins of the folder by name. `yielding` has the shipped names that another plugin may still
+    take, such as `target tcp`.
+    """
 
     components: Mapping[tuple[Kind, str], Component[Any]]
     functions: Mapping[str, Callable[..., Any]] = {}
@@ -86,34 +95,45 @@ class Registry(Struct, frozen=True, kw_only=True):
     yielding: frozenset[str] = frozenset()
 
     def get(self, kind: Kind, name: str) -> Component[Any] | None:
+        """Returns the component of this kind and name, or None if no plugin has it."""
         return self.components.get((kind, name))
 
     def names(self, kind: Kind) -> list[str]:
-        """The names of one kind, sorted."""
+        """Returns the names of one kind, sorted."""
         return sorted(name for its_kind, name in self.components if its_kind == kind)
 
     def shipped_components(self) -> frozenset[str]:
-        """The components of esb itself, as `target file`."""
+        """Returns the components of esb itself, as `target file`."""
         return frozenset(name for item in self.plugins if is_shipped_file(item.file) for name in item.components)
 
     def is_shipped(self, component: Component[Any]) -> bool:
+        """Returns whether the component is part of esb itself."""
         name = f"{component.kind} {component.name}"
         return any(is_shipped_file(item.file) for item in self.plugins if name in item.components)
 
     def needs_loop(self, component: Component[Any]) -> bool:
-        """Whether a component is code of others that is not marked as blocking. `trusted` is no such mark."""
+        """Returns whether a component must stay on the event loop.
+
+        This holds for a third-party component that is not `blocking`, even if it is `trusted`.
+        """
         return not component.blocking and not self.is_shipped(component)
 
     def services_for(self, component: Component[Any], services: Any) -> Any:
-        """The services of the bus as a component gets them."""
+        """Returns the services for a component. For a third-party component they are wrapped to return plain texts."""
         return services if self.is_shipped(component) else PlainServices(services)
 
     def as_called(self, component: Component[Any], opened: Any) -> Any:
-        """An opened component as the bus calls it."""
+        """Returns the object that the bus calls for an opened component.
+
+        A third-party step is wrapped to get plain texts.
+        """
         return plain_step(opened) if component.kind == "step" and not self.is_shipped(component) else opened
 
     def bound_functions(self) -> dict[str, Callable[..., Any]]:
-        """The functions for expressions. A function of others keeps to the event loop, unless it is blocking."""
+        """Returns the functions for expressions.
+
+        A third-party function gets plain texts, and stays on the event loop unless it is marked as blocking.
+        """
         shipped = self.shipped_components()
         names = [name for name in self.functions if f"function {name}" not in shipped]
         third_party = {name: plain_function(self.functions[name]) for name in names}
@@ -121,13 +141,13 @@ class Registry(Struct, frozen=True, kw_only=True):
         return {**self.functions, **third_party, **bound}
 
     def plugin_packages(self) -> set[str]:
-        """The top-level names of the modules of all plugins that esb does not ship."""
+        """Returns the top-level names of the modules of all plugins that esb does not ship."""
         installed = [item.file.partition(":")[0] for item in self.plugins if item.distribution]
         local = [getattr(item, "__module__", getattr(item, "__name__", "")) for item in self.modules.values()]
         return {name.partition(".")[0] for name in (*installed, *local) if not is_shipped_file(name)}
 
     def numberings(self) -> dict[str, Numbering]:
-        """The numbering of each format that has one, by media type. No plugin is imported for it."""
+        """Returns the numbering of each format that has one, by media type. No plugin is imported for it."""
         components = self.components.loaded() if isinstance(self.components, Components) else self.components.values()
         return {
             component.numbering.media_type: _bound_numbering(component.numbering)
@@ -138,7 +158,7 @@ class Registry(Struct, frozen=True, kw_only=True):
         }
 
     def function(self, reference: str) -> Callable[..., Any]:
-        """The function `MODULE:FUNCTION` in the folder of plugins. Raises OptionError."""
+        """Returns the function `MODULE:FUNCTION` in the folder of plugins. Raises OptionError."""
         file, _, name = reference.partition(":")
         module = self.modules.get(file)
         function = getattr(module, name, None) if name and not name.startswith("_") else None
@@ -160,19 +180,21 @@ class Registry(Struct, frozen=True, kw_only=True):
         raise OptionError("", text, hint or 'write "module:function"', code="E387")
 
     def refused_plugin(self, name: str) -> PluginFile | None:
-        """The refused plugin that probably defines this component: one with that name, or one whose text quotes it."""
+        """Returns the refused plugin that probably defines this component: one with that name, or one whose text quotes
+        it."""
         refused = [plugin for plugin in self.plugins if plugin.refused]
         named = [plugin for plugin in refused if name in plugin.name.split("_") or name == plugin.name]
         return next(iter([*named, *(plugin for plugin in refused if name in plugin.possible_names)]), None)
 
 
 def _bound_numbering(numbering: Numbering) -> Numbering:
+    """Wraps the functions of a numbering, so that they stay on the event loop."""
     calls = {name: loop_bound(value) for name, value in asdict(numbering).items() if callable(value)}
     return replace(numbering, **calls)
 
 
 def is_shipped_file(file: str) -> bool:
-    """Whether a `PluginFile.file` names a module of the shipped plugins."""
+    """Returns whether a `PluginFile.file` names a module of the shipped plugins."""
     return file.startswith("esb_plugins.")
 
 
@@ -203,8 +225,14 @@ class Candidate(Struct, frozen=True, kw_only=True):
 
 
 class _PluginManager(pluggy.PluginManager):
+    """The manager of pluggy, with a faster search for the hooks of shipped plugins."""
+
     def parse_hookimpl_opts(self, plugin: object, name: str) -> pluggy.HookimplOpts | None:
-        """pluggy examines every name of a module, slowly. In a shipped one only names with the prefix are hooks."""
+        """Returns the options of a hook, or None if the name is no hook. pluggy examines every name of a module, which
+        is slow.
+
+        In a shipped module only the names with `esb_` need that.
+        """
         if not name.startswith("esb_") and is_shipped_file(getattr(plugin, "__name__", "")):
             return None
         return super().parse_hookimpl_opts(plugin, name)
@@ -227,6 +255,7 @@ def load_shipped_plugins() -> Registry:
 
 
 def _load_candidates(candidates: list[Candidate]) -> Registry:
+    """Imports the plugins, calls their hooks, decides which plugin gets each name, and builds the registry."""
     manager = _PluginManager("esb")
     manager.add_hookspecs(esb.plugin.hookspecs)
     on_demand = listed_contributions()
@@ -300,8 +329,11 @@ def _collect_once(manager: pluggy.PluginManager, candidate: Candidate, contribut
 
 
 def _replaced_names(candidate: Candidate, contributed: Contributions | None, yielding: set[str]) -> tuple[str, ...]:
-    """The shipped names that a plugin takes. One that cannot be loaded keeps those that its text defines: its routes
-    must stop, and not go on with another component."""
+    """Returns the names of shipped components and functions that a plugin takes over.
+
+    A plugin that cannot be loaded still takes the names that its code defines: its routes must stop, and not go on with
+    another component.
+    """
     if candidate.is_shipped:
         return ()
     if contributed is not None:
@@ -314,8 +346,10 @@ def _replaced_names(candidate: Candidate, contributed: Contributions | None, yie
 def _find_name_clashes(
     candidates: Sequence[Candidate], contributions: Mapping[str, Contributions]
 ) -> list[tuple[Candidate, Problem]]:
-    """The plugins that define a name which another plugin defines too. A trusted plugin is kept, the other one is in
-    the result. Raises ConfigError for two trusted ones."""
+    """Returns the plugins that must be left out because another plugin defines the same name, each with its problem.
+
+    A trusted plugin is never left out. Raises ConfigError if two trusted ones clash.
+    """
     clashes: dict[str, tuple[Candidate, Problem]] = {}
     owners: dict[str, Candidate] = {}
     for candidate in candidates:
@@ -335,7 +369,7 @@ def _find_name_clashes(
 
 
 def _find_candidates(folder: Path | None, extra: Iterable[object]) -> Iterator[Candidate]:
-    """All plugins in the order of registration, the shipped ones first."""
+    """Yields all plugins in the order of registration, the shipped ones first."""
     for module in _shipped_modules():
         yield Candidate(name=module, file=module, load=partial(importlib.import_module, module), trusted=True)
     for entry in entry_points(group="esb"):
@@ -352,14 +386,14 @@ def _find_candidates(folder: Path | None, extra: Iterable[object]) -> Iterator[C
 
 
 def is_unchanged(registry: Registry, folder: Path | None) -> bool:
-    """Whether the plugin files are the same as when the registry was loaded."""
+    """Returns whether the plugin files are the same as when the registry was loaded."""
     paths = [] if folder is None else find_plugins(folder)
     hashes = {str(path): hash_plugin(path) for path in paths}
     return hashes == {item.file: item.hash for item in registry.plugins if item.hash}
 
 
 def _with_unique_names(candidates: Iterable[Candidate]) -> Iterator[Candidate]:
-    """Adds the file to the name of a second plugin with the same name."""
+    """Yields the candidates, and adds its file to the name of any whose name is taken."""
     seen: set[str] = set()
     for candidate in candidates:
         name = f"{candidate.name} ({candidate.file or len(seen)})" if candidate.name in seen else candidate.name
@@ -372,7 +406,7 @@ def _already_loaded(plugin: object) -> object:
 
 
 def _module_file(entry: EntryPoint) -> Path | None:
-    """The file of an installed plugin's module, found without importing it."""
+    """Returns the file of an installed plugin's module, found without importing it."""
     if entry.dist is None:
         return None
     stem = entry.module.replace(".", "/")
@@ -389,6 +423,10 @@ def _shipped_modules() -> Sequence[str]:
 
 
 def _register(manager: pluggy.PluginManager, candidate: Candidate) -> PluginFile:
+    """Imports a plugin, registers its hooks and returns its description.
+
+    A plugin that fails is described as refused. Only the unexpected error of a shipped plugin is raised.
+    """
     try:
         plugin = candidate.load()
         manager.register(plugin, name=candidate.name)
@@ -417,6 +455,7 @@ def _register(manager: pluggy.PluginManager, candidate: Candidate) -> PluginFile
 def _refused_file(
     candidate: Candidate, problems: Sequence[Problem], contributions: Contributions = Contributions()
 ) -> PluginFile:
+    """Describes a plugin that is left out, with its problems and the names that it may define."""
     return PluginFile(
         name=candidate.name,
         file=candidate.file,
@@ -433,13 +472,13 @@ def _refused_file(
 
 
 def _mentioned_names(path: Path | None) -> set[str]:
-    """The component names in a plugin's text; all quoted words when it has none."""
+    """Returns the component names in a plugin's code, or all its quoted words if it shows none."""
     text = _read_code(path)
     return set(_COMPONENT_NAME.findall(text)) or set(_QUOTED_WORD.findall(text))
 
 
 def _read_code(path: Path | None) -> str:
-    """The code of a plugin; "" when it cannot be read."""
+    """Returns the code of a plugin, or "" when it cannot be read."""
     try:
         return "" if path is None else "\n".join(file.read_text("utf-8", "replace") for file in source_files(path))
     except OSError:

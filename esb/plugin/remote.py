@@ -22,7 +22,10 @@ class Remote(Struct, frozen=True):
 
     @classmethod
     def of_url(cls, url: str, option: str = "") -> Remote:
-        """The server of a URL. Its host is "" when the URL is not valid, or has a placeholder in host or port."""
+        """Returns the server of a URL.
+
+        Its host is "" when the URL is not valid, or has a placeholder in host or port.
+        """
         scheme = url.partition(":")[0].strip().lower()
         try:
             parts = urlsplit(url.strip())
@@ -35,7 +38,10 @@ class Remote(Struct, frozen=True):
 
     @classmethod
     def of_proxy(cls, url: str | None) -> list[Remote]:
-        """The server of the option `proxy`, if there is one. It counts as encrypted: the server behind it decides."""
+        """Returns the server of the option `proxy`, if there is one.
+
+        It counts as encrypted: the server behind it decides.
+        """
         if url is None:
             return []
         proxy = cls.of_url(url)

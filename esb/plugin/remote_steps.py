@@ -27,11 +27,12 @@ ROUTE_PREFIX: Final = "route:"
 """Prefix of a route's name where a target may also be named."""
 
 Promise = Literal["", "safe_to_repeat", "only_reads"]
-"""The statement of the configuration about a request, the weakest first."""
+"""The guarantee that the configuration gives about a request. The values are listed from the weakest to the
+strongest."""
 
 
 def requested_route(name: str) -> str | None:
-    """The route in `route:NAME`; None for the name of a target."""
+    """Returns the route in `route:NAME`, or None for the name of a target."""
     return name.removeprefix(ROUTE_PREFIX) if name.startswith(ROUTE_PREFIX) else None
 
 
@@ -62,18 +63,23 @@ class Question(Struct, frozen=True):
 
     @staticmethod
     def undoing(target: str) -> str:
-        """The name of the request that undoes the request to this target."""
+        """Returns the name of the request that undoes the request to this target."""
         return f"{UNDO_PREFIX}{target}"
 
     @classmethod
     def about(cls, target: str, message: Message, value: Any, json: Any) -> Question:
-        """A request whose body is this value, written by the codec `json`: `{body}` in the target's options."""
+        """Makes a request whose body is this value, written by the codec `json`.
+
+        The options of the target see the value as `{body}`.
+        """
         request = message.with_(body=value, changed=True, format="json", codec=json, memory=None, tree=None)
         return cls(target, request.with_(media_type=json.media_type))
 
     def with_content(self, content: Any, json: Any) -> Question:
-        """For a SerialStep: the request with the value of a compiled template as its body, or with the `fault` that it
-        has none. Unchanged for None."""
+        """Returns the request of a SerialStep with the value of the compiled template `content` as its body.
+
+        If the template cannot be filled, the request gets a `fault`. If `content` is None, the request is unchanged.
+        """
         if content is None:
             return self
         try:
@@ -136,7 +142,7 @@ class Answer(Struct, frozen=True, kw_only=True):
         return self.reason or f"no result (status {self.status})"
 
     def tree(self, codec: Callable[[str], Any]) -> Any:
-        """The reply's body: a tree for JSON and XML, else the text. Raises DecodeError."""
+        """Returns the reply's body: a tree for JSON and XML, else the text. Raises DecodeError."""
         media = ContentType.parse(self.media_type)
         body = media.to_utf_8(self.body)
         if media.format == "xml" or "json" in media.name:
@@ -163,19 +169,19 @@ class RemoteStep(Protocol, metaclass=EitherName):
     timeout: float | None
 
     def asks(self, message: Message, /) -> Sequence[Question]:
-        """The requests for this message, at most one for each target."""
+        """Returns the requests for this message, at most one for each target."""
         ...
 
     def enough(self, answers: Mapping[str, Answer], left: int, /) -> bool:
-        """Whether the step continues with these replies, while `left` more may come."""
+        """Returns whether the step continues with these replies, while `left` more may come."""
         ...
 
     def answered(self, message: Message, answers: Mapping[str, Answer], /) -> Sequence[Message]:
-        """The message with the replies added."""
+        """Returns the message with the replies added."""
         ...
 
     def reuse_seconds(self, answer: Answer, /) -> float:
-        """Seconds for which a reply is reused for the same request of other messages."""
+        """Returns the seconds for which a reply is reused for the same request of other messages."""
         ...
 
 
@@ -188,9 +194,9 @@ class SerialStep(Protocol):
     timeout: float | None
 
     def following(self, message: Message, answers: Mapping[str, Answer], /) -> Question | None:
-        """The next request; None when there are no more. It may fail only at the first request."""
+        """Returns the next request, or None when there are no more. It may fail only at the first request."""
         ...
 
     def answered(self, message: Message, answers: Mapping[str, Answer], /) -> Sequence[Message]:
-        """The message with the replies added. After an error the whole sequence may begin again."""
+        """Returns the message with the replies added. After an error the whole sequence may begin again."""
         ...

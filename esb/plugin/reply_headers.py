@@ -49,7 +49,7 @@ class ReplyHeaders:
             seen.add(name.lower())
 
     def fill(self, given: Message | Mapping[str, Any]) -> dict[str, str]:
-        """The headers for a message, or for plain variables. Raises MessageError."""
+        """Returns the headers for a message, or for plain variables. Raises MessageError."""
         headers = {name: str(template.fill(given, "header")) for name, template in self._templates.items()}
         for name, text in headers.items():
             if found := _CONTROL_CHARACTER.search(text):

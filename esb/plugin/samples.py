@@ -29,9 +29,13 @@ class PeerServer(Protocol):
     @property
     def address(self) -> str: ...
 
-    async def stop(self) -> None: ...
+    async def stop(self) -> None:
+        """Stops the server, so that the component cannot reach it."""
+        ...
 
-    async def start(self) -> None: ...
+    async def start(self) -> None:
+        """Starts the server again at the same address."""
+        ...
 
 
 class Script:
@@ -83,9 +87,9 @@ class Sample(Struct, frozen=True, kw_only=True):
     other: bytes = b""
     """A second message with another id."""
     files: Mapping[str, str | bytes] = {}
-    """Written beside the configuration."""
+    """The files that the check writes beside the configuration, by name."""
     options: Mapping[str, Any] = {}
-    """Override the options of the example, and are overridden by the peer's. None removes an option."""
+    """Options that override the example's. The options of the peer override these. None removes an option."""
     parts: str | None = None
     """Codecs: a path at which the body can be split."""
     writes: bool = True

@@ -1,5 +1,7 @@
-"""Secrets that a plugin reads (`esb_secrets`). A plugin may wait for the network, and a secret is read for each use. So
-its value is kept, and renewed in a thread."""
+"""Caches the secrets that plugins read through the hook `esb_secrets`.
+
+A secret is read for each use, but a plugin may wait for the network. So the value is kept, and renewed in a thread.
+"""
 
 from __future__ import annotations
 
@@ -26,14 +28,14 @@ RETRY_AFTER_S: Final = 5.0
 
 
 def reference_to(text: str, reader: SecretReader) -> PluginReference:
-    """The reference for `[secrets]`. The reader is not called yet."""
+    """Returns the reference for an entry of `[secrets]` that a plugin reads. The reader is not called yet."""
     reference = PluginReference(text)
     reference.read = _cached_secret(reader, text).read
     return reference
 
 
 class CachedSecret:
-    """The last value of one reference."""
+    """Keeps the last value of one secret, and renews it in the background."""
 
     def __init__(self, reader: SecretReader, reference: str, now: Callable[[], float] = time.monotonic) -> None:
         self._reader = reader
@@ -45,8 +47,11 @@ class CachedSecret:
         self._reader_lock = threading.Lock()
 
     def read(self) -> str:
-        """Only the first call waits for the plugin. When the plugin fails later, the last value stays in use. Raises
-        SecretMissing while there is none."""
+        """Returns the cached secret, and starts its renewal if that is due.
+
+        Only the first call waits for the plugin. When the plugin fails later, the last value stays in use. Raises
+        SecretMissing while there is none.
+        """
         if self._renew_at is None:
             with self._reader_lock:
                 if self._renew_at is None:
@@ -60,12 +65,14 @@ class CachedSecret:
         return self._value
 
     def _renew(self) -> None:
+        """Reads the secret again, and releases the lock that `read` has taken for this thread."""
         try:
             self._call_reader()
         finally:
             self._reader_lock.release()
 
     def _call_reader(self) -> None:
+        """Asks the plugin for the secret, keeps the value or the failure, and sets the time of the next renewal."""
         try:
             value: object = self._reader(self._reference.partition(":")[2])
             if not isinstance(value, str) or not value.strip():
@@ -86,7 +93,10 @@ class CachedSecret:
 
 @lru_cache(1024)
 def _cached_secret(reader: SecretReader, reference: str) -> CachedSecret:
-    """All configurations of a process share it, so that a reload or a plan does not wait for the plugin again."""
+    """Returns the cache of one secret.
+
+    All configurations of a process share it, so that a reload or a plan does not wait for the plugin again.
+    """
     return CachedSecret(reader, reference)
 
 

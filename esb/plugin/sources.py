@@ -24,7 +24,7 @@ class Position(Struct, frozen=True):
 
     partition: str
     offset: int
-    """Grows with each message of the partition, not always by one."""
+    """A number that grows with each message of the partition, though not always by one."""
 
 
 class Lag(Struct, frozen=True, kw_only=True):
@@ -32,7 +32,7 @@ class Lag(Struct, frozen=True, kw_only=True):
 
     messages: int
     partitions: Mapping[str, int] = {}
-    """The same for each partition."""
+    """The number of waiting messages in each partition."""
     offsets: Mapping[str, int] = {}
     """The next offset of each partition, as the broker knows it."""
 
@@ -41,7 +41,7 @@ class Seek(Struct, frozen=True, kw_only=True):
     """An operator's new position for a source: one of `offset` and `time`."""
 
     partition: str | None = None
-    """None for all partitions."""
+    """The partition to move, or None for all partitions."""
     offset: int | Literal["earliest", "latest"] | None = None
     """The next offset to read."""
     time: float | None = None
@@ -62,7 +62,7 @@ class Version(Struct, frozen=True):
 
 
 def dated_version(name: str, deprecated: date | None, sunset: date | None) -> Version:
-    """A version that has only a sunset is deprecated `SUNSET_NOTICE` before it."""
+    """Makes a version with these dates. One that has only a sunset is deprecated `SUNSET_NOTICE` before it."""
     if sunset and not deprecated:
         deprecated = max(sunset, date.min + SUNSET_NOTICE) - SUNSET_NOTICE
     return Version(name, deprecated, sunset)
@@ -73,9 +73,9 @@ class Incoming(Struct, frozen=True, kw_only=True):
     """A received message, as a source passes it to `accept`."""
 
     body: Body
-    """A Path is copied, never moved; an iterator is read once."""
+    """The content of the message. A Path is copied and never moved, and an iterator is read once."""
     headers: Mapping[str, str] = {}
-    """Names become lower-case, and names that begin with `esb-` are removed."""
+    """The headers of the message. Their names become lower-case, and names that begin with `esb-` are removed."""
     header_types: Mapping[str, HeaderType] = {}
     """The types of the headers that were no texts, for `pass_headers`."""
     properties: Mapping[str, str] = {}
@@ -90,8 +90,9 @@ class Incoming(Struct, frozen=True, kw_only=True):
     checkpoint: bytes | None = None
     """A cursor that is committed with the message."""
     position: Position | None = None
-    """Is committed with the message, in one row for each partition, in place of a row for the `source_id`. It implies
-    `in_order`, and `Accept.many` never rejects the message: an invalid one is quarantined."""
+    """The position of the message in its partition. It is committed with the message, in one row for each partition, in
+    place of a row for the `source_id`. It implies `in_order`, and `Accept.many` never rejects the message: an invalid
+    one is quarantined."""
     in_order: bool = False
     """When `Accept.many` cannot store a message of the batch now, it refuses all messages behind that one too."""
     caller: str = ""
@@ -109,10 +110,10 @@ class Incoming(Struct, frozen=True, kw_only=True):
     sha256: bytes = b""
     """The digest of the body, where the source has computed it anyway."""
     keep: Literal["all", "undelivered"] = "all"
-    """With "undelivered" a busy `Accept.many` may send a message with a `source_id` first, and only count it when that
-    succeeds."""
+    """The messages that must be stored. With "undelivered" a busy `Accept.many` may send a message with a `source_id`
+    first, and only count it when that succeeds."""
     maybe_sent: bool = False
-    """Beside `keep`: the source may have passed this message before."""
+    """Whether the source may have passed this message before. It matters together with `keep`."""
     notes: Sequence[str] = ()
     """Findings of the source, which the message history shows. They must not have values of the message."""
     problem: Problem | None = None
@@ -192,7 +193,9 @@ class Accept(Protocol):
     Raises `Busy` or `Closing` when the message cannot be accepted now, a `MessageError` when it never can (`Invalid`
     carries the HTTP `status`), and `StoreError` when it is unknown whether it was stored."""
 
-    async def __call__(self, message: Incoming, /) -> Accepted: ...
+    async def __call__(self, message: Incoming, /) -> Accepted:
+        """Accepts one message, and returns when it is on disk."""
+        ...
 
     async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
         """Accepts several messages in one commit. Returns their results in order."""
@@ -206,7 +209,10 @@ class PipelinedAccept(Accept, Protocol):
     async def many_after(
         self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /
     ) -> Sequence[Accepted | Exception]:
-        """Like `many`, but commits only when `earlier` has returned, and passes on its error."""
+        """Accepts messages like `many`, but commits only when `earlier` has returned.
+
+        An error of `earlier` is raised.
+        """
         ...
 
 
@@ -220,23 +226,26 @@ class Share:
     """Is set once the source has asked for its checkpoint."""
 
     def is_ending(self) -> bool:
-        """Whether another node is taking the source over, so that this process should begin nothing."""
+        """Returns whether another node is taking the source over, so that this process should begin nothing."""
         return False
 
     async def before_checkpoint(self) -> None:
-        """Is awaited by `Context.checkpoint`. Does not return if only another node has the checkpoint."""
+        """Waits until this process may read the checkpoint.
+
+        `Context.checkpoint` calls it first. It does not return if only another node has the checkpoint.
+        """
         self.has_checkpoint = True
 
     def takes(self, name: str, /) -> bool:
-        """Whether this process should begin an item of this name that no process has begun."""
+        """Returns whether this process should begin an item of this name that no process has begun."""
         return True
 
     def new_work_id(self) -> str:
-        """A new id for an item of work. This process finishes the work that is begun under it."""
+        """Returns a new id for an item of work. This process finishes the work that is begun under it."""
         return uuid4().hex
 
     def owns(self, work_id: str, /) -> bool:
-        """Whether this process finishes the work that an earlier run left under this id."""
+        """Returns whether this process finishes the work that an earlier run left under this id."""
         return True
 
 
@@ -245,7 +254,7 @@ class SourceProblems:
     The methods raise StoreError. This one is for a source without a bus, and keeps nothing."""
 
     async def list_keys(self) -> Sequence[str]:
-        """The keys of the problems that have not ended."""
+        """Returns the keys of the problems that have not ended."""
         return ()
 
     async def report(self, key: str, state: Literal["up", "degraded", "down"], title: str, reason: str) -> None:
@@ -291,7 +300,12 @@ class AcceptedFormat(Struct, frozen=True, kw_only=True):
 class Source(Protocol):
     """Receives messages and passes them to `accept`. Runs until cancelled; a running `accept` is not cancelled."""
 
-    async def run(self, accept: Accept, /) -> None: ...
+    async def run(self, accept: Accept, /) -> None:
+        """Receives messages until it is cancelled.
+
+        Acknowledge a message to its sender only after `accept` has returned.
+        """
+        ...
 
 
 @renamed(taken="confirm")
@@ -299,7 +313,7 @@ class Events(Protocol):
     """The events of a subscription to topics, each as a message."""
 
     async def next(self) -> Sequence[Incoming]:
-        """The next events in order; waits until there are some. Returns the same ones until `confirm` is called."""
+        """Waits for events and returns them in order. It returns the same ones until `confirm` is called."""
         ...
 
     async def confirm(self) -> None:

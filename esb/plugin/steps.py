@@ -20,7 +20,12 @@ OUTCOME_WORDS: Final = ("quarantine", "park", "drop", "dead", "reply")
 class Step(Protocol):
     """A pure function from one message to none, one or several. It must not wait."""
 
-    def apply(self, message: Message, /) -> Sequence[Message]: ...
+    def apply(self, message: Message, /) -> Sequence[Message]:
+        """Returns the messages that go on in place of this one.
+
+        Raises MessageError, `Dropped` or `Parked` to end it.
+        """
+        ...
 
 
 Fate = Literal["taken", "waits", "passes", "dropped", "parked"]
@@ -64,14 +69,18 @@ class Fold(Protocol, metaclass=EitherName):
     of_parts: bool
 
     def key(self, message: Message, /) -> str:
-        """The key that all messages of one aggregation group have in common."""
+        """Returns the key that all messages of one aggregation group have in common."""
         ...
 
-    def fold(self, state: Any, message: Message, now: float, /) -> Folded: ...
+    def fold(self, state: Any, message: Message, now: float, /) -> Folded:
+        """Decides what happens to a message, and gives the next state of its group."""
+        ...
 
     def on_timeout(self, state: Any, now: float, /) -> Folded:
-        """Called when the `due` time or the last part has come. `fate`, `item` and `place` of the result are
-        ignored."""
+        """Decides what happens to a group when its `due` time or its last part has come.
+
+        `fate`, `item` and `place` of the result are ignored.
+        """
         ...
 
     def explain(self, message: Message, /) -> str:
@@ -79,7 +88,7 @@ class Fold(Protocol, metaclass=EitherName):
         ...
 
     def body(self, items: Sequence[Any], /) -> Any:
-        """The body tree of the message that is made of all items, which come in the order of their places."""
+        """Returns the body tree of the message that is made of all items, which come in the order of their places."""
         ...
 
 
@@ -98,7 +107,9 @@ class Inner(NamedTuple):
 class Block(Protocol):
     """A pure step with inner steps. It decides which of them run."""
 
-    def around(self, message: Message, run: Run, /) -> Sequence[Message]: ...
+    def around(self, message: Message, run: Run, /) -> Sequence[Message]:
+        """Calls `run` for the inner lists that apply to the message, and returns the messages that go on."""
+        ...
 
 
 class Dropped(Exception):

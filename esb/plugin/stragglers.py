@@ -1,4 +1,4 @@
-"""Gives up code of plugins that goes on after its cancellation, so that neither a lane nor the end of the bus waits."""
+"""Abandons plugin code that ignores its cancellation, so that it holds up neither a lane nor the end of the bus."""
 
 from __future__ import annotations
 
@@ -38,8 +38,11 @@ class Stragglers:
         at_least: float = 0.0,
         on_give_up: Callable[[], None] | None = None,
     ) -> T:
-        """Awaits the work. A cancellation is passed on to it, and is raised here whatever the work does: when it has
-        ended, or after the patience, which is `at_least` so many seconds."""
+        """Runs the work in a task of its own, and returns its result.
+
+        A cancellation is passed on to the work. It is raised here when the work has ended, or else after `patience`
+        seconds, or `at_least` if that is longer. In the second case the task is abandoned, and `on_give_up` is called.
+        """
         task = asyncio.create_task(_result_or_error(work), name=f"{owner}: {activity}")
         try:
             await asyncio.wait([task])
@@ -88,11 +91,13 @@ class Stragglers:
             raise errors.exceptions[0] from None
 
     def _give_up(self, owner: str, activity: str, task: asyncio.Task[Any]) -> None:
+        """Abandons a task, and reports its owner as degraded until the task ends."""
         self._given_up[owner][task] = activity
         task.add_done_callback(partial(self._forget, owner))
         self._report_health(owner)
 
     def _forget(self, owner: str, task: asyncio.Task[Any]) -> None:
+        """Removes an abandoned task that has ended at last."""
         _log_failure(owner, self._given_up[owner].pop(task), task)
         self._report_health(owner)
 
@@ -104,7 +109,10 @@ class Stragglers:
 
 
 async def _result_or_error(work: Coroutine[Any, Any, Any]) -> tuple[Any, BaseException | None]:
-    """The result or the error. Raised out of a task, SystemExit would end the event loop."""
+    """Awaits the work, and returns its result and its error.
+
+    The error is not raised, because a SystemExit that leaves a task would end the event loop.
+    """
     try:
         return await work, None
     except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
@@ -112,7 +120,10 @@ async def _result_or_error(work: Coroutine[Any, Any, Any]) -> tuple[Any, BaseExc
 
 
 async def _cancel_and_wait(task: asyncio.Task[Any], seconds: float) -> None:
-    """Further cancellations are passed on, and do not shorten the wait."""
+    """Cancels a task, and waits at most this many seconds for its end.
+
+    Further cancellations are passed on, and do not shorten the wait.
+    """
     loop = asyncio.get_running_loop()
     until = loop.time() + seconds
     while not task.done():
@@ -123,6 +134,7 @@ async def _cancel_and_wait(task: asyncio.Task[Any], seconds: float) -> None:
 
 
 def _log_failure(owner: str, activity: str, task: asyncio.Task[Any]) -> None:
+    """Logs the error of a task that has failed after its cancellation, since no caller will see it."""
     if task.cancelled():
         return
     _, error = task.result()

@@ -55,11 +55,15 @@ class Target(Protocol):
     """Sends a delivery. Raises `Unavailable`, `Throttled`, `Unauthorized`, `Rejected` or `MaybeSent` when that fails.
     Any other exception counts as a fault of the plugin."""
 
-    async def deliver(self, delivery: Delivery, /) -> Receipt | None: ...
+    async def deliver(self, delivery: Delivery, /) -> Receipt | None:
+        """Sends one delivery. Returning means that the receiver has it."""
+        ...
 
 
 @runtime_checkable
 class BatchTarget(Target, Protocol):
     """A target that sends several deliveries at once when its configuration has `batch`."""
 
-    async def deliver_many(self, batch: Sequence[Delivery], /) -> Sequence[Receipt | Exception | None]: ...
+    async def deliver_many(self, batch: Sequence[Delivery], /) -> Sequence[Receipt | Exception | None]:
+        """Sends a batch, and returns the result or the error of each delivery, in the same order."""
+        ...

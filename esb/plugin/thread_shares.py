@@ -24,7 +24,7 @@ R = TypeVar("R")
 Job = tuple[Future[Any], Callable[[], Any]]
 
 THREADS_OF_OWNER: Final = min(32, (os.cpu_count() or 1) + 4)
-"""As many as asyncio has for all."""
+"""The most threads that one owner uses at once. The whole pool of asyncio has the same size."""
 
 _owner: ContextVar[str] = ContextVar("owner of threads", default="bus")
 
@@ -41,8 +41,11 @@ def threads_of(owner: str) -> Iterator[None]:
 
 
 class SharedThreads(ThreadPoolExecutor):
-    """Starts a thread when a call is within its owner's share and no thread is idle. A pool for each owner would keep
-    idle threads for each. asyncio requires the base class, whose own threads are not used."""
+    """An executor whose threads serve all owners, each up to its share.
+
+    It starts a thread when a call is within its owner's share and no thread is idle. A pool for each owner would keep
+    idle threads for each. asyncio requires the base class, whose own threads are not used.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -53,6 +56,7 @@ class SharedThreads(ThreadPoolExecutor):
         self._started: list[threading.Thread] = []
 
     def submit(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> Future[R]:
+        """Queues a call for the current owner, and assigns one more thread to that owner if its share allows it."""
         owner = _owner.get()
         future = Future[R]()
         with self._lock:
@@ -72,6 +76,10 @@ class SharedThreads(ThreadPoolExecutor):
         self._started.append(thread)
 
     def _serve_owners(self) -> None:
+        """Takes one owner after the other, and runs its calls until it has none.
+
+        This is the main function of each thread.
+        """
         for owner in iter(self._owners_to_serve.get, None):
             has_run = True
             while has_run:
@@ -96,6 +104,7 @@ class SharedThreads(ThreadPoolExecutor):
         return True
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        """Ends the threads when the queued calls have run. `cancel_futures` is ignored."""
         for _ in self._started:
             self._owners_to_serve.put(None)
         if not wait:

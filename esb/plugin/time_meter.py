@@ -22,19 +22,24 @@ class Times(NamedTuple):
 
 
 def read_times(thread: int) -> Times:
-    """The times of a thread, which must be alive."""
+    """Returns the times of a thread, which must be alive."""
     return Times(time.monotonic(), time.clock_gettime(time.pthread_getcpuclockid(thread)), time.process_time())
 
 
 def may_lack_processor(passed: Times) -> bool:
-    """Whether more than the processor time of the process could count, so that the reason for the waiting matters."""
+    """Returns whether the process has computed so little that it may have waited for a processor.
+
+    Only then is it worth asking the `ProcessClock`.
+    """
     return not passed.thread or passed.process < MIN_SHARE * passed.wall
 
 
 def counted_seconds(passed: Times, interval_s: float, limit_s: float, share: float = 1.0) -> float:
-    """The seconds between two samples that count against the limit. The samples were meant to be `interval_s` apart.
-    One sample never uses up the limit: a virtual machine may report its pause as processor time. `share` is the part
-    of the time in which the process has not waited for a processor."""
+    """Returns the seconds between two samples that count against the limit.
+
+    The samples were meant to be `interval_s` apart. One sample never uses up the limit: a virtual machine may report
+    its pause as processor time. `share` is the part of the time in which the process has not waited for a processor.
+    """
     wall = min(passed.wall * share, 1.5 * interval_s)
     is_waiting = not passed.thread or passed.process < IDLE_SHARE * wall
     return min(max(passed.thread, wall if is_waiting else MIN_SHARE * wall), limit_s / 2)

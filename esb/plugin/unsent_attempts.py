@@ -1,4 +1,7 @@
-"""An attempt that waits for its first client of a pool has sent nothing. A crash then leaves no unknown outcome."""
+"""Keeps an attempt from counting as under way while it waits for its first client of a pool.
+
+Such an attempt has sent nothing, so a crash during the wait leaves no unknown outcome.
+"""
 
 from __future__ import annotations
 
@@ -52,6 +55,7 @@ def note_client() -> None:
 
 
 def _record_again(attempt: PooledAttempt) -> None:
+    """Records a withdrawn attempt as under way again. Raises NotAttempted if the store fails."""
     if attempt.is_recorded:
         return
     try:

@@ -91,6 +91,7 @@ def collect_contributions(manager: pluggy.PluginManager, plugin: str, contributi
 
 
 def _check_secret_reader(scheme: object, reader: object, plugin: str) -> None:
+    """Raises ConfigError if the scheme is reserved or malformed, or if the reader is no plain function."""
     if scheme in (*BUILT_IN_SCHEMES, "secret") or not re.fullmatch(r"[a-z][a-z0-9-]*", str(scheme)):
         raise ConfigError(Problem("E137", f'{plugin}: "{scheme}" cannot be a scheme of secrets', "rename it"))
     if not callable(reader) or inspect.iscoroutinefunction(reader):
@@ -98,8 +99,10 @@ def _check_secret_reader(scheme: object, reader: object, plugin: str) -> None:
 
 
 def _call_hook(manager: pluggy.PluginManager, hook: str, plugin: str, *, each: bool = True) -> list[Any]:
-    """The items that a hook of the plugin returns; its whole result as one item unless `each`. Raises ConfigError when
-    the hook fails."""
+    """Calls a hook of one plugin, and returns the items of its result.
+
+    Without `each` the result is a mapping, which becomes a single item. Raises ConfigError when the hook fails.
+    """
     items: list[Any] = []
     for implementation in getattr(manager.hook, hook).get_hookimpls():
         if implementation.plugin_name != plugin:
@@ -115,6 +118,7 @@ def _call_hook(manager: pluggy.PluginManager, hook: str, plugin: str, *, each: b
 
 
 def _check_component(component: Component[Any], kind: Kind, plugin: str) -> None:
+    """Raises ConfigError for a declaration with a wrong type, kind, API version or value, or with a reserved name."""
     if not isinstance(component, Component):
         raise ConfigError(
             Problem("E135", f"{plugin} returns a {type(component).__name__} as a {kind}", "return Components")
@@ -156,7 +160,8 @@ _OPTIONS_NEEDED: Final = {
 
 
 def declaration_fault(component: Component[Any], options: Any) -> str:
-    """The fault in the traits or the effect that a component declares for these options; "" when there is none."""
+    """Returns the fault in the traits or the effect that a component declares for these options, or "" when there is
+    none."""
     declared: list[str] = [] if component.traits is None else list(component.traits(options))
     if unknown := [trait for trait in declared if trait not in TRAITS]:
         return f'declares the unknown trait "{unknown[0]}"'

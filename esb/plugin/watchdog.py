@@ -1,4 +1,7 @@
-"""Stops Python code of plugins that computes too long, and ends the process when code cannot be stopped."""
+"""Stops Python code of plugins that computes too long, and ends the process when code cannot be stopped.
+
+Begin with `Watchdog.guard`. A signal interrupts code on the event loop, and `raise_in_thread` interrupts other threads.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,7 @@ the cause."""
 P = ParamSpec("P")
 R = TypeVar("R")
 _thread_state = threading.local()
-"""`slow_code` is set by `name_if_slow`."""
+"""Holds `slow_code`, the name that `name_if_slow` has noted in this thread."""
 
 
 def name_if_slow(name: str, call: Callable[P, R], *arguments: P.args, **options: P.kwargs) -> R:
@@ -54,7 +57,7 @@ def name_if_slow(name: str, call: Callable[P, R], *arguments: P.args, **options:
 
 @contextmanager
 def allow_waiting(seconds: float) -> Iterator[None]:
-    """Gives a block that waits its `extra_time`. The poll of a source may stand still for so long."""
+    """Allows the block to wait for this many seconds, without a step timeout or the report of a poll that hangs."""
     with extra_time(seconds), expected_wait(seconds):
         yield
 
@@ -77,7 +80,10 @@ class _Withdrawn(BaseException):
 
 
 class StepStopped(StepTimeout):
-    """Raised in a thread from outside. Python creates it there without arguments, so it brings its own text."""
+    """The timeout that the watchdog raises in another thread.
+
+    Python creates it there without arguments, so it brings its own text.
+    """
 
     def __init__(self) -> None:
         super().__init__("computed for longer than step_timeout allows and was stopped")
@@ -85,7 +91,10 @@ class StepStopped(StepTimeout):
 
 
 class Stall(NamedTuple):
-    """A guarded `call` of `owner` has blocked the event loop. `part` names the slow code in it, where that is known."""
+    """The report that a guarded `call` of `owner` has blocked the event loop.
+
+    `part` names the slow code in it, where that is known.
+    """
 
     owner: str
     call: str
@@ -107,7 +116,7 @@ class GuardedCall:
         self.renew(size)
 
     def renew(self, size: int) -> None:
-        """Sets the limit anew, counted from now: for the next piece of work of the call, which has `size` bytes."""
+        """Starts the limit again for the call's next piece of work, which has `size` bytes."""
         self.deadline = deadline = self.meter.used_s + self.timeout + size * EXTRA_S_PER_BYTE
         self.kill_at = deadline + KILL_AFTER_S
 
@@ -181,8 +190,10 @@ class Watchdog:
             self._finish(call)
 
     def guard_step(self, owner: str, steps: Generator[None, None, R], is_brief: bool) -> R | None:
-        """Runs a generator up to its next pause, like `guard_briefly` or else `guard`. Returns its result when it has
-        ended."""
+        """Runs a generator up to its next pause, like `guard_briefly` if `is_brief` and otherwise like `guard`.
+
+        Returns the result of the generator when it has ended, and None before that.
+        """
         budget = self._budget
         started = self._begin(owner)
         try:
@@ -198,7 +209,10 @@ class Watchdog:
             self._finish(steps)
 
     def _begin(self, owner: str) -> float:
-        """Returns the start of a call on the loop. A reading of the thread's times serves several quick calls."""
+        """Marks the start of a call on the loop, and returns that time, which identifies the call.
+
+        One reading of the thread's clock serves several quick calls.
+        """
         now = time.monotonic()
         if now - self._read_at > BUDGET_S:
             self._loop_times = self._loop_clock.read()
@@ -208,6 +222,7 @@ class Watchdog:
         return now
 
     def _finish(self, code: Any) -> None:
+        """Marks the end of a call on the loop, and reports a stall. Raises GivenUp if the call was given up."""
         started, self._started = self._started, 0.0
         elapsed_s = time.monotonic() - started if started else 0.0  # an inner guarded call has reported already
         self.was_slow = started == self._budget.overdue
@@ -217,7 +232,7 @@ class Watchdog:
             raise GivenUp  # also when a library has caught the first one
 
     def _check_stall(self, code: Any, started: float, elapsed_s: float) -> None:
-        """Reports a call that has held the loop, without the time in which it has waited for a processor."""
+        """Reports a call that has blocked the loop for too long. Its wait for a processor does not count."""
         part = getattr(_thread_state, "slow_code", "")
         _thread_state.slow_code = ""
         computed_s, queued_s = (new - old for new, old in zip(self._loop_clock.read(), self._loop_times, strict=True))
@@ -337,6 +352,7 @@ class Watchdog:
             self._check_threads()
 
     def _check_loop(self) -> None:
+        """Sends the alarm signal if the call on the event loop is over its time limit."""
         started = self._started
         if not started:
             return
@@ -350,10 +366,12 @@ class Watchdog:
             os.kill(os.getpid(), signal.SIGALRM)
 
     def _send_alarm(self) -> None:
+        """Sends the alarm signal for a call that is over its budget."""
         if signal.getsignal(signal.SIGALRM) == self._on_alarm:  # another bus of this process may have changed it
             signal.pthread_kill(self._main_thread or 0, signal.SIGALRM)
 
     def _check_threads(self) -> None:
+        """Raises StepStopped in each thread whose call is over its time limit."""
         with self._lock:
             samples = [(thread, call, read_times(thread)) for thread, call in self._calls.items()]
         for thread, call, now in samples:
@@ -366,7 +384,11 @@ class Watchdog:
                         raise_in_thread(thread, StepStopped)
 
     def _check_limits(self, call: GuardedCall, thread: int, now: Times, thread_name: str) -> bool:
-        """Whether a call must be interrupted now. Ends the process when that has had no effect for too long."""
+        """Measures a call, and returns whether it must be interrupted now.
+
+        In that case its deadline moves on, so that it is interrupted again if it continues. The process is ended when
+        interrupting has had no effect for too long.
+        """
         used_s = call.meter.sample(now, self._process_clock, self._interval_s, self._timeout)
         if used_s > call.kill_at:
             self._kill_process(call.owner, thread_name, thread, used_s)
@@ -376,7 +398,10 @@ class Watchdog:
         return True
 
     def _on_alarm(self, number: int, frame: types.FrameType | None) -> None:
-        """Signal handler, runs in the main thread between two bytecodes. Stops the code only if it is still guarded."""
+        """Interrupts the call on the loop that is over its limit or its budget, if that call still runs.
+
+        This signal handler runs in the main thread, between two bytecodes.
+        """
         if self._started and self._started == self._overdue_start:
             self._overdue_start = 0.0
             self._budget.overdue = -1.0
@@ -392,6 +417,7 @@ class Watchdog:
             raise GivenUp
 
     def _kill_process(self, owner: str, thread_name: str, thread: int, held_s: float) -> None:
+        """Logs where the thread is stuck, calls `on_kill`, and ends the process at once."""
         frame = sys._current_frames().get(thread)
         stack = "".join(traceback.format_stack(frame)[-3:]) if frame is not None else ""
         text = "%s is blocked for %.0f s by code of %s that cannot be stopped; the process ends\n%s"
@@ -401,13 +427,13 @@ class Watchdog:
 
 
 def list_frames(innermost: types.FrameType | None, within: Collection[types.CodeType]) -> list[types.FrameType]:
-    """The frames that one of these functions has called, the innermost first."""
+    """Returns the frames of a stack from the innermost one up to, but without, the first function of `within`."""
     stack = (frame for frame, _ in traceback.walk_stack(innermost))
     return list(takewhile(lambda frame: frame.f_code not in within, stack))
 
 
 def _name_of(code: object) -> str:
-    """A name for the log. A repr could show headers and bodies."""
+    """Returns the name of a function or coroutine for the log. Its repr could show headers and bodies."""
     while isinstance(code, partial):
         code = code.func
     return getattr(code, "__qualname__", type(code).__qualname__)

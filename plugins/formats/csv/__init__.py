@@ -1,6 +1,20 @@
-"""The codec `csv`: rows by column name. No types are guessed, and a row of the wrong length is an error with its line.
+"""The codec `csv`, which reads and writes rows by column name.
 
-`row_reader` reads rows from the records of `esb.CsvReader`, `writer` writes. Begin with `CsvCodec` here.
+No types are guessed, and a row of the wrong length is an error with its line. A record is a list of cells as
+`esb.CsvReader` finds it in the text. A row is a record between the header and the foot, with its values by column. Read
+in this order:
+
+1. This file has the three parts of every plugin: `Options`, the class `CsvCodec`, and the hook `esb_codecs`.
+2. `read_options.py` and `rows.py`: the input and the output of the reader.
+3. `row_reader.py`: turns records into rows, with the small functions of `records.py`.
+4. `header.py` checks the names of the columns, and `cell_values.py` gives the cells their types.
+5. `writer.py`: writes rows.
+
+The other modules have one topic each:
+
+- A file shows its own encoding, delimiter or title: `file_form.py`.
+- A number or a date can be read in two ways: `doubted_spellings.py`, `unclear_points.py`.
+- A user has corrected rejected rows and put them back: `returned_rows.py`.
 """
 
 from __future__ import annotations
@@ -114,9 +128,14 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class CsvCodec:
-    """Reads and writes CSV. `whole`: the foot is read, and the totals are checked, before the first part is used.
-    `decimal_mark`: how `decimal(x)` reads the texts of a file. It is "?" if 1.234 can be thousands. `joining`: the
-    `Message.joining` of a body that it has read."""
+    """Reads and writes CSV.
+
+    The bus also uses these attributes:
+
+    - `whole` says that the foot must be read, and the totals checked, before the first part is used.
+    - `decimal_mark` says how `decimal(x)` reads the texts of a file. It is "?" if 1.234 can be thousands.
+    - `joining` is the `Message.joining` of a body that this codec has read.
+    """
 
     wants_types = True
 
@@ -177,12 +196,17 @@ class CsvCodec:
         )
 
     def with_columns(self, named: frozenset[str], /) -> CsvCodec:
+        """Returns a copy of the codec that knows the columns which the route names, and finds them in any letter
+        case."""
         codec = copy(self)
         codec._read_options = replace(self._read_options.with_names(named), of_route=named)
         return codec
 
     def decode(self, body: bytes, /) -> Decoded:
-        """Returns `{"rows": [...]}`, each row an object with a text for each column. `about` has `head` and `foot`."""
+        """Reads a whole file as `{"rows": [...]}`, where each row is an object with a value for each column.
+
+        The `about` of the result has `head` and `foot`. Raises DecodeError at the first invalid row.
+        """
         if len(body) > self._options.max_size:
             raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", offset=0)
         reader = RowReader(self._read_options, _split_body(body))
@@ -194,7 +218,7 @@ class CsvCodec:
         )
 
     def decode_part(self, raw: bytes, /) -> Decoded:
-        """The row of one part, which consists of the header and the text of the row."""
+        """Reads a stored part, which consists of the header and one row."""
         reader = RowReader(find_part_form(raw, self._read_options), [raw], is_part=True)
         rows = values_of(reader.blocks())
         if len(rows) != 1:
@@ -210,25 +234,28 @@ class CsvCodec:
         return self._writer.write(tree, columns)
 
     def head(self, tree: Any, /) -> bytes:
-        """The header line with `header = "once"`, else b""."""
+        """Returns the header line with `header = "once"`, else b""."""
         return self._writer.head(tree) if self._options.header == "once" and not self._has_no_columns(tree) else b""
 
     def _has_no_columns(self, tree: Any) -> bool:
+        """Returns whether neither the options nor a first row name any columns."""
         return not self.columns and not rows_of(tree, "CSV")
 
     def keeps(self, codec: object) -> bool:
-        """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
+        """Returns whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they
+        are."""
         return isinstance(codec, CsvCodec) and codec._effective_options == self._effective_options
 
     def has_other_form(self, raw: bytes, /) -> bool:
-        """Whether a body was read in a form that it has shown itself, and that no write has."""
+        """Returns whether a body shows another encoding, delimiter or title than the options give."""
         return find_form(raw, self._read_options) != self._read_options
 
     def describe_form(self, raw: bytes, /) -> str:
-        """The options that would declare the found form of a body."""
+        """Returns the options that would declare the found form of a body."""
         return describe_form(raw, self._read_options)
 
     def is_returned(self, head: bytes, /) -> bool:
+        """Returns whether a file with this beginning consists of rejected rows that a user has put back."""
         return find_returned_form(head, self._read_options) is not None
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
@@ -271,6 +298,7 @@ class CsvCodec:
 
 
 def _read_options(options: Options, dialect: CsvDialect, mark: str) -> ReadOptions:
+    """Derives the settings of the reader from the options of the codec."""
     return ReadOptions(
         dialect=dialect,
         encoding=options.encoding or "utf-8",
@@ -302,13 +330,14 @@ def _read_options(options: Options, dialect: CsvDialect, mark: str) -> ReadOptio
 
 
 def _split_body(body: bytes) -> Sequence[bytes]:
-    """Chunks of a large body, so that its whole text is not in memory twice."""
+    """Splits a large body into chunks, so that its whole text is not in memory twice."""
     if len(body) <= _CHUNK_BYTES:
         return [body]
     return [body[start : start + _CHUNK_BYTES] for start in range(0, len(body), _CHUNK_BYTES)]
 
 
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[CsvCodec]:
+    """Checks the options, compiles the control totals and opens the codec. Raises OptionError."""
     _check_characters(options)
     for name in ("skip_first", "head", "foot"):
         if (getattr(options, name) or 0) < 0:
@@ -329,6 +358,7 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
 
 
 def _check_characters(options: Options) -> None:
+    """Raises OptionError unless the delimiter, the quote and the escape are usable and differ from each other."""
     delimiter = "," if options.delimiter is None else options.delimiter
     if len(delimiter) != 1 or delimiter in "\r\n\0":
         raise OptionError("delimiter", f"{options.delimiter!r} is not one character", 'write ";" or "\\t"')
@@ -355,6 +385,7 @@ def _traits(options: Options) -> Iterable[Trait]:
 
 @hook
 def esb_codecs() -> list[Component[Any]]:
+    """Declares the codec `csv`."""
     return [
         Component(
             kind="codec",

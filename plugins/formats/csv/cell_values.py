@@ -29,7 +29,10 @@ class CellValues:
     def convert_block(
         self, names: Sequence[str], rows: Sequence[list[str]], first_row: int
     ) -> Iterable[Sequence[Any]] | None:
-        """The values of rows without nulls. None if a cell needs `convert_row` for its sum, error or notice."""
+        """Converts a block of rows without nulls, column by column.
+
+        Returns None if a cell needs `convert_row`, for a sum, an error or a notice.
+        """
         if self.sums:
             return None
         if not self._options.mark and not self._options.types:
@@ -48,11 +51,14 @@ class CellValues:
         return zip(*converted, strict=True)
 
     def _has_other_mark(self, cells: Sequence[str]) -> bool:
+        """Returns whether a cell has a point but no comma where the comma is the declared mark, or the other way
+        round."""
         mark = self._options.decimal
         other_mark = "." if mark == "," else ","
         return other_mark in "".join(cells) and any(other_mark in cell and mark not in cell for cell in cells)
 
     def _convert_column(self, name: str, cells: Sequence[str]) -> Sequence[Any]:
+        """Gives the cells of a column their declared type, and texts their decimal mark. Raises ValueError."""
         kind = self._options.types.get(name)
         values: Sequence[Any] = cells
         if kind is not None:
@@ -76,6 +82,7 @@ class CellValues:
         return self._found_values.refusal
 
     def _add_to_sums(self, values: dict[str, Any], line: int) -> None:
+        """Adds the cells of a row to the totals of their columns. Raises DecodeError for a cell that is no number."""
         for column in self.sums:
             text = values.get(column)
             try:

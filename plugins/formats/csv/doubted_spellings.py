@@ -1,7 +1,8 @@
-"""Doubts `decimal = "."` and dates with the month first in a file whose delimiter was found.
+"""Reports numbers and dates that may be misread in a file whose delimiter was found and not declared.
 
-These options describe files with commas. A file with another delimiter may come from a country in which `1,250` is a
-fraction, and `03/04/2027` is in April. A stored row is checked again, so its doubt ends with each cure.
+`decimal = "."` and dates with the month first describe files with commas. A file with another delimiter may come from a
+country in which `1,250` is a fraction, and `03/04/2027` is in April. A stored row is checked again whenever it is read,
+so its doubt ends once the options are corrected.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _TWO_MONTHS: Final = re.compile(r"(?<!\d)0?([1-9]|1[0-2])\W(?!0?\1\W)0?([1-9]|1[
 
 
 class DoubtedSpellings:
-    """Checks the cells of one file."""
+    """Checks the cells of one file for numbers and dates that can be read in two ways."""
 
     def __init__(self, options: ReadOptions) -> None:
         self._options = options
@@ -29,7 +30,7 @@ class DoubtedSpellings:
         self._doubts_dates = options.has_found_delimiter and any(map(_MONTH_FIRST.match, options.dates))
 
     def may_be_in(self, text: str) -> bool:
-        """Whether the rows of this text need `check_row`."""
+        """Returns whether the rows of this text need `check_row`."""
         if self._doubts_commas and _COMMA_AND_THREE_DIGITS.search(text):
             return True
         return self._doubts_dates and _TWO_MONTHS.search(text) is not None
@@ -48,12 +49,13 @@ class DoubtedSpellings:
                 values[column] = with_doubted_comma(values[column])
 
     def check_head_or_foot(self, cells: Sequence[str]) -> None:
-        """Notes the doubts of a line that all rows can use. With a place they concern the whole file."""
+        """Notes the doubts of a line of the head or the foot. All rows can use it, so they concern the whole file."""
         if self._doubts_commas and self._options.decimal:
             for cell in cells:
                 note_doubted_comma(cell, "head or foot")
 
     def _check_date(self, cell: str) -> None:
+        """Notes a doubt if the cell is a valid date whose day and month could be swapped."""
         if not _TWO_MONTHS.match(cell.strip()):
             return
         try:

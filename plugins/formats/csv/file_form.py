@@ -21,7 +21,7 @@ _DELIMITER: Final = re.compile(r"[,;\t|]")
 
 
 def peek_bytes(chunks: Iterable[bytes]) -> tuple[bytes, Iterator[bytes]]:
-    """The beginning of a stream, and the whole stream."""
+    """Returns the beginning of a stream, and the whole stream."""
     stream = iter(chunks)
     first_chunks: list[bytes] = []
     size = 0
@@ -34,7 +34,10 @@ def peek_bytes(chunks: Iterable[bytes]) -> tuple[bytes, Iterator[bytes]]:
 
 
 def find_form(start: bytes, options: ReadOptions) -> ReadOptions:
-    """The options for a file with this beginning. They are equal to the given ones if it has the declared form."""
+    """Returns the options for a file with this beginning.
+
+    They are equal to the given ones if it has the declared form.
+    """
     if options.finds_encoding:
         options = replace(options, encoding=HeaderRule.find_encoding(start) or options.encoding)
     if not options.finds_delimiter and not (options.finds_title and options.named):
@@ -54,7 +57,7 @@ def find_form(start: bytes, options: ReadOptions) -> ReadOptions:
 
 
 def describe_form(raw: bytes, options: ReadOptions) -> str:
-    """The options that a read lacks for the form of a file or a stored part, as TOML."""
+    """Returns the options that a read lacks for the form of a file or a stored part, as TOML."""
     found = find_form(raw, options)
     if found == options:
         found = find_part_form(raw, options)
@@ -67,7 +70,10 @@ def describe_form(raw: bytes, options: ReadOptions) -> str:
 
 
 def _has_usual_header(text: str, options: ReadOptions) -> bool:
-    """A quick look at the first line, which spares most messages the search."""
+    """Returns whether the first line is plainly a header with the expected delimiter.
+
+    This quick test spares most messages the search for their form.
+    """
     line = text.partition("\n")[0]
     delimiter = options.dialect.delimiter
     if not options.finds_title or options.comment or set(_DELIMITER.findall(line)) != {delimiter}:
@@ -76,7 +82,7 @@ def _has_usual_header(text: str, options: ReadOptions) -> bool:
 
 
 def find_part_form(raw: bytes, options: ReadOptions) -> ReadOptions:
-    """The options for a stored part."""
+    """Returns the options for a stored part, with the delimiter that its header shows."""
     if not options.finds_delimiter:
         return options
     text = raw[:SAMPLE_BYTES].decode(options.encoding, "replace")
@@ -84,7 +90,7 @@ def find_part_form(raw: bytes, options: ReadOptions) -> ReadOptions:
 
 
 def find_part_delimiter(text: str, options: ReadOptions) -> str:
-    """The delimiter of a header. It is a comma, unless only another one stands outside of quotes."""
+    """Returns the delimiter of a header. It is a comma, unless only another one stands outside of quotes."""
     line = text.partition("\n")[0].partition("\r")[0]
     quote = options.dialect.quote
     if quote and quote in line:
@@ -101,7 +107,10 @@ def find_part_delimiter(text: str, options: ReadOptions) -> str:
 
 
 def check_numbers(record: CsvRecord, options: ReadOptions) -> None:
-    """Refuses a head or a foot with a number that a found delimiter makes ambiguous. `source` keeps no marks."""
+    """Raises DecodeError for a head or a foot with a number that a found delimiter makes ambiguous.
+
+    These cells go to `source`, where a text cannot carry its decimal mark.
+    """
     if not options.finds_delimiter:
         return
     for cell in record.cells:
@@ -112,8 +121,10 @@ def check_numbers(record: CsvRecord, options: ReadOptions) -> None:
 
 
 def part_header(text: str, names: Sequence[str], options: ReadOptions) -> str:
-    """The header with quotes around its names if it does not show its delimiter. Raises DecodeError if they
-    do not help, as with a single name."""
+    """Returns the header for the stored parts of a file, from which their delimiter can be found again.
+
+    If necessary its names are put in quotes. Raises DecodeError if even that does not help, as with a single name.
+    """
     delimiter, quote = options.dialect[:2]
     if find_part_delimiter(text, options) == delimiter:
         return text

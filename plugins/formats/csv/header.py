@@ -1,4 +1,7 @@
-"""Validates the header of a CSV file, and the lines that options cut off. Each check raises DecodeError."""
+"""Checks the header of a CSV file, and the lines that options cut off.
+
+Each check raises DecodeError. The argument `first` always has the first records below the header, as a sample.
+"""
 
 from __future__ import annotations
 
@@ -23,8 +26,10 @@ _MARKUP: Final = re.compile(r"\s*<(\?xml|!doctype|html|table)\b", re.IGNORECASE)
 
 
 def name_columns(names: list[str], header: CsvRecord, first: Sequence[CsvRecord], options: ReadOptions) -> list[str]:
-    """A different name for each column. One without a name of its own must be declared, or of no use to the route.
-    `first` are the first records below the header."""
+    """Returns a distinct name for each column.
+
+    A column whose name is empty or repeated must be declared in `columns`, or be unused by the route.
+    """
     is_clear = all(map(str.strip, names)) and len(set(names)) == len(names)
     lacking = [""] * (len(options.columns) - len(names))
     has_nameless_end = bool(lacking) and len(header.cells) >= len(options.columns)
@@ -42,6 +47,7 @@ def name_columns(names: list[str], header: CsvRecord, first: Sequence[CsvRecord]
 
 
 def _unclear_error(names: Sequence[str], line: int, first: Sequence[CsvRecord], options: ReadOptions) -> DecodeError:
+    """Returns the error for a header with an empty or repeated name, with the advice that fits the file best."""
     nameless = [index for index, name in enumerate(names, 1) if not name.strip()]
     duplicates = [name for name, times in Counter(names).items() if times > 1]
     message = f"the header names {_quote_names(duplicates)} twice (line {line})"
@@ -64,6 +70,7 @@ def _unclear_error(names: Sequence[str], line: int, first: Sequence[CsvRecord], 
 
 
 def _check_declared(names: Sequence[str], line: int, options: ReadOptions) -> None:
+    """Refuses a header that differs from the option `columns`, or lacks a column of the option `types`."""
     if options.columns and set(options.columns) != set(names):
         missing = [name for name in options.columns if name not in names]
         unexpected = [name for name in names if name not in options.columns]
@@ -140,22 +147,24 @@ def check_foot_is_unlike_row(foot: CsvRecord, row: CsvRecord) -> None:
 
 
 def has_row_names(width: int, first: Sequence[CsvRecord]) -> bool:
-    """Whether each of the first records has one cell more than the header, and most of them a value in it."""
+    """Returns whether each of the first records has one cell more than the header, and most of them a value in it."""
     is_wider = all(len(record.cells) == width + 1 for record in first)
     return is_wider and 2 * sum(bool(record.cells[-1].strip()) for record in first) > len(first)
 
 
 def _lacks_one_name(width: int, first: Sequence[CsvRecord]) -> bool:
-    """Whether each of the first records has a cell behind the last name, and one of them a value in it."""
+    """Returns whether each of the first records has a cell behind the last name, and one of them a value in it."""
     rows = [record for record in first if not record.fault]
     return all(len(row.cells) > width for row in rows) and any(row.named_width() == width + 1 for row in rows)
 
 
 def _value_flags(record: CsvRecord) -> list[bool]:
+    """Returns for each cell whether it looks like a number, a date or a time."""
     return [_VALUE.fullmatch(cell) is not None for cell in record.cells]
 
 
 def _quote_names(names: Sequence[str]) -> str:
+    """Lists the first five names in quotes, for an error message."""
     return ", ".join(f'"{name[:MAX_SHOWN_CHARS]}"' for name in names[:5]) + (" ..." if len(names) > 5 else "")
 
 

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from esb import CsvDialect, FieldType, HeaderRule, Mark, decimal_mark_of, typed_value
 
 SAMPLE_BYTES: Final = 65_536
-"""The beginning of a file, which shows its form."""
+"""The number of bytes at the beginning of a file in which its form is looked for."""
 SAMPLE_ROWS: Final = 20
-"""Records that are compared with the header before the first row is read."""
+"""The number of records that are compared with the header before the first row is read."""
 
 
 class ReadOptions(Struct, frozen=True, kw_only=True):
@@ -28,10 +28,11 @@ class ReadOptions(Struct, frozen=True, kw_only=True):
     of_route: frozenset[str] = frozenset()
     """The `Context.named_columns`, which also tell whether the route needs other columns."""
     rule: HeaderRule = HeaderRule()
+    """The rule that recognises the header by the `named` columns."""
     finds_delimiter: bool = False
     finds_encoding: bool = False
     finds_title: bool = False
-    """The `rule` finds each of the three where no option gives it."""
+    """The three `finds_` fields are true where no option gives the setting, so that `rule` finds it in the file."""
     row_names: str = ""
     skip_first: int = 0
     head: int = 0
@@ -49,34 +50,44 @@ class ReadOptions(Struct, frozen=True, kw_only=True):
     sums: tuple[str, ...] = ()
     has_totals: bool = False
     text_formulas: bool = True
+    """Whether a cell `="00123"` is read as the text `00123`."""
     spaces_as_header: bool = False
+    """Whether the header decides if the spaces after a delimiter are skipped."""
     keeps_spaces: bool = False
     dates: tuple[str, ...] = ()
 
     @property
     def has_found_delimiter(self) -> bool:
+        """Whether the file has shown another delimiter than the comma, which no option declares."""
         return self.finds_delimiter and self.dialect.delimiter != ","
 
     @property
     def has_found_title(self) -> bool:
+        """Whether the file has shown lines above its header, which no option declares."""
         return self.finds_title and self.skip_first > 0
 
     def with_names(self, named: Iterable[str]) -> ReadOptions:
-        """The options with more named columns."""
+        """Returns the options with more named columns."""
         names = self.named.union(filter(None, named))
         return replace(self, named=names, rule=HeaderRule(names))
 
     def with_delimiter(self, delimiter: str) -> ReadOptions:
-        """The options with a delimiter that was found in place of the comma. It says nothing about the decimal mark."""
+        """Returns the options with a delimiter that was found in place of the comma.
+
+        It says nothing about the decimal mark.
+        """
         if delimiter == self.dialect.delimiter:
             return self
         return replace(self, dialect=self.dialect._replace(delimiter=delimiter), mark=self.decimal or "?")
 
     def typed_by_mark(self, text: str, kind: FieldType, dates: Sequence[str] = ()) -> Any:
-        """Like `typed_value`, for a cell that has left its reader. Only its mark tells of a found delimiter."""
+        """Converts a cell like `typed_value`, after it has left its reader.
+
+        By then only the decimal mark "?" of the text shows that its file had a found delimiter.
+        """
         options = self.with_delimiter(";") if decimal_mark_of(text) == "?" else self
         return options.typed_value(text, kind, dates)
 
     def typed_value(self, text: str, kind: FieldType, dates: Sequence[str] = ()) -> Any:
-        """The value of a cell as this type. Raises ValueError."""
+        """Converts a cell to this type. Raises ValueError."""
         return typed_value(text, kind, self.decimal, self.dialect.delimiter, self.booleans, dates or self.dates)

@@ -14,6 +14,7 @@ from esb import (
 
 
 def record_error(record: CsvRecord) -> DecodeError:
+    """Returns the error for a faulty record, with advice if its quotes are wrong."""
     if record.code != "M210":
         return DecodeError(record.fault, code=record.code, line=record.line)
     if "unexpected end" in record.fault:
@@ -26,7 +27,7 @@ def record_error(record: CsvRecord) -> DecodeError:
 
 
 def without_separator_line(records: Iterator[CsvRecord], delimiter: str) -> Iterator[CsvRecord]:
-    """The records without a first line `sep=;`."""
+    """Returns the records without a first line `sep=;`."""
     first = next(records, None)
     return records if first is None or first.is_separator_line(delimiter) else chain([first], records)
 
@@ -34,8 +35,11 @@ def without_separator_line(records: Iterator[CsvRecord], delimiter: str) -> Iter
 def late_quote_error(
     record: CsvRecord, dialect: CsvDialect, keeps_spaces: bool, *, is_header: bool = False
 ) -> DecodeError | None:
-    """The error for a cell with white space before its quote. Behind a delimiter of a row a space is always one: the
-    quotes may hold the next delimiter."""
+    """Returns the error for a cell that has white space before its quote, or None.
+
+    `keeps_spaces` allows such a cell, except for a space after a delimiter in a row: there the quotes may hold the next
+    delimiter. A refusal that the option would prevent is also noted as a guess.
+    """
     index = dialect.find_late_quote(record.text)
     if index is None:
         return None
@@ -52,13 +56,17 @@ def late_quote_error(
 
 
 def checked_cells(record: CsvRecord) -> list[str]:
+    """Returns the cells of a record. Raises DecodeError if it is faulty."""
     if record.fault:
         raise record_error(record)
     return record.cells
 
 
 def peek_records(records: Iterator[CsvRecord], count: int) -> tuple[list[CsvRecord], Iterator[CsvRecord]]:
-    """The first records, and all records. An error is raised after the records before it."""
+    """Reads `count` records ahead, and returns them and an iterator that still has all records.
+
+    A DecodeError is delayed until that iterator has yielded the records before it.
+    """
     first: list[CsvRecord] = []
     try:
         first.extend(islice(records, count))
@@ -73,7 +81,7 @@ def _until_error(records: Sequence[CsvRecord], error: DecodeError) -> Iterator[C
 
 
 def names_of(record: CsvRecord, dialect: CsvDialect) -> list[str]:
-    """The cells of a header. Spaces belong to a name only within quotes."""
+    """Returns the cells of a header. Spaces belong to a name only within quotes."""
     if dialect.quote not in record.text:
         return [name.strip() for name in checked_cells(record)] or [""]
     unquoted = unquoted_cells(record.text, dialect)
@@ -81,6 +89,6 @@ def names_of(record: CsvRecord, dialect: CsvDialect) -> list[str]:
 
 
 def unquoted_cells(text: str, dialect: CsvDialect) -> list[bool]:
-    """For each cell of a record, whether it is written without quotes."""
+    """Returns for each cell of a record whether it is written without quotes."""
     padding = " " if dialect.skip_spaces else ""
     return [not (dialect.quote and cell.lstrip(padding).startswith(dialect.quote)) for cell in dialect.split_raw(text)]

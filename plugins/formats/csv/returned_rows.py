@@ -24,7 +24,7 @@ _THOUSANDS: Final = re.compile(r"(?<![\w.,])[1-9]\d{0,2}\.\d{3}(?![\w.,])")
 
 
 def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None:
-    """The options that read a returned file with this beginning; None for any other file."""
+    """Returns the options that read a returned file with this beginning, or None for any other file."""
     encoding = HeaderRule.find_encoding(start) or options.encoding
     sample = start[:SAMPLE_BYTES]
     in_utf8 = sample if encoding == "utf-8" else sample.decode(encoding, "replace").encode(errors="replace")
@@ -46,13 +46,16 @@ def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None
 
 
 def keeps_delimiter(start: bytes, returned: ReadOptions) -> bool:
-    """Whether returned rows stay in their delimiter. Their first file may have had it too, and between commas its
-    `1.250` would no longer be ambiguous."""
+    """Returns whether returned rows must keep the delimiter with which they were saved.
+
+    They must if they have a number like `1.250`. Their first file may have had that delimiter too, and between commas
+    the number would no longer count as ambiguous.
+    """
     return _has_unclear_number(start.decode(returned.encoding, "replace"), returned)
 
 
 def refuse_late_thousands(record: CsvRecord, returned: ReadOptions) -> None:
-    """Raises DecodeError for a `1.250` behind the beginning that `keeps_delimiter` has seen."""
+    """Raises DecodeError for a number like `1.250` that comes after the sample which `keeps_delimiter` has seen."""
     if _has_unclear_number(record.text, returned):
         cure = "write delimiter as in the first file, or return the rows from this line on in a file of their own"
         message = f"line {record.line} has a number that can have thousands or a fraction; {cure}"
@@ -64,15 +67,17 @@ def _has_unclear_number(text: str, returned: ReadOptions) -> bool:
 
 
 def _is_returned_row(record: CsvRecord, width: int) -> bool:
+    """Returns whether a record of a file without a header ends with an added line and reason."""
     added_at = _find_reason(record.cells)
     return added_at > 0 and (added_at >= width or "cells, but there are" in record.text)
 
 
 def find_added_columns(header: CsvRecord, declared: Sequence[str], first: Sequence[CsvRecord]) -> int:
-    """The index of the column `line` that was added to a file; 0 when none was.
+    """Returns the index of the column `line` that was added to a file, or 0 when none was.
 
     Such columns can also be the file's own. They are added ones if the `declared` columns lack them, or if one of the
-    first rows has a reason that names its line."""
+    first rows has a reason that names its line.
+    """
     if "reason" not in header.text.lower():
         return 0
     names = [cell.strip() for cell in header.cells[: header.named_width()]]
@@ -86,13 +91,16 @@ def find_added_columns(header: CsvRecord, declared: Sequence[str], first: Sequen
 
 
 def has_added_cells(record: CsvRecord, at: int) -> bool:
-    """Whether a record still has its line or its reason, so that it is not a foot."""
+    """Returns whether a record still has its line or its reason, so that it is not a foot."""
     return bool(record.fault or record.named_width() > at or _find_reason(record.cells))
 
 
 def restore(record: CsvRecord, at: int, saved: CsvDialect, options: ReadOptions, columns: Sequence[str]) -> CsvRecord:
-    """The record as the first file would have it. In a row with too many cells, line and reason are behind their
-    columns."""
+    """Returns a record as the first file would have it: without the added cells and apostrophes, and in its delimiter.
+
+    `at` is the index of the added column `line`. In a row with too many cells the added ones come later. `saved` is the
+    dialect of the returned file.
+    """
     if record.fault:
         text = saved.unguard_formulas(CsvDialect.without_reason(record.text))
         return _check_encodable(replace(record, text=f"{text}\n"), options.encoding)
@@ -116,14 +124,17 @@ def restore(record: CsvRecord, at: int, saved: CsvDialect, options: ReadOptions,
 
 
 def _quote_if_needed(cell: str, dialect: CsvDialect) -> str:
+    """Puts a raw cell in quotes if it contains the new delimiter and has none yet."""
     quote = dialect.quote
     is_safe = dialect.delimiter not in cell or cell.lstrip(" ").startswith(quote)
     return cell if is_safe else f"{quote}{cell.replace(quote, quote * 2)}{quote}"
 
 
 def _find_changed_mark(cells: Sequence[str], columns: Sequence[str], options: ReadOptions, line: int) -> str:
-    """The fault of a row with a number in the spelling of another country; else "". A typed number without a
-    declared mark is judged by its reader."""
+    """Returns the fault of a row that has a number in the spelling of another country, or "" if it has none.
+
+    A typed number without a declared mark is judged by its reader.
+    """
     delimiter = options.dialect.delimiter
     mark = options.decimal or ("," if delimiter == ";" else ".")
     typed = [index for index, name in enumerate(columns, 1) if options.types.get(name) in ("int", "decimal")]
@@ -139,7 +150,7 @@ def _find_changed_mark(cells: Sequence[str], columns: Sequence[str], options: Re
 
 
 def _check_encodable(record: CsvRecord, encoding: str) -> CsvRecord:
-    """The record, or a faulty one if it has a letter that the encoding of the route lacks."""
+    """Returns the record, or a faulty one if it has a letter that the encoding of the route lacks."""
     try:
         record.text.encode(encoding, "surrogateescape")
     except UnicodeEncodeError as error:
@@ -155,7 +166,7 @@ def _check_encodable(record: CsvRecord, encoding: str) -> CsvRecord:
 
 
 def _find_reason(cells: Sequence[str]) -> int:
-    """The index of a line number that is followed by its reason at the end of a row, else 0."""
+    """Returns the index of a line number that is followed by its reason at the end of a row, else 0."""
     end = max((number for number, cell in enumerate(cells, 1) if cell.strip()), default=0)
     if end < 3:
         return 0

@@ -1,4 +1,7 @@
-"""Reads CSV into rows by column name. Every cell is a text unless a type is declared; every row has every column."""
+"""Reads CSV into rows by column name. Every cell is a text unless a type is declared; every row has every column.
+
+Begin with `RowReader.blocks`. `_make_row` has the rules for a row, and `_rows_of_block` is the fast way for many.
+"""
 
 from __future__ import annotations
 
@@ -42,10 +45,11 @@ _MIN_BLOCK_ROWS: Final = 4
 
 
 class RowReader:
-    """The rows of one stream. `head`, `columns`, `header_text` and `foot` are set once `rows` has passed them.
+    """Reads the rows of one stream.
 
-    `is_part`: the stream is one part, which has a header and a row, but no lines to skip, head or foot. `by_line`: a
-    wrong byte is the fault of its row.
+    `head`, `columns`, `header_text` and `foot` are set once the reading has passed them. With `is_part` the stream is a
+    stored part, which has only a header and a row. With `by_line` a wrong byte makes only its row invalid, and not the
+    whole file.
     """
 
     def __init__(
@@ -107,7 +111,10 @@ class RowReader:
         return chain.from_iterable(self.blocks())
 
     def blocks(self) -> Iterator[Rows]:
-        """Yields the `rows` in blocks. Each must be read to its end before the next one is taken."""
+        """Yields the rows in blocks, each of which must be read to its end before the next one is taken.
+
+        The latest records are held back, since only the end of the stream shows that they are the foot.
+        """
         options = self._options
         records = self._read_header(self._records()) if options.header else self._without_header(self._records())
         possible_foot: deque[CsvRecord] = deque()
@@ -144,12 +151,16 @@ class RowReader:
                 header.check_foot_is_unlike_row(possible_foot[0], last_row)
 
     def _cells_for_source(self, record: CsvRecord) -> list[str]:
+        """Checks a record of the head or the foot, and returns its cells for `source`."""
         file_form.check_numbers(record, self._options)
         self._spellings.check_head_or_foot(record.cells)
         return checked_cells(record)
 
     def _start_watch(self) -> LineWatch:
-        """A part and returned rows were checked with their file."""
+        """Returns the watch for titles and lines of totals among the rows.
+
+        It is idle for a part and for returned rows, which were checked with their file.
+        """
         options = self._options
         if self._is_part or self._added_at:
             return LineWatch((), foot=0)
@@ -157,18 +168,23 @@ class RowReader:
         return LineWatch(() if options.header else options.columns, options.foot, title)
 
     def _watched_row(self, record: CsvRecord, watch: LineWatch) -> Row | BadRow:
+        """Shows a record to the watch, and converts it to a row."""
         watch.add(record.cells)
         return self._count_if_bad(self._make_row(record))
 
     def _count_if_bad(self, row: Row | BadRow) -> Row | BadRow:
+        """Returns the row. An invalid one is counted, and the first error is kept."""
         if type(row) is BadRow:
             self.first_fault = self.first_fault or row.error
             self._bad_count += 1
         return row
 
     def _note_long_rows(self) -> None:
-        """A delimiter in a cell without quotes shifts the cells behind it. If the last column is empty, the only sign
-        is that the row is longer than others. If all rows are long, each must seem to have a split number."""
+        """Gives a notice at the end of the file about rows whose extra empty cells suggest shifted values.
+
+        A delimiter in a cell without quotes shifts the cells behind it. If the last column is empty, the only sign is
+        that the row is longer than others. If all rows are long, each must seem to have a split number.
+        """
         widths = sorted(self._long_rows)
         counts = list(map(len, self._long_rows.values()))
         good_count = self.row_count - self._bad_count
@@ -181,6 +197,7 @@ class RowReader:
         _note_long_row_guess(numbers, self._last_long_lines[widths[-1]], is_certain=True)
 
     def _add_long_row(self, record: CsvRecord) -> None:
+        """Remembers a row with extra empty cells, for `_note_long_rows`."""
         if self._is_part or self._options.pad:
             return
         if not self._long_rows:
@@ -190,6 +207,7 @@ class RowReader:
         self._split_number_count += record.may_have_split_number()
 
     def _rows_of_records(self, records: Sequence[CsvRecord], watch: LineWatch) -> Rows:
+        """Converts records to rows, as a block if there are enough and none needs special care."""
         if len(records) < _MIN_BLOCK_ROWS or self._dialect.escape or any(record.fault for record in records):
             return map(self._watched_row, records, repeat(watch))
         cells = [record.cells for record in records]
@@ -197,7 +215,7 @@ class RowReader:
         return self._rows_of_block(cells, texts, [record.line for record in records], watch)
 
     def _rows_of_block(self, cells: list[list[str]], texts: list[str], lines: Sequence[int], watch: LineWatch) -> Rows:
-        """The rows of records without a fault. They are checked together, and converted column by column."""
+        """Converts records without a fault to rows: column by column if all are simple, and otherwise one by one."""
         text = "".join(texts)
         records = self._without_blanks(map(CsvRecord, cells, texts, lines))
         if not watch.is_plain(text) or watch.has_title(cells):
@@ -213,7 +231,7 @@ class RowReader:
         return ValidRows(map(dict, map(zip, repeat(self.columns), rows)), texts, lines)
 
     def _are_simple_rows(self, cells: list[list[str]], text: str) -> bool:
-        """Whether each record is certainly a row, with a cell for each column, no null and no doubt."""
+        """Returns whether each record is certainly a row, with a cell for each column, no null and no doubt."""
         options = self._options
         if set(map(len, cells)) != {len(self.columns)} or self._spellings.may_be_in(text):
             return False
@@ -227,7 +245,7 @@ class RowReader:
         return not blank_rows and not self._dialect.may_have_late_quote(text)
 
     def _records(self) -> Iterator[CsvRecord]:
-        """The records after the head."""
+        """Skips the first lines, reads the head, and yields the records after it."""
         options = self._stream_options
         records = iter(self._reader)
         if not self._is_part:
@@ -239,7 +257,10 @@ class RowReader:
         yield from self._without_blanks(records)
 
     def _without_blanks(self, records: Iterable[CsvRecord]) -> Iterator[CsvRecord]:
-        """Blank records are skipped or faulty, as the options say. A repeated header is skipped."""
+        """Yields the records without repeated headers.
+
+        A blank one is skipped or made faulty, as the option `blank` says.
+        """
         options = self._stream_options
         delimiter = options.dialect.delimiter
         for record in records:
@@ -251,6 +272,7 @@ class RowReader:
                 yield CsvRecord([], record.text, record.line, fault=f"line {record.line} is blank", code="M217")
 
     def _without_header(self, records: Iterator[CsvRecord]) -> Iterator[CsvRecord]:
+        """Returns the records of a file that has no header, after checking that no row was skipped above them."""
         if self._added_at:
             return map(self._restore_returned, records)
         first, records = peek_records(records, 1)
@@ -261,7 +283,7 @@ class RowReader:
         return records
 
     def _read_header(self, records: Iterator[CsvRecord]) -> Iterator[CsvRecord]:
-        """Sets the columns. Returns the records after the header."""
+        """Reads and checks the header, sets the columns, and returns the records after it."""
         options = self._options
         record = self._take_header(records)
         if self._is_part:
@@ -287,7 +309,7 @@ class RowReader:
         return records
 
     def _take_header(self, records: Iterator[CsvRecord]) -> CsvRecord:
-        """The first record. It shows how the others are written."""
+        """Takes the header from the records, and learns their width and their spacing from it."""
         options = self._stream_options
         record = next(records, None)
         if record is None:
@@ -315,6 +337,7 @@ class RowReader:
         return self._dialect._replace(delimiter=self._stream_options.dialect.delimiter)
 
     def _restore_returned(self, record: CsvRecord) -> CsvRecord:
+        """Returns a record of a returned file as its first file had it, and notes whether it is certainly a row."""
         if returned_rows.has_added_cells(record, self._added_at):
             self._last_returned_line = record.line
         if self._stream_options.dialect.delimiter != self._dialect.delimiter:
@@ -324,9 +347,11 @@ class RowReader:
         )
 
     def _lacks_first_name(self, record: CsvRecord) -> bool:
+        """Returns whether the header has no empty cell for the column of the option `row_names`."""
         return bool(self._options.row_names and record.cells[0].strip())
 
     def _set_columns(self, record: CsvRecord, first: Sequence[CsvRecord] = ()) -> None:
+        """Sets `columns` and `header_text` from the header. `first` has the first records below it."""
         options = self._options
         if self._lacks_first_name(record):  # rejected rows need a header of their own width
             text = f"{self._dialect.delimiter}{' ' * self._dialect.skip_spaces}{record.text}"
@@ -355,7 +380,7 @@ class RowReader:
             self.header_text = file_form.part_header(record.text, names_of(record, self._dialect), options)
 
     def _with_empty_end(self, record: CsvRecord, width: int, count: int) -> CsvRecord:
-        """The first `width` cells of a record, and `count` empty ones."""
+        """Returns the first `width` cells of a record, and `count` empty ones."""
         dialect = self._dialect
         empty = [" " * dialect.skip_spaces] * count
         text = dialect.delimiter.join([*dialect.split_raw(record.text)[:width], *empty])
@@ -378,6 +403,7 @@ class RowReader:
             raise DecodeError(message, code="M218", line=record.line)
 
     def _make_row(self, record: CsvRecord) -> Row | BadRow:
+        """Converts one record to a row with its nulls and types, or to a BadRow if it is invalid."""
         self.row_count += 1
         if self._known_header:
             texts = record.cells or record.text.split(self._dialect.delimiter)
@@ -424,8 +450,8 @@ class RowReader:
         return Row(values, record.text, record.line, refusal)
 
     def _length_fault(self, record: CsvRecord) -> str:
-        """The fault of a row that is not as long as the header; "" when only empty cells are extra, or when missing
-        cells are empty ones (`pad`)."""
+        """Returns the fault of a row that is not as long as the header, or "" when only empty cells are extra, or when
+        missing cells are empty ones (`pad`)."""
         cells = record.cells
         columns = self.columns
         fault = f"line {record.line} has {len(cells)} cells, but there are {len(columns)} columns"
@@ -442,6 +468,7 @@ class RowReader:
 
 
 def _note_long_row_guess(numbers: Iterable[int], line: int, *, is_certain: bool) -> None:
+    """Notes the guess that the rows with these numbers are right, although they have extra empty cells."""
     remedy = f'put quotes around the cell if line {line} has a delimiter in one, or else write short = "pad"'
     rows = GuessedRows(tuple(numbers), cure=("short", "pad"), is_misread=True)
     note_guess("a row that is too long only ends in empty cells", remedy, is_notice=is_certain, rows=rows)

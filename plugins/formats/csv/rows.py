@@ -43,7 +43,7 @@ class ValidRows(Struct, frozen=True):
 
 
 def values_of(blocks: Iterable[Rows]) -> list[dict[str, Any]]:
-    """The values of all rows. Raises the error of the first invalid one."""
+    """Returns the values of all rows. Raises the error of the first invalid one."""
     values: list[dict[str, Any]] = []
     for rows in blocks:
         values += rows.values if isinstance(rows, ValidRows) else map(_checked_values, rows)

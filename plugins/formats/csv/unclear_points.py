@@ -1,6 +1,7 @@
-"""Doubts `1.250` beside a number with a decimal comma, in a file with commas and without the option `decimal`.
+"""Finds a number like `1.250` that may mean thousands, because another number of its file has a decimal comma.
 
-Only such a file reads it as 1.25. Any other delimiter, and a workbook, refuse it in each column.
+This concerns only a file with commas as delimiters and without the option `decimal`, where it is read as 1.25. With any
+other delimiter, and in a workbook, such a number is always refused.
 """
 
 from __future__ import annotations
@@ -23,7 +24,10 @@ _SIGN_OF_COMMA: Final = rb',\d++[^\w,.\r\n"]*+"|\.\d{3}\.\d'
 
 
 class UnclearPoints:
-    """Watches the number columns of a file. If it `is_split`, each such row gets a doubt; else it is refused."""
+    """Watches the number columns of one file for unclear points beside decimal commas.
+
+    If the file `is_split`, each row with such a point gets a doubt. Otherwise the file is refused.
+    """
 
     def __init__(self, options: ReadOptions, *, is_split: bool) -> None:
         self._column = ""
@@ -33,7 +37,10 @@ class UnclearPoints:
         self._unclear_rows = array("I")
 
     def add_block(self, cells: Sequence[str], first_row: int) -> bool:
-        """Takes cells with a decimal point. Returns False if they need `add`."""
+        """Records the unclear numbers in one column of a block.
+
+        Returns False if the cells must go through `add` instead.
+        """
         if not _THREE_DECIMALS.search(" ".join(cells)):
             return True
         rows = list(compress(count(first_row), map(_UNCLEAR.fullmatch, cells)))
@@ -43,7 +50,10 @@ class UnclearPoints:
         return True
 
     def add(self, column: str, cell: str, row: int, line: int) -> None:
-        """Takes a cell with a point or a comma. Raises DecodeError."""
+        """Records a cell with a point or a comma.
+
+        Once the file has shown both spellings, it notes the doubt or raises DecodeError.
+        """
         if _UNCLEAR.fullmatch(cell):
             self._column = self._column or column
             self._unclear_rows.append(row)
@@ -62,6 +72,8 @@ class UnclearPoints:
         del self._unclear_rows[:]
 
     def _comma_pattern(self) -> bytes:
+        """Returns a pattern that finds a decimal comma in the bytes of the file, or b"" if its form allows no such
+        search."""
         dialect = self._options.dialect
         is_like_ascii = '",1.'.encode(self._options.encoding).endswith(b'",1.')
         return _SIGN_OF_COMMA if is_like_ascii and dialect.quote == '"' and not dialect.escape else b""

@@ -69,7 +69,7 @@ class Writer:
         return self._encode("".join(lines), columns, rows)
 
     def head(self, tree: Any) -> bytes:
-        """The header line at the beginning of `write(tree)`."""
+        """Returns the header line at the beginning of `write(tree)`."""
         columns = self._columns_of(rows_of(tree, "CSV"))
         return self._encode(self._join_cells(self._header_cells(columns), HEADER_PLACE), columns, ())
 
@@ -77,6 +77,10 @@ class Writer:
         return [self._string_text(name, HEADER_PLACE) for name in columns]
 
     def _columns_of(self, rows: Sequence[Mapping[str, Any]], known: Sequence[str] = ()) -> Sequence[str]:
+        """Returns the declared columns, or else the keys of the first row, or else the `known` ones.
+
+        Raises EncodeError.
+        """
         columns = self._options.columns or _columns_of_first_row(rows) or known
         if not columns:
             raise EncodeError(
@@ -85,6 +89,7 @@ class Writer:
         return columns
 
     def _format_row(self, row: Mapping[str, Any], columns: Sequence[str], number: int) -> str:
+        """Returns the line of one row. `number` is its index, for errors."""
         place = f"body.rows[{number}]"
         if tuple(row) != columns and row.keys() != set(columns):
             self._check_columns(row, columns, place)
@@ -100,8 +105,10 @@ class Writer:
         return self._join_cells(cells, place)
 
     def _differ_from_header(self, line: str, columns: Sequence[str]) -> str:
-        """The line of a row that equals the header, with one more cell in quotes. Readers skip a repeated header,
-        unless all its names need quotes."""
+        """Returns the line of a row that equals the header, with one more cell in quotes.
+
+        Readers skip a repeated header, unless all its names need quotes.
+        """
         options = self._options
         dialect = self._options.dialect
         position = next(
@@ -121,7 +128,7 @@ class Writer:
         return dialect.delimiter.join(cells) + options.newline
 
     def _string_text(self, text: str, place: str) -> str:
-        """The cell of a string, without quotes."""
+        """Returns the unquoted cell for a string, after applying the options `dates` and `formula`."""
         if self._options.dates is not None:
             moment = time_of(text)
             if isinstance(moment, date):
@@ -135,7 +142,7 @@ class Writer:
         return text
 
     def _value_text(self, value: Any, row_place: str, column: str) -> str | None:
-        """The cell of a value that is not a string, without quotes. None is null."""
+        """Returns the cell of a value that is not a string, without quotes. None is null."""
         if value is None:
             return None
         if type(value) is bool:
@@ -157,6 +164,7 @@ class Writer:
         return self._options.dates.write(value, self._options.zone or getattr(value, "tzinfo", None) or UTC)
 
     def _check_columns(self, row: Mapping[str, Any], columns: Sequence[str], place: str) -> None:
+        """Raises EncodeError for a field that is no column, and for a missing one unless the columns are declared."""
         if unexpected := [key for key in row if key not in columns]:
             names = ", ".join(f'"{key}"' for key in unexpected[:5])
             declared = "declared columns" if self._options.columns else "columns of the first row; declare columns"
@@ -167,6 +175,7 @@ class Writer:
             raise EncodeError(f"{names} is missing, the first row has it; declare columns", code="M228", place=place)
 
     def _join_cells(self, cells: Sequence[str | None], place: str) -> str:
+        """Joins cells to a line, with quotes wherever a reader would otherwise skip or misread it."""
         null = self._options.null or ""
         written = [null if cell is None else cell for cell in cells]
         if place == HEADER_PLACE or self._may_need_quotes(cells, "".join(written)):
@@ -184,7 +193,7 @@ class Writer:
         return self._options.dialect.delimiter.join(written) + self._options.newline
 
     def _may_need_quotes(self, cells: Sequence[str | None], text: str) -> bool:
-        """A quick search in the joined cells of a row, which spares most rows `_format_cell`."""
+        """Returns whether a cell of the row may need quotes. This quick search spares most rows `_format_cell`."""
         options = self._options
         if options.dialect.skip_spaces or self._is_like_comment(text):
             return True
@@ -194,6 +203,7 @@ class Writer:
         return options.null is not None and options.null in cells
 
     def _format_cell(self, text: str | None, index: int, place: str) -> str:
+        """Returns a cell as it is written: the word for null, or the text with quotes if it needs them."""
         options = self._options
         if text is None:
             return options.null or ""
@@ -212,6 +222,10 @@ class Writer:
         return bool(self._options.comment) and text.startswith(self._options.comment)
 
     def _quote(self, text: str, place: str) -> str:
+        """Puts a text in quotes, or escapes it in a dialect without quotes.
+
+        Raises EncodeError if it could not be read back.
+        """
         quote = self._options.dialect.quote
         escape = self._options.dialect.escape
         if "\0" in text:
@@ -233,7 +247,11 @@ class Writer:
         return escape + escaped if self._is_like_comment(escaped) else escaped
 
     def _escape_formula(self, text: str, place: str) -> str:
-        """The text in a form that a spreadsheet does not run as a formula (ASVS 1.2.10)."""
+        """Applies the option `formula` to a text that a spreadsheet may run as a formula (ASVS 1.2.10).
+
+        The text gets an apostrophe or is refused. Without the option it stays as it is, with a notice. A signed number
+        always stays.
+        """
         if _NUMBER.fullmatch(text):
             return text
         if self._options.formula is None:
@@ -248,6 +266,10 @@ class Writer:
         return f"'{text}"
 
     def _encode(self, text: str, columns: Sequence[str], rows: Sequence[Mapping[str, Any]]) -> bytes:
+        """Encodes the document.
+
+        Raises EncodeError with the path of a cell that has a character which the encoding lacks.
+        """
         encoding = self._options.encoding
         try:
             return text.encode(encoding, "replace" if self._options.replace_unmappable else "strict")
@@ -267,6 +289,7 @@ class Writer:
 
 
 def _value_error(value: Any, place: str) -> EncodeError:
+    """Returns the error for a value that does not fit into a cell."""
     if not isinstance(value, (Mapping, list, tuple)):
         return EncodeError(f"CSV has no form for {type(value).__name__}", place=place)
     kind = "an object" if isinstance(value, Mapping) else "a list"

@@ -1,7 +1,13 @@
-"""The codec `json`. It keeps every digit of a number and refuses ambiguous or oversized documents.
+"""The codecs `json` and `jsonl`.
 
-Refused are duplicate keys, NaN, half surrogate pairs and documents that nest too deep. `reader` reads whole documents,
-`array_items` streams the items of an array, `writer` writes. Begin with `JsonCodec` here.
+They keep every digit of a number, and refuse ambiguous or oversized documents.
+
+Duplicate keys, NaN, half surrogate pairs and too deep nesting are errors. Read in this order:
+
+1. This file has the three parts of every plugin: `Options`, the class `JsonCodec`, and the hook `esb_codecs`.
+2. `reader.py`: reads a whole document. `nesting.py` checks its depth first, and `faults.py` locates an error.
+3. `writer.py`: writes a tree. `usual_trees.py` is its fast way for the common types.
+4. `array_items.py`: streams the items of an array, for a split.
 """
 
 from __future__ import annotations
@@ -73,7 +79,10 @@ def read_lines(reader: Reader, chunks: Iterable[bytes], encoding: str) -> Iterat
 
 
 def _split_lines(chunks: Iterable[bytes]) -> Iterator[tuple[bytes, int, int]]:
-    """Yields (bytes, line, offset). A text file finds all kinds of line ends; latin-1 leaves the bytes as they are."""
+    """Yields the bytes, the number and the offset of each line that is not blank.
+
+    The stream is read as a text file, which finds all kinds of line ends. Latin-1 leaves the bytes as they are.
+    """
     offset = 0
     with TextIOWrapper(file_of(chunks), "latin-1", newline="") as file:
         read_line = partial(file.readline, MAX_ITEM_BYTES + 1)
@@ -122,6 +131,7 @@ class LineOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     arrays: list[str] = []
 
     def as_json(self) -> Options:
+        """Returns the options of the codec `json` that mean the same."""
         return Options(**asdict(self) | {"format": "json", "many": True})
 
 
@@ -144,7 +154,10 @@ class JsonCodec:
             self.media_type = "application/x-ndjson"
 
     def decode(self, body: bytes, /) -> Decoded:
-        """Raises DecodeError with line, offset and field path."""
+        """Reads a whole document, or JSON Lines as `{"rows": [...]}`.
+
+        Raises DecodeError with line, offset and field path.
+        """
         if len(body) > self._options.max_size:
             raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", offset=0)
         if self._options.many:
@@ -157,22 +170,28 @@ class JsonCodec:
         return Decoded(self._arrays.apply(tree) if self._options.arrays else tree, memory=memory, plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
-        """The tree of one part, from its bytes."""
+        """Reads a stored part, which is one item or one line."""
         tree, memory = self._reader.read_spelled(raw)
         return Decoded(self._arrays.apply(tree) if self._options.many else tree, memory=memory, plain=True)
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
-        """Writes decimals with their exact digits, and keys in the order of the tree. Texts and numbers of the document
-        in `memory` keep their spelling."""
+        """Writes a tree as JSON, with the exact digits of its decimals and its keys in their order.
+
+        Texts and numbers of the document in `memory` keep their spelling.
+        """
         written = self._encode(tree)
         return memory.respell(written, Writer().write) if isinstance(memory, Original) and self._is_utf8 else written
 
     def encode_plain(self, tree: Any, /) -> bytes:
-        """Like `encode`, but does not check the types of the tree. For trees that `decode` returned as `plain`."""
+        """Writes a tree that `decode` has returned as `plain`.
+
+        It is faster than `encode`, because it checks no types.
+        """
         return self._encode(tree, plain=True)
 
     def keeps(self, codec: object) -> bool:
-        """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
+        """Returns whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they
+        are."""
         if not isinstance(codec, JsonCodec) or codec._arrays:
             return False
         return codec.encoding == self.encoding and codec._options.many == self._options.many
@@ -193,14 +212,17 @@ class JsonCodec:
         return (self._with_arrays(part, arrays) for part in parts) if arrays else parts
 
     def outers(self, content: Callable[[], Iterable[bytes]], path: str, fields: object, /) -> Iterable[Any] | None:
-        """All items have the same document around them."""
+        """Returns the document around each item, which is the same for all. Returns None for JSON Lines."""
         if self._options.many:
             return None
         items = ArrayItems(self._item_reader, content(), path, encoding=self.encoding, arrays=self._arrays)
         return repeat(items.outer())
 
     def _with_arrays(self, part: Part | BadPart, arrays: Arrays) -> Part | BadPart:
-        """The bytes of an item get the lists too: `decode_part` does not know its path."""
+        """Applies the option `arrays` to a part.
+
+        The bytes of an item are written again with these lists, because `decode_part` does not know the item's path.
+        """
         if isinstance(part, BadPart):
             return part
         tree = arrays.apply(part.tree)
@@ -210,6 +232,7 @@ class JsonCodec:
 
 
 def _require_valid(part: Part | BadPart) -> Part:
+    """Returns a valid part, and raises the error of an invalid one."""
     if isinstance(part, BadPart):
         raise part.error
     return part
@@ -225,6 +248,7 @@ def _make_reader(options: Options, encoding: str) -> Reader:
 
 
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[JsonCodec]:
+    """Checks the options and opens the codec. Raises OptionError."""
     check_range("depth", options.depth, 1, MAX_DEPTH)
     check_range("max_number", options.max_number, 20, 4000)
     check_range("indent", options.indent, 0, 16)
@@ -235,6 +259,7 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
 
 @hook
 def esb_codecs() -> list[Component[Any]]:
+    """Declares the codecs `json` and `jsonl`."""
     return [
         Component(
             kind="codec",

@@ -1,4 +1,7 @@
-"""Streams the items of a JSON array in constant memory. The brackets show where an item ends, `Reader` parses it."""
+"""Streams the items of a JSON array in constant memory. The brackets show where an item ends, `Reader` parses it.
+
+Begin with `ArrayItems.parts`.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,7 @@ MAX_ITEM_BYTES: Final = 64_000_000
 
 
 def keys_of(path: str) -> Keys:
-    """The names of a dotted path. "" is the document itself."""
+    """Returns the names of a dotted path. "" is the document itself."""
     return tuple(path.split(".")) if path else ()
 
 
@@ -52,7 +55,10 @@ class TokenReader:
         self.line = 1
 
     def next_token(self, limit: int) -> bytes:
-        """Reads the next string, punctuation mark or word; b"" at the end. `limit`: bytes that may be held for it."""
+        """Reads the next string, punctuation mark or word, or returns b"" at the end.
+
+        Raises DecodeError if it must read on while more than `limit` bytes are held.
+        """
         while True:
             match = _TOKEN.match(self._buffer, self._position)
             if match is not None and not (match[3] and match.end() == len(self._buffer)):
@@ -68,7 +74,7 @@ class TokenReader:
         return match[match.lastindex or 0]
 
     def peek_token(self, limit: int) -> bytes:
-        """The next token, without moving on."""
+        """Returns the next token, without moving on."""
         ahead = self._position - self._start
         token = self.next_token(limit)
         self._position = self._start + ahead
@@ -120,7 +126,7 @@ class TokenReader:
         return consumed
 
     def read_to_end(self, limit: int) -> bool:
-        """Reads the rest and moves to its end. False when it has over `limit` bytes."""
+        """Reads the rest of the stream and moves to its end. Returns False if the rest has over `limit` bytes."""
         while len(self._buffer) - self._start <= limit:
             has_more = self._read_more(limit)
             if not has_more:
@@ -129,7 +135,10 @@ class TokenReader:
         return False
 
     def _read_more(self, limit: int) -> bool:
-        """Reads at least as many bytes as are held, so that a long value is scanned at most twice. False at the end."""
+        """Reads more of the stream into the buffer, and returns False at its end.
+
+        It reads at least as many bytes as are held, so that a long value is scanned at most twice.
+        """
         held = len(self._buffer) - self._start
         if held > limit:
             raise self.error(f"a value of over {limit / 1_000_000:g} MB", "M215")
@@ -146,15 +155,17 @@ class TokenReader:
         return size > 0
 
     def error(self, message: str, code: str = "M210") -> DecodeError:
-        """A DecodeError at the current position."""
+        """Returns a DecodeError at the current position."""
         line = self.line + self._buffer.count(b"\n", self._start, self._position)
         offset = self.offset + self._position - self._start
         return DecodeError(f"{message} (line {line})", code=code, line=line, offset=offset)
 
 
 class ArrayItems:
-    """The items of the array at `path` in one stream. `reader` reads UTF-8, `encoding` is the encoding of the
-    stream."""
+    """Reads the items of the array at `path` from one stream.
+
+    `reader` reads UTF-8, `encoding` is the encoding of the stream.
+    """
 
     def __init__(self, reader: Reader, chunks: Iterable[bytes], path: str, encoding: str, arrays: Arrays) -> None:
         self._arrays = arrays
@@ -185,7 +196,10 @@ class ArrayItems:
         self._check_no_other_items(self._read_rest(before_items))
 
     def _check_no_other_items(self, rest: Any) -> None:
-        """With `duplicates = "last"` a later key may replace the items that are streamed already."""
+        """Raises DecodeError if the rest of the document has another value at the path.
+
+        With `duplicates = "last"` a later key may replace the items that are streamed already.
+        """
         for key in self._keys:
             rest = rest.get(key, key) if isinstance(rest, dict) else key
         if rest:
@@ -193,14 +207,17 @@ class ArrayItems:
             raise DecodeError(f"{place} occurs again behind the items that were split", code="M211", place=place)
 
     def outer(self) -> Any:
-        """The document without the items, which are skipped. Raises DecodeError."""
+        """Returns the document without the items, which are skipped. Raises DecodeError."""
         self._enter_path()
         before_items, _, items = self._open_items()
         deque(items, maxlen=0)
         return self._arrays.apply(self._read_rest(before_items))
 
     def _enter_path(self) -> bool:
-        """Moves before the value at the path. False when its last name is absent."""
+        """Moves to the value at the path, and returns False if its last name is absent.
+
+        Raises DecodeError if an object above it is missing.
+        """
         for depth, key in enumerate(self._keys, 1):
             token = self._tokens.next_token(MAX_OUTER_BYTES)
             if token != b"{":
@@ -213,7 +230,10 @@ class ArrayItems:
         return True
 
     def _open_items(self) -> tuple[bytes, bytes, Iterable[tuple[bytes, int, int]]]:
-        """The document before the items, the bracket that it leaves open, and the items. Null has none."""
+        """Enters the array, and returns the text before its items, the bracket that closes that text, and the items.
+
+        Null has no items. Another value is one item if the option `arrays` names its path, and otherwise an error.
+        """
         tokens = self._tokens
         token = tokens.peek_token(MAX_OUTER_BYTES)
         if token in (b"[", b"null"):
@@ -226,6 +246,7 @@ class ArrayItems:
         return tokens.consume() + b"[]", b"", [self._next_item()]
 
     def _next_item(self) -> tuple[bytes, int, int]:
+        """Consumes one item, and returns its bytes, its line and its offset."""
         tokens = self._tokens
         tokens.skip_space()
         line = tokens.line
@@ -234,7 +255,7 @@ class ArrayItems:
         return tokens.consume(), line, offset
 
     def _enter_value(self, wanted: str) -> bool:
-        """Moves behind `"wanted":` in the current object. False when the object does not have this key."""
+        """Moves past `"wanted":` in the current object. Returns False if the object does not have this key."""
         tokens = self._tokens
         while True:
             key = tokens.next_token(MAX_OUTER_BYTES)
@@ -261,7 +282,7 @@ class ArrayItems:
         raise DecodeError(f"there is no array to split: {place} {fault}", code="M219", place=place)
 
     def _raw_items(self) -> Iterator[tuple[bytes, int, int]]:
-        """Yields (bytes, line, offset) of each item."""
+        """Yields the bytes, the line and the offset of each item, and stops before the closing bracket."""
         tokens = self._tokens
         if tokens.peek_token(MAX_OUTER_BYTES) == b"]":
             return
@@ -277,7 +298,10 @@ class ArrayItems:
             raise tokens.error("behind an item there must be a comma and the next one, or the end of the array")
 
     def _read_rest(self, before_items: bytes) -> Any:
-        """Returns the document without its items. Raises DecodeError when it is invalid."""
+        """Reads the stream to its end, and returns the document without its items.
+
+        Raises DecodeError when it is invalid.
+        """
         tokens = self._tokens
         line = tokens.line
         offset = tokens.offset
@@ -291,7 +315,10 @@ class ArrayItems:
 
 
 def shift_error(error: DecodeError, lines: int, offset: int) -> DecodeError:
-    """The same error with line and offset in the whole stream. The field path stays relative to the item."""
+    """Returns the error of an item with its line and offset counted in the whole stream.
+
+    The field path stays relative to the item.
+    """
     line = None if error.line is None else error.line + lines
     return DecodeError(
         str(error).replace(f"(line {error.line}", f"(line {line}"),
@@ -307,7 +334,7 @@ def is_utf8(encoding: str) -> bool:
 
 
 def to_utf8(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
-    """The stream, converted to UTF-8."""
+    """Yields the stream in UTF-8. Raises DecodeError if it is not in the given encoding."""
     decoder = codecs.getincrementaldecoder(encoding)()
     try:
         for chunk in chunks:

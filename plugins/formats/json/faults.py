@@ -19,7 +19,7 @@ _CONSTANTS: Final = ("NaN", "Infinity", "-Infinity")
 
 
 class _Level:
-    """One open object or array: the keys so far, and the current key or index."""
+    """One open object or array, with the keys so far and the current key or index. The index of an object is -1."""
 
     __slots__ = ("index", "key", "keys")
 
@@ -30,6 +30,8 @@ class _Level:
 
 
 class _Token(NamedTuple):
+    """A string, number or word with its position. `levels` is valid only until the next token is read."""
+
     offset: int
     text: str
     levels: list[_Level]
@@ -37,7 +39,10 @@ class _Token(NamedTuple):
 
 
 def find_fault(text: str, max_number: int, *, duplicates: bool = True) -> DecodeError | None:
-    """The first duplicate key, NaN, Infinity or oversized number. None when there is none within MAX_TOKENS tokens."""
+    """Returns the first duplicate key, NaN, Infinity or oversized number.
+
+    Returns None when there is none within MAX_TOKENS tokens.
+    """
     for token in _tokens(text):
         if token.is_key:
             level = token.levels[-1]
@@ -53,7 +58,8 @@ def find_fault(text: str, max_number: int, *, duplicates: bool = True) -> Decode
 
 
 def name_cause(text: str, position: int) -> str:
-    """The usual cause of a syntax error at this position, which the parser does not name; "" for any other."""
+    """Returns the usual cause of a syntax error at this position, which the parser does not name, or "" for any
+    other."""
     rest = text[position : position + 20]
     if not text.strip():
         return "the document is empty"
@@ -71,7 +77,7 @@ def name_cause(text: str, position: int) -> str:
 
 
 def locate(text: str, position: int) -> tuple[int, int, str]:
-    """The line, the byte offset and the field path of the character at `position`."""
+    """Returns the line, the byte offset and the field path of the character at `position`."""
     path = ""
     for token in _tokens(text):
         if token.offset > position:
@@ -107,6 +113,7 @@ def _tokens(text: str) -> Iterator[_Token]:
 
 
 def _unquote(text: str) -> str:
+    """Returns the content of a JSON string, even if its escapes are invalid."""
     try:
         return str(json.loads(text))
     except ValueError:
@@ -114,12 +121,14 @@ def _unquote(text: str) -> str:
 
 
 def _is_too_long(text: str, limit: int) -> bool:
+    """Returns whether the length or the exponent of a number is over the limit."""
     exponent = text.lower().partition("e")[2]
     digits = exponent.lstrip("+-0")
     return len(text) > limit or len(digits) > 9 or bool(digits.isdigit() and int(digits) > limit)
 
 
 def _fault(text: str, token: _Token, code: str, message: str) -> DecodeError:
+    """Returns a DecodeError with the line, the byte offset and the field path of a token."""
     line = text.count("\n", 0, token.offset) + 1
     offset = len(text[: token.offset].encode("utf-8", "surrogatepass"))
     return DecodeError(
@@ -128,7 +137,7 @@ def _fault(text: str, token: _Token, code: str, message: str) -> DecodeError:
 
 
 def _format_path(levels: list[_Level]) -> str:
-    """The path in the syntax of expressions, for example `body.lines[2].sku`."""
+    """Returns the path in the syntax of expressions, for example `body.lines[2].sku`."""
     path = "body"
     for level in levels:
         if level.index >= 0:
@@ -141,4 +150,5 @@ def _format_path(levels: list[_Level]) -> str:
 
 
 def _shorten(key: str) -> str:
+    """Returns a key in quotes for an error message, cut to 40 characters."""
     return json.dumps(key if len(key) <= 40 else key[:39] + "…", ensure_ascii=False)

@@ -1,5 +1,4 @@
-"""Checks how deep a JSON text nests without parsing it, because the parser is recursive and could overflow the
-stack."""
+"""Checks how deep a JSON text nests, without parsing it. The recursive parser could overflow the stack."""
 
 from __future__ import annotations
 
@@ -16,12 +15,12 @@ _CURLY_TO_SQUARE: Final = bytes.maketrans(b"{}", b"[]")
 
 
 def count_byte(body: bytes, byte: bytes) -> int:
-    """How often a rare byte occurs. `replace` jumps from one to the next, and is several times faster than `count`."""
+    """Counts a rare byte. `replace` jumps from one to the next, and is several times faster than `count`."""
     return len(body) - len(body.replace(byte, b"")) if len(body) < _PIECE_BYTES else body.count(byte)
 
 
 def is_deeper(body: bytes, depth: int) -> bool:
-    """Whether brackets nest deeper than `depth`. For invalid JSON the result can be either."""
+    """Returns whether brackets nest deeper than `depth`. For invalid JSON the result can be either."""
     if len(body) <= depth:
         return False
     opened = count_byte(body, b"[") + count_byte(body, b"{")
@@ -52,6 +51,6 @@ def _brackets_and_quotes(body: bytes) -> Iterator[bytes]:
 
 
 def _opens_deeper(brackets: bytes, depth: int) -> bool:
-    """Whether unbalanced brackets, from which all pairs are removed, reach a level over `depth`."""
+    """Returns whether unbalanced brackets, from which all pairs are removed, reach a level over `depth`."""
     levels = accumulate(1 if byte == 0x5B else -1 for byte in brackets)
     return any(level > depth for level in levels)

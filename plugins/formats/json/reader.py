@@ -1,4 +1,7 @@
-"""Reads JSON into a plain tree without losing digits. Refuses text that two parsers could read differently."""
+"""Reads JSON into a plain tree without losing digits. Refuses text that two parsers could read differently.
+
+Begin with `Reader.read_spelled`.
+"""
 
 from __future__ import annotations
 
@@ -33,8 +36,11 @@ _SAFE_DIGITS: Final = 18
 
 _parse_fast: Final = msgspec.json.Decoder(float_hook=Decimal).decode
 _SPACES_TO_QUOTE: Final = bytes.maketrans(b" \n\t\r", b'""""')
-"""The colon of a key follows a quote or a space, unlike the colon of a time or a URL."""
+"""Turns white space into quotes, so that one search counts the colons of keys. The colon of a key follows a quote or a
+space, unlike the colon of a time or a URL."""
 _DIGITS_TO_ZERO: Final = bytes.maketrans(b"123456789ED", b"000000000ed")
+"""Turns all digits into 0, and E and D into lower case. Plain searches in such a `zeroed` text find long numbers,
+exponents and surrogates."""
 _LONG_NUMBER: Final = b"0" * (_SAFE_DIGITS + 1)
 _SAFE_CHARACTERS: Final = 2 * _SAFE_DIGITS + len("-.")
 _VALUE_END: Final = rb"\s*+(?![^,\]}])"
@@ -54,7 +60,10 @@ class Original(Struct, frozen=True):
     body: bytes
 
     def respell(self, written: bytes, write: Callable[[Any], bytes]) -> bytes:
-        """`write` is the writer of a single value. Members of the same name and value keep their order."""
+        """Returns the written document with the original spelling of each unchanged text and number.
+
+        `write` writes a single value. Members with the same name and value get their spellings in the original order.
+        """
 
         def as_written(token: bytes | None) -> bytes | None:
             may_differ = token is not None and (b"\\" in token if token.startswith(b'"') else b"e" in token.lower())
@@ -74,11 +83,12 @@ class Original(Struct, frozen=True):
 
 
 def _has_optional_escapes(body: bytes) -> bool:
+    """Returns whether the document may have escapes that the writer would not use."""
     return b"\\u" in body or b"\\/" in body
 
 
 class _Fault(Exception):
-    """Raised by the hooks of the parser, which do not know the position. It is located afterwards."""
+    """A fault that a hook of the parser has found. Hooks do not know the position, so it is located afterwards."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)
@@ -112,11 +122,17 @@ class Reader:
         ).decode
 
     def read(self, body: bytes) -> Any:
-        """The tree of one document. Fractions, and integers over 64 bits, are Decimals with all their digits."""
+        """Returns the tree of one document.
+
+        Fractions, and integers over 64 bits, are Decimals with all their digits.
+        """
         return self.read_spelled(body)[0]
 
     def read_spelled(self, body: bytes) -> tuple[Any, Original | None]:
-        """The tree, and the document if a writer may spell some of its values in another way."""
+        """Reads a document, and returns its tree and its `Original`.
+
+        The second value is None unless the writer may spell some of its values in another way.
+        """
         if not self._is_utf8:
             body = self._to_utf8(body)
         elif body.startswith(BOM):
@@ -131,12 +147,14 @@ class Reader:
         return self._parse_quickly(body), Original(body) if _BACKSLASH in body and _has_optional_escapes(body) else None
 
     def _is_only_in_texts(self, zeroed: bytes) -> bool:
-        """Whether no number needs a check, because all long digits and exponents are in texts: an IBAN, a UUID."""
+        """Returns whether no number needs a check, because all long digits and exponents are in texts: an IBAN, a
+        UUID."""
         if self._max_number < _SAFE_CHARACTERS:
             return False
         return not _LONG_NUMBER_END.search(zeroed) and not _EXPONENT_END.search(zeroed)
 
     def _parse_quickly(self, body: bytes) -> Any:
+        """Parses with msgspec. Python's parser takes over to name a fault, or when a key may occur twice."""
         try:
             tree = _parse_fast(body)
         except (msgspec.DecodeError, UnicodeError, RecursionError, ArithmeticError):
@@ -151,7 +169,10 @@ class Reader:
         return self._parse_slowly(body, self._parse_strict, escapes=False)
 
     def _parse_slowly(self, body: bytes, parse: Callable[[str], Any], *, escapes: bool) -> Any:
-        """Parses with Python's parser, whose hooks check every object and number. `escapes`: also checks escapes."""
+        """Parses with Python's parser, whose hooks make the checks.
+
+        With `escapes` it also refuses half surrogate pairs.
+        """
         try:
             text = body.decode()
         except UnicodeDecodeError as error:
@@ -165,7 +186,7 @@ class Reader:
         return tree
 
     def _to_utf8(self, body: bytes) -> bytes:
-        """The document as UTF-8. Raises DecodeError when it is not in the declared encoding."""
+        """Returns the document as UTF-8. Raises DecodeError when it is not in the declared encoding."""
         try:
             text = body.decode(self.encoding)
         except UnicodeError as error:
@@ -200,6 +221,7 @@ class Reader:
 
 
 def _parse_int(max_number: int, text: str) -> int | Decimal:
+    """Converts an integer, to a Decimal if it needs over 64 bits. Raises `_Fault` if it is too long."""
     if len(text) <= _SAFE_DIGITS:
         return int(text)
     if len(text) > max_number:
@@ -211,6 +233,7 @@ def _parse_int(max_number: int, text: str) -> int | Decimal:
 
 
 def _parse_decimal(max_number: int, text: str) -> Decimal:
+    """Converts a number with a fraction or an exponent. Raises `_Fault` if its length or exponent is over the limit."""
     if len(text) > max_number:
         raise _number_fault(max_number)
     exponent = text.lower().partition("e")[2]
@@ -224,8 +247,11 @@ def _number_fault(max_number: int) -> _Fault:
 
 
 def _count_keys(tree: Any, max_keys: int) -> int:
-    """The number of keys in all objects of a tree that has `most` at most. The values of the innermost objects are not
-    looked at when that number is reached."""
+    """Counts the keys in all objects of a tree.
+
+    The tree cannot have more than `max_keys`, so the count stops there. That saves looking at the values of the
+    innermost objects.
+    """
     key_count = 0
     containers: list[Any] = [(tree,)]
     for container in containers:  # the list grows during the loop
@@ -243,6 +269,7 @@ def _count_keys(tree: Any, max_keys: int) -> int:
 
 
 def _object_of_pairs(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Builds an object from its members. Raises `_Fault` if a key occurs twice."""
     tree = dict(pairs)
     if len(tree) != len(pairs):
         key_counts = Counter(key for key, _ in pairs)
@@ -256,6 +283,7 @@ def _refuse_constant(word: str) -> NoReturn:
 
 
 def _refuse_half_surrogates(text: str) -> None:
+    """Raises DecodeError for the escape of a surrogate that lacks its other half."""
     for match in _ESCAPE.finditer(text):
         if match[1] is not None:
             line, offset, place = locate(text, match.start())
@@ -264,6 +292,7 @@ def _refuse_half_surrogates(text: str) -> None:
 
 
 def _encoding_error(body: bytes, error: UnicodeDecodeError) -> DecodeError:
+    """Returns the error for a document that is not UTF-8, with a hint if it looks like UTF-16."""
     line = body.count(b"\n", 0, error.start) + 1
     hint = ""
     if body.startswith(_OTHER_BOMS) or b"\0" in body[:4]:

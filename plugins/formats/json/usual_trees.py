@@ -1,5 +1,8 @@
-"""Gives a tree of the usual types the form that the encoder takes. It copies only the containers that change, and
-keeps no paths: the writer looks at any other tree again, to convert it or to name its fault."""
+"""Prepares a tree of the usual types for the encoder, quickly.
+
+It copies only the containers that change, and keeps track of no paths. For any other tree it raises TypeError. The
+writer then walks that tree again, to convert it or to name its fault.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ class UsualTrees:
         self._member_types = _ENCODED_TYPES - {NoneType} if omit_nulls else _ENCODED_TYPES
 
     def convert(self, value: Any, depth: int) -> Any:
-        """The value for the encoder. Raises TypeError for an unusual one, and for more than `depth` levels."""
+        """Returns the value for the encoder. Raises TypeError for an unusual one, and for more than `depth` levels."""
         if type(value) not in _CONTAINERS or depth <= 0:
             return _convert_single(value)
         if type(value) is list:
@@ -51,6 +54,7 @@ class UsualTrees:
         return result
 
     def _convert_list(self, items: list[Any], depth: int) -> list[Any]:
+        """Converts the items of a list. The list is copied only if one of them changes."""
         if len(items) >= _MIN_ITEMS and self._need_no_change(items, depth):
             return items
         result = items
@@ -63,7 +67,7 @@ class UsualTrees:
         return result
 
     def _need_no_change(self, values: list[Any], depth: int) -> bool:
-        """Whether the items of a list certainly need no change. It checks all values of a level at once."""
+        """Returns whether the items of a list certainly need no change. It checks all values of a level at once."""
         for _ in range(depth):
             other_types = set(map(type, values)) - self._member_types
             if not other_types <= _CONTAINERS and not all(issubclass(kind, str) for kind in other_types - _CONTAINERS):
@@ -80,6 +84,7 @@ class UsualTrees:
 
 
 def _convert_single(value: Any) -> Any:
+    """Converts a value that is no container. Raises TypeError for an unusual one."""
     if isinstance(value, str) or type(value) in _ENCODED_TYPES:
         return value
     if isinstance(value, float) and isfinite(value):

@@ -1,5 +1,7 @@
-"""Writes a plain tree as JSON: all digits of a Decimal, keys in the order of the tree. Refuses values without a JSON
-form."""
+"""Writes a plain tree as JSON, with all digits of its decimals and its keys in their order.
+
+A value that has no form in JSON is refused.
+"""
 
 from __future__ import annotations
 
@@ -41,18 +43,30 @@ class Writer:
         self._usual_trees = UsualTrees(omit_nulls=self._omit_nulls)
 
     def write(self, tree: Any, *, plain: bool = False) -> bytes:
-        """The same tree gives the same bytes. `plain`: the types of the tree are known to be valid and not checked."""
+        """Writes a tree as one document.
+
+        The same tree gives the same bytes. `plain` says that the types in the tree are known to be valid, so they are
+        not checked.
+        """
         encoded = self._write_utf8(tree, plain)
         return encoded if self._is_utf8 else self._to_encoding(encoded)
 
     def write_lines(self, tree: Any, *, plain: bool = False) -> bytes:
-        """JSON Lines: a line for each item of `{"rows": [...]}` or of a list. Any other tree is one line."""
+        """Writes JSON Lines, with a line for each item of `{"rows": [...]}` or of a list.
+
+        Any other tree is one line.
+        """
         rows = tree["rows"] if isinstance(tree, Mapping) and list(tree) == ["rows"] else tree
         documents = rows if isinstance(rows, list) else [tree]
         encoded = b"".join(self._write_utf8(document, plain) + b"\n" for document in documents)
         return encoded if self._is_utf8 else self._to_encoding(encoded)
 
     def _write_utf8(self, tree: Any, plain: bool) -> bytes:
+        """Writes one document in UTF-8.
+
+        The fast encoder accepts NaN and any depth. If its output shows a sign of these, the tree is walked again to
+        find the field.
+        """
         is_ready = plain and not self._omit_nulls
         try:
             try:
@@ -89,7 +103,7 @@ class Writer:
             return _NOT_ASCII.sub(_unicode_escape, text).encode(self._encoding)
 
     def _to_json_types(self, value: Any, place: str, depth: int) -> Any:
-        """The value in types that JSON can represent. Raises EncodeError for others."""
+        """Returns the value in types that JSON can represent. Raises EncodeError for others."""
         if value is None or isinstance(value, (str, bool)):
             return value
         if isinstance(value, Mapping):
@@ -120,12 +134,14 @@ class Writer:
 
 
 def _without_exponent(match: re.Match[bytes]) -> bytes:
+    """Writes a number such as `1E+2` as `100`. A text, or a number with too large an exponent, stays as it is."""
     if match[1] is None or int(match[1]) > MAX_ZEROS:
         return match[0]
     return f"{Decimal(match[0].decode()):f}".encode()
 
 
 def _one_level_deeper(depth: int, place: str) -> int:
+    """Returns the levels that are left within a container. Raises EncodeError if none is left for it."""
     if depth <= 0:
         raise _depth_error(place)
     return depth - 1
@@ -141,6 +157,7 @@ def _refuse_number(value: float | Decimal, place: str) -> NoReturn:
 
 
 def _unicode_escape(match: re.Match[str]) -> str:
+    """Returns the JSON escape of a character, which is a surrogate pair beyond U+FFFF."""
     units = match[0].encode("utf-16-be").hex()
     return "".join(f"\\u{units[start : start + 4]}" for start in range(0, len(units), 4))
 

@@ -1,9 +1,23 @@
-"""The codec `xml` and the function `xpath`. A changed document is edited in place where possible.
+"""The codec `xml` and the function `xpath`.
 
-Reading: `parser` (bytes to elements, safely), `reader` or `jsonml` (elements to a tree), `element_stream` (split),
-`simple_reader` (a shorter way for simple documents, with `shape_pattern`).
-Writing: `editor` chooses between `patch` (edit the original document) and `writer` (write a new one).
-Begin with `codec`. It is imported when a configuration uses XML, because lxml takes 4 MB of memory.
+A changed document is edited in place where possible.
+
+This file declares the component. It imports the codec only when a configuration uses XML, because lxml takes 4 MB of
+memory. Read the rest in this order:
+
+1. `options.py` and `codec.py`: the options, and the methods that the bus calls.
+2. `parser.py`: turns bytes into the elements of lxml, safely.
+3. `reader.py`: turns elements into a tree, with `tree_keys.py` and `path_types.py`. `jsonml.py` makes lists instead.
+4. `writer.py`: writes a new document, with `layouts.py`, `written_names.py` and `written_values.py`.
+   `value_prefixes.py` and `markup.py` finish its text.
+5. `editor.py`: writes a tree that was read from XML. It tries `splice.py`, then `patch.py`, and at last writes a new
+   document with the namespaces of `origin.py`.
+
+The other modules have one topic each:
+
+- A split reads a stream: `element_stream.py`.
+- The same results with less time or memory: `simple_reader.py`, `shape_pattern.py`, `large_document.py`, `columns.py`.
+- The function `xpath` and the step `xslt`: `xpath.py`, `stylesheet.py`.
 """
 
 from __future__ import annotations
@@ -34,12 +48,14 @@ class LateXPath:
 
     @cached_property
     def _xpath(self) -> Callable[[Mapping[str, Any], Any], Any]:
+        """The real function. It is imported at the first call, so that a bus without XML does not load lxml."""
         from esb_plugins.formats.xml.xpath import XPath
 
         return XPath()
 
 
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[Codec]:
+    """Checks the options and opens the codec. Raises OptionError."""
     from esb_plugins.formats.xml.codec import XmlCodec
 
     check_range("depth", options.depth, 1, MAX_DEPTH)
@@ -55,6 +71,7 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
 
 
 def _order_of(contract: str, context: Context) -> ElementOrder:
+    """Returns the order of elements that a contract prescribes. Raises OptionError unless it is an XML Schema."""
     try:
         order: ElementOrder | None = context.contract(contract).order
     except OptionError as error:
@@ -76,6 +93,7 @@ def _traits(options: Options) -> Iterable[Trait]:
 
 @hook
 def esb_codecs() -> list[Component[Any]]:
+    """Declares the codec `xml`."""
     return [
         Component(
             kind="codec",
@@ -102,4 +120,5 @@ def esb_codecs() -> list[Component[Any]]:
 
 @hook
 def esb_functions() -> Mapping[str, Callable[..., Any]]:
+    """Declares the function `xpath` for expressions."""
     return {"xpath": LateXPath()}

@@ -1,4 +1,4 @@
-"""Reads and writes XML, with the other modules of this package."""
+"""The codec that the bus calls for XML. It chooses a reader or a writer for each document."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ from esb import Arrays, BadPart, ConfigFormat, Decoded, DecodeError, ElementOrde
 
 
 def _outer_trees(keys: list[str], levels: list[Iterator[OuterFields]], arrays: Arrays) -> Iterator[Any]:
-    """For each part the tree of the fields of each level; the same object as long as they are the same."""
+    """Yields for each part the tree around it, nested from the fields of each level of the path.
+
+    Consecutive parts with the same fields get the same object.
+    """
     if not levels:
         yield from repeat({})
     last_fields = last_below = tree = None
@@ -38,7 +41,7 @@ def _outer_trees(keys: list[str], levels: list[Iterator[OuterFields]], arrays: A
 
 
 def _intended_losses(options: Options) -> list[str]:
-    """The `XmlDocument.lossy` of the documents that are written with these options."""
+    """Returns the losses that these options allow or ask for, as `XmlDocument.lossy` of a written document."""
     losses = ["order"] if "order" in options.lossy else []
     if "namespaces" in options.lossy:
         losses += NAMESPACE_LOSSES
@@ -113,7 +116,11 @@ class XmlCodec:
         )
 
     def decode(self, body: bytes, /) -> Decoded:
-        """Returns `{root: content}`. `memory` is the parsed document: it has the details that a tree cannot hold."""
+        """Reads a document into the tree `{root: content}`.
+
+        The `memory` of the result is a `ParsedDocument`, which has the details that a tree cannot hold. Raises
+        DecodeError.
+        """
         decoded = self._decode(body)
         source = decoded.memory.as_source(decoded.tree)
         if source is not None:
@@ -121,6 +128,8 @@ class XmlCodec:
         return decoded
 
     def _decode(self, body: bytes) -> Decoded:
+        """Reads a document in the way that suits it: in chunks if it is large, without lxml if it is simple, or else
+        whole."""
         check_size(body, self._options.max_size, offset=0)
         INTERLEAVING.name = ""
         if len(body) > LARGE_BYTES:
@@ -137,7 +146,7 @@ class XmlCodec:
         return Decoded(tree, memory=self._make_memory(body, root).with_tree(tree), plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
-        """The content of one part, which is an element, without the name of the element."""
+        """Reads a stored part, which is one element. The tree is its content, without its name."""
         check_size(raw, self._options.max_size, offset=0)
         root = self._parser.parse(raw)
         return Decoded(self._read_content(root), memory=self._make_memory(raw, root, part=root.tag))
@@ -151,8 +160,11 @@ class XmlCodec:
     def outers(
         self, content: Callable[[], Iterable[bytes]], path: str, fields: Collection[tuple[int, str]], /
     ) -> Iterable[Any] | None:
-        """The elements around each part. An element may come again until its parent ends, so a stream for each level
-        with such fields runs ahead of the parts."""
+        """Returns the tree around each part, for a `carry` that reads these fields.
+
+        A field may come after the parts, up to the end of its parent. So each level with such fields has its own
+        stream, which runs ahead of the parts. Returns None for a field such as `#text`, which needs the whole document.
+        """
         if any(name.startswith("#") for _, name in fields):
             return None
         keys = path.split(".")
@@ -178,8 +190,11 @@ class XmlCodec:
         )
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
-        """With `memory` the original document is edited. When the changes do not fit into it, a new document is
-        written. Raises EncodeError when that would lose content of the original document (option lossy)."""
+        """Writes a tree as XML.
+
+        With `memory` the original document is edited. When the changes do not fit into it, a new document is written.
+        Raises EncodeError when that would lose content of the original document (option lossy).
+        """
         if isinstance(memory, ParsedDocument):
             written = self._editor.write(tree, memory)
         else:
@@ -200,14 +215,17 @@ class XmlCodec:
         return written
 
     def keeps(self, codec: object) -> bool:
-        """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
+        """Returns whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they
+        are."""
         return isinstance(codec, XmlCodec) and codec._options.encoding in (None, self._options.encoding)
 
     def _read_content(self, element: Element) -> Any:
+        """Converts the element of a part to its tree."""
         INTERLEAVING.name = ""
         return self._arrays_of(element.tag).apply(self._reader.content(element))
 
     def _arrays_of(self, part: str) -> Arrays:
+        """Returns the declared lists within a part with this tag, or within the whole document for ""."""
         return self._arrays.within(self._reader.elements[part]) if part and self._options.arrays else self._arrays
 
     def _make_memory(self, raw: bytes, root: Element | None = None, *, part: str = "") -> ParsedDocument:

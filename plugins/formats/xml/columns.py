@@ -1,4 +1,7 @@
-"""Writes a list of objects as XML by column: names and types are looked at once for all objects with the same keys."""
+"""Writes a long list of objects as XML column by column, which is faster than object by object.
+
+A column has the values of one key. Its name and its types are checked once for all objects with the same keys.
+"""
 
 from __future__ import annotations
 
@@ -21,8 +24,12 @@ _Pieces = list[str | Sequence[str]]
 
 
 class ColumnWriter(Struct, frozen=True):
-    """`write_field` writes one key with its value, separator and depth. It gets all that is unusual, and all at
-    `least_depth`. Raises EncodeError and ValueError, but not always for the first fault, and without its place."""
+    """Writes lists of objects with the same result as `Writer`.
+
+    It leaves unusual values, and all values at `least_depth`, to `write_field`, which takes a key, a value, a separator
+    and a depth. Raises EncodeError or ValueError, but not always for the first fault, and without the path of the
+    field.
+    """
 
     names: NewNames
     layouts: Layouts
@@ -39,6 +46,7 @@ class ColumnWriter(Struct, frozen=True):
             yield from map("".join, zip(*columns, strict=True))
 
     def _field_pieces(self, key: str, values: Sequence[Any], separator: str, depth: int) -> _Pieces:
+        """Returns the pieces of one field in many objects. Values that do not form a column are written one by one."""
         pieces = None
         if len(values) >= MIN_ITEMS and depth > self.least_depth:
             are_objects = type(values[0]) is dict and set(map(type, values)) == {dict}
@@ -50,10 +58,12 @@ class ColumnWriter(Struct, frozen=True):
         return pieces or [[self.write_field(key, value, separator, depth) for value in values]]
 
     def _text_pieces(self, key: str, values: Sequence[Any], separator: str) -> _Pieces | None:
+        """Returns the pieces of elements that have only a text, or None if the values do not form a column."""
         texts = column_texts(values)
         return None if texts is None else [f"{separator}<{self._checked_name(key)}>", texts, f"</{key}>"]
 
     def _object_pieces(self, key: str, objects: Sequence[Any], separator: str, depth: int) -> _Pieces | None:
+        """Returns the pieces of objects, which are written in groups with equal keys. Returns None for unusual ones."""
         all_keys = list(map(tuple, objects))
         if all_keys.count(all_keys[0]) == len(objects):
             return self._alike_object_pieces(key, objects, separator, depth)
@@ -64,6 +74,7 @@ class ColumnWriter(Struct, frozen=True):
         return [[next(written[keys]) for keys in all_keys]]
 
     def _alike_object_pieces(self, key: str, objects: Sequence[Any], separator: str, depth: int) -> _Pieces | None:
+        """Returns the pieces of objects that all have the same keys, or None if they must be written one by one."""
         layout = self.layouts[tuple(objects[0])]
         if layout.may_declare or (layout.has_text and layout.children):
             return None
@@ -86,12 +97,12 @@ class ColumnWriter(Struct, frozen=True):
         return [*pieces, f"{separator}</{key}>"]
 
     def _checked_name(self, key: str) -> str:
-        """Checks a key, and declares its prefix."""
+        """Returns the name for a key, and declares its prefix. Raises EncodeError for an invalid one."""
         return self.names.element(key, "")[0]
 
 
 def _join_strings(pieces: _Pieces) -> _Pieces:
-    """The same pieces, with one string between two columns."""
+    """Joins neighbouring strings, so that at most one is left between two columns."""
     joined: _Pieces = []
     for piece in pieces:
         if joined and isinstance(piece, str) and isinstance(joined[-1], str):

@@ -1,4 +1,7 @@
-"""Writes a tree that was read from XML: edits the original document, or writes a new one with the same namespaces."""
+"""Writes a tree that was read from XML: edits the original document, or writes a new one with the same namespaces.
+
+Begin with `Editor.write`. `ParsedDocument` is the memory of the original that it gets.
+"""
 
 from __future__ import annotations
 
@@ -48,14 +51,15 @@ _PIECE: Final = re.compile(
     r"""|<(?>[^>"']++|"[^"]*+"|'[^']*+')*+(?:(?<=/)>|>(?:</[^>]*+>)?)|[^<]++""",
     re.DOTALL,
 )
-"""An element without content is one piece, whether it has an end tag or not."""
+"""Matches one tag, text, comment or other section. An element without content is one piece, even with an end tag."""
 _ATTRIBUTE: Final = re.compile(r"""(?<=\s)([^\s=]++)\s*+=\s*+(?:"[^"]*+"|'[^']*+')""")
 
 _STANDALONE: Final = re.compile(rb"""<\?xml [^>]*?(\sstandalone\s*=\s*["'](?:yes|no)["'])""")
 
 
 def _pieces(text: str) -> Iterator[tuple[str, str]]:
-    """Yields each piece after its context: for a text that is the name of the tag before it."""
+    """Yields each piece of a document as a pair: the beginning of the latest tag, such as `<Line`, and the piece
+    itself."""
     name = ""
     for match in _PIECE.finditer(text):
         piece = match[0]
@@ -100,10 +104,11 @@ def _is_start_tag(piece: str) -> bool:
 
 
 def keep_attributes(old: Any, new: Any, place: str, *, keep_null: bool = True) -> Any:
-    """The new tree, in which a single value in the place of an element has the attributes of that element.
+    """Gives an element its old attributes back where a step has replaced it by a single value.
 
-    `keep_null`: null is written as an element, so that it has attributes too. Raises EncodeError for a list of single
-    values when it is not known which value belongs to which element.
+    Returns the new tree with these attributes. `keep_null` says that null is written as an element, and so keeps
+    attributes too. Raises EncodeError for a list of single values when it is not known which value belongs to which
+    element.
     """
     if old is new:
         return new
@@ -126,6 +131,11 @@ def keep_attributes(old: Any, new: Any, place: str, *, keep_null: bool = True) -
 
 
 def _keep_attributes_in_list(old: list[Any], new: Any, place: str, keep_null: bool) -> Any:
+    """Does `keep_attributes` for a repeated element.
+
+    Only a single item can be matched with its old element. With several items it raises EncodeError if attributes would
+    be lost.
+    """
     items = _as_list(new)
     if len(old) == len(items) == 1:
         restored = keep_attributes(old[0], items[0], place, keep_null=keep_null)
@@ -155,52 +165,56 @@ def _attributes_of(value: Any) -> dict[str, Any]:
 
 
 class ParsedDocument(Struct, frozen=True):
-    """The document that a tree was read from, and its parser and reader. The codec returns it as `Decoded.memory`.
-
-    `is_part`: the tree is the content of the root without its name. `root` is the parsed root of a small document,
-    which the check of a contract in XSD uses. It must not be changed. `interleaved` names an element that comes again
-    after another, so that the tree lacks their order. `arrays` are the lists of the tree.
-    `tree` is the tree that was read, where reading it again would be
-    slow. It is valid only while it has its `fingerprint`: a plugin may change it in place.
-    """
+    """The document that a tree was read from, with its parser and reader. The codec returns it as `Decoded.memory`."""
 
     raw: bytes
     parser: Parser
     reader: Reader | JsonmlReader
     is_part: bool = False
+    """Whether the tree is the content of the root, without its name."""
     root: Element | None = None
+    """The parsed root of a small document, which the check of a contract in XSD uses. It must not be changed."""
     interleaved: str = ""
+    """The name of an element that comes again after another one, so that the tree lacks their order."""
     simple_reader: SimpleReader | None = None
     arrays: Arrays = Arrays()
+    """The paths that are always lists in the tree."""
     tree: Any = None
+    """The tree that was read, where reading it again would be slow."""
     fingerprint: int = 0
+    """The hash of `tree` when it was read. It shows whether a plugin has changed that tree in place since."""
     lossy: Sequence[Loss] = ()
 
     def with_tree(self, tree: Any) -> ParsedDocument:
-        """The same document, which knows the tree that has just been read from it. Only an editor needs that, and
-        for its first document it can read `root` again."""
+        """Returns the document with the tree that has just been read from it, which spares the editor a second read.
+
+        A small document does without it until an editor has used this reader for the first time.
+        """
         if self.root is not None and isinstance(self.reader, Reader) and not self.reader.has_editor:
             return self
         form = exact_form(tree)
         return self if form is None else replace(self, tree=tree, fingerprint=hash(form))
 
     def utf8(self) -> bytes:
-        """The original document as the parser has got it."""
+        """Returns the original document in UTF-8, without its DOCTYPE."""
         return split_doctype(to_utf8(self.raw, self.parser.encoding))[1]
 
     def root_text(self) -> str:
-        """The original document from its root element on."""
+        """Returns the original document from its root element on."""
         document = self.utf8()
         return document[prolog_end(document) :].decode()
 
     def read_tree(self) -> Any:
-        """The original tree, without any changes."""
+        """Returns the original tree, without any changes."""
         if self.tree is not None and hash(exact_form(self.tree)) == self.fingerprint:
             return self.tree
         return self.arrays.apply(self._read_again())
 
     def as_source(self, tree: Any) -> XmlDocument | None:
-        """The document for the check of copies; None if a copy of its tree can lose nothing."""
+        """Describes the document for the check that finds losses in copies of its tree.
+
+        Returns None if a copy can lose nothing.
+        """
         raw = self.raw
         lossy = [] if self.interleaved else ["order"]
         is_wide = b"\0" in raw[:4]
@@ -215,7 +229,10 @@ class ParsedDocument(Struct, frozen=True):
         return XmlDocument(raw=raw, tree=tree, parse=self.parser.parse, lossy=lossy, is_jsonml=is_jsonml)
 
     def note_lost_spaces(self, written: Any) -> None:
-        """Gives a notice if a tree for a new document has an element of this one like `<p><b>Do</b> <i>not</i></p>`."""
+        """Gives a notice if a new document loses a space between two elements, as in `<p><b>Do</b> <i>not</i></p>`.
+
+        `written` is the tree of the new document.
+        """
         if (
             "mixed" not in self.lossy
             and b"> <" in self.raw
@@ -229,6 +246,7 @@ class ParsedDocument(Struct, frozen=True):
                 note_guess("a space between two elements is left out", remedy, is_information=True)
 
     def _read_again(self) -> Any:
+        """Reads the tree from the original bytes or the parsed root, in the cheapest way that suits them."""
         is_small = len(self.raw) <= SHARED_PARSER_MAX_BYTES
         if self.simple_reader is not None and self.root is None and is_small and not self.is_part:
             with suppress(NotSimple):
@@ -241,14 +259,14 @@ class ParsedDocument(Struct, frozen=True):
 
 
 def _has_children(tree: Any, names: set[frozenset[str]]) -> bool:
-    """Whether the children of some element of a tree are one of these sets."""
+    """Returns whether some element of a tree has exactly the children of one of these sets of names."""
     if isinstance(tree, dict):
         return frozenset(key for key in tree if str(key)[:1] != "@") in names or _has_children([*tree.values()], names)
     return isinstance(tree, list) and any(_has_children(item, names) for item in tree)
 
 
 def read_origin(memory: ParsedDocument, root: Element | None) -> Origin:
-    """The namespaces of the original document. Computed only when needed: most changes add no names."""
+    """Collects the namespaces of the original document. Most changes add no names, and do not need them."""
     prefixes = memory.reader.prefixes
     root = memory.parser.parse_whole(memory.raw) if root is None else root
     return Origin(root, elements=TreeKeys("", prefixes), attributes=TreeKeys("@", prefixes))
@@ -259,6 +277,7 @@ def _serialize_node(node: Element) -> str:
 
 
 def _lines_before(root: Element) -> list[str]:
+    """Returns the comments and processing instructions before the root, in their order."""
     return [_serialize_node(item) for item in root.itersiblings(preceding=True)][::-1]
 
 
@@ -274,7 +293,7 @@ class OutputForm(Struct, frozen=True, kw_only=True):
     writes_null: bool = True
 
     def needs_rewrite(self, encoding: str) -> bool:
-        """Whether a document in this encoding must be written again although its content is unchanged."""
+        """Returns whether a document in this encoding must be written again although its content is unchanged."""
         has_own_form = self.declaration is not None or self.indent > 0 or self.changes_markup
         return has_own_form or self.encoding not in (None, encoding)
 
@@ -287,7 +306,10 @@ class Editor:
         self._form = form
 
     def write(self, tree: Any, memory: ParsedDocument) -> bytes:
-        """The edited document, or a new one. Raises EncodeError when a new one would lose content of the original."""
+        """Writes the tree by editing its original, or as a new document if the changes do not fit.
+
+        Raises EncodeError when a new one would lose content of the original.
+        """
         if isinstance(memory.reader, Reader):
             memory.reader.has_editor = True
         old_tree = memory.read_tree()
@@ -296,7 +318,10 @@ class Editor:
         return self._write_parsed(old_tree, tree, memory)
 
     def _splice(self, old_tree: Any, tree: Any, memory: ParsedDocument) -> bytes:
-        """The original document with other texts and attribute values. Raises CannotPatch for any other change."""
+        """Replaces texts and attribute values in the original, without parsing it.
+
+        Raises CannotPatch for any other change.
+        """
         reader = memory.reader
         if not isinstance(reader, Reader) or TYPE_TAG in reader.attributes or memory.is_part or self._form.indent:
             raise CannotPatch
@@ -315,6 +340,10 @@ class Editor:
         return self._assemble_document(before=prolog, root=edited, after=[], memory=memory, original=original)
 
     def _write_parsed(self, old_tree: Any, tree: Any, memory: ParsedDocument) -> bytes:
+        """Parses the original and patches its elements, or writes a new document if that fails.
+
+        First the tree gets back the `xsi:type` that the reader hides, and the attributes of replaced elements.
+        """
         root = memory.parser.parse_whole(memory.raw)
         reader = memory.reader
         is_large = len(memory.raw) > LARGE_BYTES
@@ -341,7 +370,7 @@ class Editor:
         )
 
     def _with_part_name(self, tree: Any, name: str, memory: ParsedDocument) -> Any:
-        """The tree with its root element. The tree of a part lacks it."""
+        """Puts the tree of a part under the name of its element, unless the option `root` gives it another."""
         if memory.is_part and isinstance(memory.reader, Reader) and not self._form.has_root_name:
             return {name: tree}
         return tree
@@ -349,7 +378,7 @@ class Editor:
     def _patch_document(
         self, old_tree: Any, tree: Any, memory: ParsedDocument, root: Element, origin: Callable[[], Origin]
     ) -> bytes | None:
-        """The original document with the changes; None when they do not fit into it."""
+        """Applies the changes to the parsed original and returns its bytes, or None if they do not fit into it."""
         if not isinstance(memory.reader, Reader):
             return self._serialize(root, memory, is_unchanged=True) if is_same(old_tree, tree) else None
         key, content = self._writer.split_root(tree)
@@ -367,6 +396,7 @@ class Editor:
         return self._serialize(root, memory, unedited, is_unchanged=is_unchanged)
 
     def _refuse_losses(self, memory: ParsedDocument, origin: Origin) -> None:
+        """Raises EncodeError if a new document would lose content that the option `lossy` does not name."""
         lost = detect_losses(memory.parser.parse_whole(memory.raw), ordered=isinstance(memory.reader, JsonmlReader))
         if origin.ambiguous:
             lost.add("namespaces")
@@ -377,8 +407,10 @@ class Editor:
             raise EncodeError(message, code="M222", place="body")
 
     def _serialize(self, root: Element, memory: ParsedDocument, unedited: str = "", *, is_unchanged: bool) -> bytes:
-        """The bytes of the document, with its original encoding and declaration unless the options change them.
-        With `unedited`, the root before the changes, all that is unchanged keeps its spelling."""
+        """Returns the bytes of the document, with its original encoding and declaration unless the options change them.
+
+        With `unedited`, the root before the changes, all that is unchanged keeps its spelling.
+        """
         form = self._form
         if is_unchanged and not form.needs_rewrite(detect_encoding(memory.raw, memory.parser.encoding)):
             return memory.raw
@@ -397,7 +429,7 @@ class Editor:
     def _assemble_document(
         self, before: list[str], root: str, after: list[str], memory: ParsedDocument, original: bytes
     ) -> bytes:
-        """The document of a root element and the comments and processing instructions around it."""
+        """Joins the declaration, the DOCTYPE, the root and the lines before and after it, and encodes them."""
         form = self._form
         doctype = memory.parser.doctype(memory.raw)
         encoding = form.encoding or detect_encoding(memory.raw, memory.parser.encoding)

@@ -28,7 +28,7 @@ from lxml import etree
 from esb import BadPart, DecodeError, Part, as_declared, split_doctype
 
 Event = tuple[str, Element, int]
-"""The start or the end, the element, and its level from 1."""
+"""An event of the parser: "start" or "end", the element, and its level. The root has level 1."""
 
 MAX_CHUNK_BYTES: Final = 65_536
 MAX_PROLOG_BYTES: Final = 200_000
@@ -69,7 +69,8 @@ class OpenTagTracker:
         """Whether the whole last chunk lay within one comment, CDATA section or processing instruction."""
 
     def open_tag_after(self, chunk: bytes) -> bytes:
-        """The tag that is not closed after this chunk, from its `<` on; b"" when none is open."""
+        """Takes the next chunk, and returns the tag that is still open at its end from its `<` on, or b"" if none
+        is."""
         text = self._unfinished + chunk
         position = 0
         while True:
@@ -94,6 +95,7 @@ class OpenTagTracker:
 
 
 def _with_whole_prolog(stream: Iterator[bytes]) -> Iterator[bytes]:
+    """Yields the stream without its DOCTYPE, and with everything up to the root in the first chunk."""
     prolog = b""
     for chunk in stream:
         prolog += chunk
@@ -107,7 +109,7 @@ def _with_whole_prolog(stream: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _is_at_root(start: bytes) -> bool:
-    """Whether the root begins in these bytes, with no DOCTYPE before it."""
+    """Returns whether the root begins in these bytes, with no DOCTYPE before it."""
     position = prolog_end(start)
     return position < len(start) - 2 and start[position : position + 2] not in (b"<!", b"<?")
 
@@ -119,7 +121,7 @@ def _split_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def _to_utf8(stream: Iterator[bytes], encoding: str | None) -> Iterator[bytes]:
-    """The stream in UTF-8 without a BOM. Its beginning shows the encoding."""
+    """Yields the stream in UTF-8, without a BOM. Its beginning shows the encoding."""
     start = b""
     for chunk in stream:
         start += chunk
@@ -146,21 +148,25 @@ def _to_utf8(stream: Iterator[bytes], encoding: str | None) -> Iterator[bytes]:
 
 
 class OuterFields(NamedTuple):
-    """The fields of an element above the parts. `memory` describes those that are more than a text."""
+    """The fields of an element above the parts. `memory` describes the fields that have attributes or children."""
 
     tree: dict[str, Any]
     memory: Any = None
 
     def note(self, tree: Any) -> None:
-        """Adds their document to the running work, so that copies of this `tree` are checked."""
+        """Registers the XML of these fields with the running message, so that copies of `tree` are checked for
+        losses."""
         source = None if self.memory is None else self.memory.as_source(tree)
         if source is not None:
             source.note()
 
 
 class ElementStream:
-    """The elements at `path` in one stream. `read_content` converts an element to the tree of the part, `make_memory`
-    creates the `memory` of the part for `encode`."""
+    """Reads the elements at `path` from one stream.
+
+    `read_content` converts an element to the tree of the part, `make_memory` creates the `memory` of the part for
+    `encode`.
+    """
 
     def __init__(
         self,
@@ -195,8 +201,11 @@ class ElementStream:
     def fields(
         self, chunks: Iterable[bytes], max_attributes: int, max_text: int, above: int, names: Collection[str]
     ) -> Iterator[OuterFields]:
-        """Yields for each part the attributes of its element at level `above`, and the children with these names.
-        When the document breaks off, the fields so far serve if they have all names."""
+        """Yields for each part the fields of its ancestor at level `above`, which is called the owner.
+
+        They are the owner's attributes and its children with these names. When the document breaks off, the fields so
+        far are still yielded if they have all names.
+        """
         self._owner_level = above
         self._wanted_names = names
         count = 0
@@ -221,6 +230,7 @@ class ElementStream:
             raise
 
     def _outer_fields(self) -> OuterFields:
+        """Returns the fields that were collected for the current owner."""
         if not self._raw_fields:
             return OuterFields(self._fields)
         raw = self._recode(b"<_>%b</_>" % b"".join(self._raw_fields))
@@ -263,11 +273,13 @@ class ElementStream:
             raise self._missing_error(0)
 
     def _missing_error(self, level: int) -> DecodeError:
+        """Returns the error for a document that has only the first `level` names of the path."""
         missing = ".".join(self._keys[: level + 1])
         message = f'there is no "{missing}" in this document, so nothing at "{self._path}"'
         return DecodeError(message, code="M219", place=f"body.{missing}")
 
     def _read_events(self, parser: Any) -> Iterator[Event]:
+        """Yields the parser's pending events for elements on the path, and notes how much of the path was found."""
         for event, element in parser.read_events():
             ancestors = [element, *element.iterancestors()]
             self._root = ancestors[-1]
@@ -276,10 +288,12 @@ class ElementStream:
                 yield event, element, len(ancestors)
 
     def _is_on_path(self, ancestors: list[Element]) -> bool:
+        """Returns whether an element and its ancestors, listed from the innermost, have the names of the path."""
         names = self._reader.elements
         return all(names[item.tag] == key for item, key in zip(reversed(ancestors), self._keys, strict=False))
 
     def _make_part(self, element: Element) -> Part | BadPart:
+        """Converts a complete element to a part, or to a BadPart if its content is invalid."""
         raw = self._recode(etree.tostring(element, encoding="utf-8", with_tail=False))
         line = element.sourceline
         try:
@@ -289,7 +303,7 @@ class ElementStream:
         return Part(tree=tree, raw=raw, line=line, memory=self._make_memory(raw, element.tag))
 
     def _node_at(self, level: int) -> PathNode | None:
-        """The declared types of the element at a level of the path."""
+        """Returns the declared types of the element at a level of the path."""
         node = self._reader.path_tree
         for key in self._keys[:level]:
             node = None if node is None else node.children.get(key)
@@ -299,7 +313,11 @@ class ElementStream:
         return self._reader.elements[child.tag] in self._wanted_names
 
     def _collect_fields(self, children: list[Element]) -> None:
-        """Other children keep only their names and shapes: an expression that misses a field looks for similar ones."""
+        """Adds the wanted children of the owner to its fields.
+
+        Of the other children only the names and shapes are kept, because an expression that misses a field looks for
+        similar ones.
+        """
         for child in children:
             key = self._reader.elements[child.tag]
             if key in self._wanted_names:

@@ -1,4 +1,4 @@
-"""JsonML: every element is a list `[name, {attributes}, content...]`, so that order and mixed text are kept."""
+"""Reads XML as JsonML, which keeps order and mixed text: every element is a list `[name, {attributes}, content...]`."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ class JsonmlReader:
         self._max_attributes = max_attributes
 
     def document(self, root: Element) -> list[Any]:
-        """The root as `[name, {attributes}, content...]`."""
+        """Returns the root as `[name, {attributes}, content...]`."""
         self.elements = self.elements.limited()
         return self._read_element(root, self._depth)
 
     def content(self, element: Element) -> list[Any]:
-        """The same as `document`: in JsonML a part includes its name."""
+        """Converts the element of a part like a whole document, since in JsonML a part includes its name."""
         return self.document(element)
 
     def _read_element(self, element: Element, depth: int) -> list[Any]:
@@ -49,7 +49,7 @@ class JsonmlReader:
 
 
 def split_element(tree: Any, place: str) -> tuple[str, Mapping[str, Any], list[Any]]:
-    """(name, attributes, content) of a JsonML element. Raises EncodeError for an invalid one."""
+    """Returns the name, the attributes and the content of a JsonML element. Raises EncodeError for an invalid one."""
     if not isinstance(tree, (list, tuple)) or not tree or not isinstance(tree[0], str):
         raise EncodeError("JsonML is a list that begins with a name: [name, {attributes}, content...]", place=place)
     if len(tree) > 1 and isinstance(tree[1], Mapping):

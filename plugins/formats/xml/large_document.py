@@ -28,7 +28,10 @@ class NeedsWholeDocument(Exception):
 
 
 def read_in_chunks(body: bytes, reader: Reader, chunk_bytes: int = CHUNK_BYTES) -> dict[str, Any]:
-    """The same tree as `Reader.document`. `body` is from `checked_utf8`. Raises DecodeError or NeedsWholeDocument."""
+    """Reads a document into the same tree as `Reader.document`, with less memory.
+
+    `body` must come from `Parser.checked_utf8`. Raises DecodeError or NeedsWholeDocument.
+    """
     reader.begin_document()
     tag = f"{{*}}{root_name(body) or '*'}"
     parser = etree.XMLPullParser(events=("start",), tag=tag, **parser_options(content_only=True, long_texts=True))
@@ -65,7 +68,10 @@ class _OpenElement:
         self._is_begun = False
 
     def take_closed(self) -> None:
-        """Takes all children but the last one. A last child that lasts longer than a chunk is opened too."""
+        """Moves the complete children into the tree, which are all but the last one.
+
+        If the last child is longer than a chunk, its own children are moved in the same way.
+        """
         if not len(self.element):
             return
         self._is_begun = True
@@ -76,7 +82,7 @@ class _OpenElement:
             self._open_child.take_closed()
 
     def finish(self) -> Any:
-        """The value of the element, after its end."""
+        """Reads the rest of the element after its end tag, and returns its value."""
         if not self._is_begun:
             return self._reader.read_element(self.element, self._node, self._depth)
         self._move_children_to_tree(len(self.element))
@@ -86,6 +92,7 @@ class _OpenElement:
         return attributes | self._tree
 
     def _move_children_to_tree(self, count: int) -> None:
+        """Adds the first `count` children to the tree, and frees their elements."""
         for child in self.element[:count]:
             key = self._reader.elements[child.tag]
             if has_text(child.tail):

@@ -12,18 +12,20 @@ _MAX_LAYOUT_CHARS: Final = 200_000
 
 
 class Layout(Struct, frozen=True):
-    """The keys of an object by their roles. `attributes` has the key and the name of each attribute. A key that is no
-    string is among them, without a name, and is refused in its turn."""
+    """The keys of an object, sorted into attributes, children and text."""
 
     attributes: Sequence[tuple[Any, str]]
+    """The key and the name of each attribute. A key that is no string is listed without a name, so that the writer
+    refuses it when it gets there."""
     children: Sequence[str]
     has_text: bool
     may_declare: bool
+    """Whether an attribute may be the declaration of a namespace."""
     has_only_children: bool
 
 
 class Layouts(dict[tuple[Any, ...], Layout]):
-    """The layout for the keys of an object. Forgets all when it has too many."""
+    """A cache that computes the layout for the keys of an object. It is emptied when it grows too large."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -13,12 +13,16 @@ _PIECE: Final = re.compile(
     r"""<!--.*?-->|<!\[CDATA\[.*?\]\]>|<\?.*?\?>|<(?P<name>[^\s/>!]*+)(?>[^<>"']++|"[^"]*+"|'[^']*+')*+>?|[^<]++""",
     re.DOTALL,
 )
-"""Only a start tag has a `name`."""
+"""Matches one tag, text, comment or other section. Only a start tag has a `name`."""
 _TEXT_RUN: Final = re.compile(r"&#\w+;|(?P<text>(?>[^&]++|&\w+;)++)")
 
 
 def respell_markup(document: str, cdata: Sequence[str], *, has_long_form: bool) -> Iterator[str]:
-    """Yields the pieces of the document. Raises EncodeError when an element of `cdata` contains elements."""
+    """Yields the pieces of the document, with CDATA sections at the paths of `cdata`.
+
+    With `has_long_form` an empty element gets an end tag. Raises EncodeError when an element of `cdata` contains
+    elements.
+    """
     paths = [[key.rpartition(":")[2] for key in path.split(".")] for path in cdata]
     open_names: list[str] = []
     is_cdata = False
@@ -42,14 +46,20 @@ def respell_markup(document: str, cdata: Sequence[str], *, has_long_form: bool) 
 
 
 def divide_sections(document: str, encoding: str) -> str:
-    """Takes the letters that the encoding lacks out of CDATA sections, where a character reference would be a text."""
+    """Moves the characters that the encoding lacks out of their CDATA sections.
+
+    They become character references, which a reader would take literally within a section.
+    """
     lacking = {ord(char): f"]]>{char}<![CDATA[" for char in set(document) if not char.encode(encoding, "ignore")}
     pieces = (match[0] for match in _PIECE.finditer(document))
     return "".join(piece.translate(lacking) if piece.startswith("<![CDATA[") else piece for piece in pieces)
 
 
 def _as_section(run: re.Match[str]) -> str:
-    """A character reference stays outside: CDATA cannot hold a carriage return."""
+    """Writes a run of escaped text as a CDATA section.
+
+    A character reference stays outside: CDATA cannot hold a carriage return.
+    """
     if run["text"] is None:
         return run[0]
     return "<![CDATA[" + html.unescape(run["text"]).replace("]]>", "]]]]><![CDATA[>") + "]]>"

@@ -1,5 +1,4 @@
-"""The details of an original document that a plain tree loses: the namespaces by path, and the kinds of content that
-are lost."""
+"""Finds the details of an original document that a plain tree lacks: its namespaces, comments and order."""
 
 from __future__ import annotations
 
@@ -22,6 +21,7 @@ LOSSES: Final[Mapping[Loss, str]] = {
     "mixed": "texts between elements",
     "namespaces": "elements of one path in different namespaces",
 }
+"""The words for each kind of loss in an error message."""
 
 
 class Namespace(NamedTuple):
@@ -47,6 +47,7 @@ class Origin:
         self._collect_namespaces(root, ())
 
     def _collect_namespaces(self, element: Element, parent_path: Path) -> None:
+        """Records the namespaces of an element, of its attributes and of the elements below it."""
         path = (*parent_path, self._elements[element.tag])
         namespace = Namespace(_uri_of(element.tag), element.prefix or "")
         if not self.ambiguous:
@@ -70,13 +71,15 @@ def _uri_of(tag: str) -> str:
 
 
 def child_elements(element: Element) -> list[Element]:
-    """The child elements, without comments and processing instructions."""
+    """Returns the child elements, without comments and processing instructions."""
     return [child for child in element if isinstance(child.tag, str)]
 
 
 def detect_losses(root: Element, *, ordered: bool) -> set[Loss]:
-    """The kinds of content in this document that a tree loses. `ordered`: the tree keeps order and mixed text
-    (JsonML)."""
+    """Returns the kinds of content in this document that a tree loses.
+
+    `ordered` says that the tree is JsonML, which keeps order and mixed text.
+    """
     lost: set[Loss] = set()
     for item in (*root.itersiblings(preceding=True), *root.itersiblings(), *root.iter()):
         if item.tag is etree.Comment:
@@ -89,6 +92,7 @@ def detect_losses(root: Element, *, ordered: bool) -> set[Loss]:
 
 
 def _order_losses(element: Element) -> set[Loss]:
+    """Returns "mixed" if the element has text beside its children, and "order" if their names alternate."""
     lost: set[Loss] = set()
     tags = [child.tag for child in child_elements(element)]
     if tags and any(text and text.strip(WHITESPACE) for text in (element.text, *(child.tail for child in element))):

@@ -49,14 +49,17 @@ _LIMIT_ERROR: Final = 114
 
 
 class ThreadParser(threading.local):
-    """`parser` is another object in each thread."""
+    """Holds a separate `parser` for each thread."""
 
     def __init__(self, **options: Any) -> None:
         self.parser = etree.XMLParser(**options)
 
 
 class TransformPool:
-    """A stylesheet for any number of threads. Each call has a compiled copy for itself. Raises what `compile` does."""
+    """Runs a stylesheet in any number of threads, each call on a compiled copy that no other call is using.
+
+    The first copy is compiled at once, so the constructor raises the errors of `compile`.
+    """
 
     def __init__(self, compile: Callable[[], Any]) -> None:
         self._compile = compile
@@ -73,14 +76,17 @@ class TransformPool:
             self._idle.append(transform)
 
     def _new_transform(self) -> Any:
-        """The thread ends at once, and so leaves its dictionary to the stylesheet."""
+        """Compiles a copy in a thread that ends at once, so that the copy has a dictionary of names for itself."""
         with ThreadPoolExecutor(1, "esb-xslt") as thread:
             return thread.submit(self._compile).result()
 
 
 def parser_options(*, content_only: bool, long_texts: bool = False) -> dict[str, Any]:
-    """The options of every parser here. `content_only` leaves out comments and processing instructions, so that they do
-    not divide texts. With `long_texts` the caller limits size and depth, and has refused entities."""
+    """Returns the safe options for a parser of lxml.
+
+    `content_only` leaves out comments and processing instructions, so that they do not divide texts. With `long_texts`
+    the caller limits size and depth, and has refused entities.
+    """
     return {
         "encoding": "utf-8",
         "resolve_entities": False,
@@ -102,15 +108,18 @@ class Parser:
         self._thread_parser = ThreadParser(**parser_options(content_only=True))
 
     def parse(self, body: bytes) -> Element:
-        """The root element, without comments and processing instructions."""
+        """Parses a document without its comments and processing instructions, and returns the root."""
         return self._parse(self.checked_utf8(body), content_only=True)
 
     def parse_whole(self, body: bytes) -> Element:
-        """The root element, with comments, processing instructions and CDATA sections."""
+        """Parses a document with its comments, processing instructions and CDATA sections, and returns the root."""
         return self._parse(self.checked_utf8(body), content_only=False)
 
     def checked_utf8(self, body: bytes) -> bytes:
-        """The document in UTF-8 without BOM and DOCTYPE. Raises DecodeError for entities and too many attributes."""
+        """Returns the document in UTF-8 without BOM and DOCTYPE.
+
+        Raises DecodeError for entities and too many attributes.
+        """
         body = to_utf8(body, self.encoding)
         if ord("!") in body:  # one byte is found much faster than a word
             _, body = split_doctype(body)
@@ -118,7 +127,7 @@ class Parser:
         return body
 
     def doctype(self, body: bytes) -> str:
-        """The DOCTYPE as it is written; "" when there is none."""
+        """Returns the DOCTYPE as it is written, or "" when there is none."""
         return split_doctype(to_utf8(body, self.encoding))[0].decode("utf-8", "replace")
 
     def _parse(self, body: bytes, *, content_only: bool) -> Element:
@@ -137,8 +146,10 @@ class Parser:
 
 
 def to_utf8(body: bytes, encoding: str | None) -> bytes:
-    """The document in UTF-8 without a BOM and without a Ctrl-Z at the end. Its encoding is found by
-    `detect_encoding`."""
+    """Returns the document in UTF-8 without a BOM and without a Ctrl-Z at the end.
+
+    Its encoding is found by `detect_encoding`.
+    """
     source_encoding = detect_encoding(body, encoding)
     if source_encoding == "utf-8":
         body = body.removeprefix(codecs.BOM_UTF8)
@@ -159,8 +170,11 @@ def to_utf8(body: bytes, encoding: str | None) -> bytes:
 
 
 def decoded_as(encoding: str) -> str:
-    """The encoding to decode with. Documents of Windows programs are often called ISO-8859-1, although they are in
-    windows-1252, which has letters such as the euro in the place of invisible control characters."""
+    """Returns the encoding to decode with.
+
+    Documents of Windows programs are often called ISO-8859-1, although they are in windows-1252, which has letters such
+    as the euro in the place of invisible control characters.
+    """
     return "cp1252" if encoding == "iso8859-1" else encoding
 
 
@@ -172,8 +186,11 @@ def check_declaration(body: bytes, source: str) -> None:
 
 
 def detect_encoding(body: bytes, encoding: str | None) -> str:
-    """Python's name of the encoding: by the BOM, by `encoding` (before the XML declaration), by the declaration, else
-    UTF-8."""
+    """Returns Python's name for the encoding of a document.
+
+    The BOM decides first, then `encoding`, then the XML declaration. Without any of them it is UTF-8. Raises
+    DecodeError if the first bytes contradict the stated encoding.
+    """
     end = body.find(b"?>", 0, 1000) + 2
     return _detect_encoding(body[: max(end, 4)], encoding)  # cached: most documents of a sender begin alike
 
@@ -197,6 +214,7 @@ def _detect_encoding(body: bytes, encoding: str | None) -> str:
 
 
 def _check_bom(found: str, declared: str | None) -> str:
+    """Returns the encoding that the BOM shows. Raises DecodeError if another one is declared."""
     if declared is not None and declared.removesuffix("-sig") not in (found, f"{found}-le", f"{found}-be"):
         raise _encoding_conflict("the byte order mark", found, declared)
     return found
@@ -208,6 +226,7 @@ def _encoding_conflict(reason: str, found: str, declared: str | None) -> DecodeE
 
 
 def _declared_encoding(body: bytes) -> str | None:
+    """Returns the encoding in the XML declaration, or None. Raises DecodeError for an unknown or unsafe one."""
     match = _ENCODING_DECLARATION.match(body, 0, 1000)
     if match is None:
         return None
@@ -232,18 +251,18 @@ def check_letters(body: bytes) -> None:
 
 
 def has_text(text: str | None) -> bool:
-    """Whether the text or tail of an element is more than white space."""
+    """Returns whether the text or tail of an element is more than white space."""
     return bool(text and text.strip(WHITESPACE))
 
 
 def prolog_end(body: bytes) -> int:
-    """The end of the prolog: the position of the root, of a DOCTYPE or of invalid text."""
+    """Returns the end of the prolog: the position of the root, of a DOCTYPE or of invalid text."""
     prolog = _PROLOG.match(body)
     return 0 if prolog is None else prolog.end()
 
 
 def root_name(body: bytes) -> str:
-    """The local name of the root; "" when no element follows the prolog."""
+    """Returns the local name of the root, or "" when no element follows the prolog."""
     match = _ROOT.match(body, prolog_end(body))
     if match is None:
         return ""
@@ -260,8 +279,10 @@ def check_attribute_count(body: bytes, limit: int) -> None:
 
 
 def _find_crowded_line(body: bytes, limit: int) -> int | None:
-    """The line of the first element with over `limit` attributes; None when there is none. Such a tag is long and has
-    no second "<", so the search jumps over all tags that are followed closely by another."""
+    """Returns the line of the first element with over `limit` attributes, or None when there is none.
+
+    Such a tag is long and has no second "<", so the search jumps over all tags that are followed closely by another.
+    """
     min_bytes = len(' a=""') * (limit + 1)
     last_start = len(body) - min_bytes
     start = body.find(b"<")
@@ -278,22 +299,24 @@ def _find_crowded_line(body: bytes, limit: int) -> int | None:
 
 @lru_cache(maxsize=16)
 def _crowded_tag_pattern(limit: int) -> re.Pattern[bytes]:
-    """Matches a tag that has over `limit` attributes."""
+    """Returns the pattern of a tag that has over `limit` attributes."""
     attribute = rb"""\s++[^\s<>"'=/]++\s*+=\s*+(?:"[^"<]*+"|'[^'<]*+')"""
     return re.compile(rb"""<[^\s<>"'=/]++(?:%b){%d}""" % (attribute, limit + 1))
 
 
 def _only_newlines(match: re.Match[bytes]) -> bytes:
+    """Replaces a match by its line ends, so that the numbers of later lines stay right."""
     return b"\n" * match[0].count(b"\n")
 
 
 def too_many_attributes(limit: int, line: int | None) -> DecodeError:
+    """Returns the error for an element that exceeds the option `max_attributes`."""
     message = f"an element of over {limit} attributes (line {line}, option max_attributes)"
     return DecodeError(message, code="M215", line=line)
 
 
 def syntax_error(error: etree.XMLSyntaxError) -> DecodeError:
-    """The DecodeError for an error of the parser."""
+    """Returns the DecodeError for an error of the parser."""
     message = (error.msg or "broken").partition(", line ")[0].strip()
     line = error.lineno or 1
     parser_code: int = getattr(error, "code", 0)
@@ -310,6 +333,9 @@ def syntax_error(error: etree.XMLSyntaxError) -> DecodeError:
 
 
 def raise_fatal_error(parser: Any) -> None:
-    """For a parser that is fed in chunks: after an undeclared entity lxml raises nothing, and begins a new document."""
+    """Raises DecodeError if a parser that is fed in chunks has logged a fatal error.
+
+    After an undeclared entity lxml itself raises nothing, and begins a new document.
+    """
     for entry in parser.feed_error_log.filter_from_fatals():
         raise DecodeError(f"not XML: {entry.message} (line {entry.line} column {entry.column})", line=entry.line)

@@ -59,6 +59,10 @@ class Patch:
     def _patch_attributes(
         self, element: Element, before: Mapping[str, Any], after: Mapping[str, Any], path: Path
     ) -> None:
+        """Sets the attributes that are new or changed.
+
+        Raises CannotPatch for a declaration, null, a list or an object.
+        """
         tags = {key: tag for tag, key in attribute_keys(element, self._reader.attributes).items()}
         for key, value in after.items():
             if key.startswith("@") and not (key in before and is_same(before[key], value)):
@@ -80,6 +84,7 @@ class Patch:
     def _patch_children(
         self, element: Element, before: Mapping[str, Any], after: Mapping[str, Any], path: Path
     ) -> None:
+        """Removes, changes and inserts child elements, so that they match the fields of `after`."""
         keys = self._reader.elements
         children: dict[str, list[Element]] = {}
         for child in child_elements(element):
@@ -128,12 +133,13 @@ class Patch:
         return patched
 
     def _checked_text(self, value: Any, place: str) -> str:
-        """The text of a value. Raises EncodeError for characters that XML does not allow."""
+        """Returns the text of a value. Raises EncodeError for characters that XML does not allow."""
         text = self._writer.format_value(value, place)
         escape(text, place)
         return text
 
     def _new_elements(self, parent: Element, key: str, value: Any, path: Path) -> list[Element]:
+        """Makes the elements for a new field of the parent at `path`, without inserting them."""
         names = self._writer.origin_names(self._origin(), path, self._namespace_of(parent))
         place = f"body.{'.'.join((*path, key))}"
         fragments = self._writer.write_fragments(key, value, names, place)
@@ -179,6 +185,7 @@ class Patch:
             parent.insert(parent.index(anchor) + 1, new_element)
 
     def _remove(self, parent: Element, child: Element) -> None:
+        """Removes a child, and keeps the indentation of the others. Raises CannotPatch if a text follows it."""
         if has_text(child.tail):
             raise CannotPatch
         previous = child.getprevious()
@@ -191,6 +198,7 @@ class Patch:
                 comment.tail = None
 
     def _patch_text(self, element: Element, before: Mapping[str, Any], after: Mapping[str, Any], place: str) -> None:
+        """Sets the text of an element if it has changed. Raises CannotPatch if the element has children too."""
         old = before.get(TEXT_KEY, "")
         new = after.get(TEXT_KEY, "")
         has_children = bool(child_elements(element))
@@ -204,7 +212,7 @@ class Patch:
 
 
 def is_same(one: Any, other: Any) -> bool:
-    """Whether two values are written in the same way: 1 differs from true, and 1.0 from 1.00."""
+    """Returns whether two values are written in the same way: 1 differs from true, and 1.0 from 1.00."""
     if one is other:
         return True
     if type(plain_text(one)) is not type(plain_text(other)):
@@ -223,8 +231,10 @@ def is_same(one: Any, other: Any) -> bool:
 
 
 def exact_form(tree: Any) -> bytes | None:
-    """Bytes that are equal only for trees with the same types, values and order. None for a tree with a decimal or
-    another type that is not built in."""
+    """Serializes a tree to bytes that are equal only for the same types, values and order.
+
+    Returns None for a tree with a decimal or another type that is not built in.
+    """
     try:
         return marshal.dumps(tree, 2)  # later versions depend on which objects are shared
     except ValueError:
@@ -232,10 +242,12 @@ def exact_form(tree: Any) -> bytes | None:
 
 
 def _is_nil(value: Any) -> bool:
+    """Returns whether the value of an element is null, with or without attributes."""
     return value is None or (isinstance(value, Mapping) and value.get(TEXT_KEY, "") is None)
 
 
 def _as_object(value: Any) -> Mapping[str, Any]:
+    """Returns the value of an element as an object, in which a single value is the `#text`."""
     if isinstance(value, Mapping):
         return value
     return {} if value == "" and isinstance(value, str) else {TEXT_KEY: value}

@@ -17,7 +17,7 @@ class PathNode:
         self.children: dict[str, PathNode] = {}
 
     def at(self, path: str) -> PathNode:
-        """The node of a dotted path. Creates it when it does not exist."""
+        """Returns the node of a dotted path. Creates it when it does not exist."""
         node = self
         for key in path.split("."):
             node = node.children.setdefault(key, PathNode())
@@ -30,8 +30,10 @@ class PathNode:
             self.children.setdefault(key, PathNode()).merge(node)
 
     def find_element(self, key: str) -> PathNode | None:
-        """The declarations for all elements with this name, at any path; None when there are none. The path of a part
-        is not known."""
+        """Returns the merged declarations of all elements with this name, or None if there are none.
+
+        It searches every path, because the path of a part is not known.
+        """
         nodes = [child for parent in self._walk() for name, child in parent.children.items() if name == key]
         if len(nodes) < 2:
             return nodes[0] if nodes else None
@@ -47,7 +49,7 @@ class PathNode:
 
 
 def build_path_tree(types: Mapping[str, FieldType]) -> PathNode | None:
-    """The tree of all declared paths; None when nothing is declared."""
+    """Returns the tree of all declared paths, or None when nothing is declared."""
     root = PathNode()
     for path, kind in types.items():
         root.at(path).type = kind

@@ -1,5 +1,8 @@
-"""Converts XML elements to a plain tree: attributes are `@name`, repeated elements are lists, a text beside
-attributes is `#text`. If texts stand between elements, `#text` is the whole text in its order, and `#mixed` is true."""
+"""Converts XML elements to a plain tree.
+
+Attributes are `@name`, repeated elements are lists, and a text beside attributes is `#text`. If there are texts between
+elements, `#text` is the whole text in its order, and `#mixed` is true. Begin with `Reader.document`.
+"""
 
 from __future__ import annotations
 
@@ -34,14 +37,19 @@ _MAX_MIXED_CHARS: Final = 200_000_000
 
 
 def has_built_in_type(element: Element) -> bool:
-    """Whether the element's `xsi:type` is a type of XML Schema, such as `xsd:string`. These are not in the tree, and
-    stay in the document. A type of the sender, such as `Card`, is content."""
+    """Returns whether the element's `xsi:type` is a type of XML Schema, such as `xsd:string`.
+
+    These are not in the tree, and stay in the document. A type of the sender, such as `Card`, is content.
+    """
     name = element.get(TYPE_TAG)
     return name is not None and element.nsmap.get(name.strip().rpartition(":")[0] or None) in _BUILT_IN_TYPES
 
 
 def restore_types(seen: Any, typed: Any, new: Any) -> Any:
-    """The new tree with the types of the original. `seen` is the original tree without them, `typed` with them."""
+    """Puts the hidden `xsi:type` attributes of the original into a new tree.
+
+    `seen` is the original tree as the steps saw it, and `typed` is the same tree with these attributes.
+    """
     if seen == typed:
         return new
     if isinstance(seen, list) or isinstance(new, list):
@@ -56,12 +64,17 @@ def restore_types(seen: Any, typed: Any, new: Any) -> Any:
 
 
 def _with_text(element: dict[str, Any], text: Any) -> dict[str, Any]:
+    """Returns the attributes of an element together with a new text."""
     attributes = {key: item for key, item in element.items() if key.startswith("@")}
     return attributes if text == "" else {**attributes, "#text": text}
 
 
 def _restore_in_list(seen: list[Any], typed: list[Any], new: list[Any]) -> list[Any]:
-    """An unchanged item keeps its types wherever it stands, a changed one only in a list of the same length."""
+    """Does `restore_types` for the items of a list.
+
+    An unchanged item keeps its types wherever it has moved. A changed item keeps them only if the list still has the
+    same length.
+    """
     unchanged: defaultdict[str, deque[Any]] = defaultdict(deque)
     for item, with_types in zip(seen, typed, strict=True):
         unchanged[repr(item)].append(with_types)
@@ -110,28 +123,29 @@ class Reader:
         """Whether a document of this reader has been written as XML again."""
 
     def with_types(self) -> Reader:
-        """The same reader, whose trees have every `xsi:type`."""
+        """Returns a copy of the reader whose trees have every `xsi:type`."""
         reader = copy(self)
         reader._hides_types = False
         return reader
 
     def document(self, root: Element) -> dict[str, Any]:
-        """The tree of a document: `{root name: content}`."""
+        """Returns the tree of a document: `{root name: content}`."""
         self.begin_document()
         key = self.elements[root.tag]
         node = None if self.path_tree is None else self.path_tree.children.get(key)
         return {key: self.read_element(root, node, self.depth)}
 
     def content(self, element: Element) -> Any:
-        """The content of an element that is a document of its own, without the name of the element."""
+        """Returns the content of an element that is a document of its own, without the name of the element."""
         self.begin_document()
         return self.read_element(element, self.node_of_part(element), self.depth)
 
     def node_of_part(self, element: Element) -> PathNode | None:
+        """Returns the declared types for the element of a part, or None if it has none."""
         return None if self.path_tree is None else self.path_tree.find_element(self.elements[element.tag])
 
     def attributes_of(self, element: Element, node: PathNode | None = None) -> dict[str, Any]:
-        """Only the attributes of an element."""
+        """Returns the tree of an element's attributes, without its content."""
         return self._read_attributes(element, element.items(), node)
 
     def add_child(self, tree: dict[str, Any], element: Element, node: PathNode | None) -> None:
@@ -147,7 +161,7 @@ class Reader:
         self._text_budget = _MAX_MIXED_CHARS
 
     def read_element(self, element: Element, node: PathNode | None, depth: int) -> Any:
-        """The value of an element. `node` has its declared types, `depth` is the number of levels left."""
+        """Returns the value of an element. `node` has its declared types, `depth` is the number of levels left."""
         items = element.items()
         tree = self._read_attributes(element, items, node) if items else {}
         if len(element):
@@ -204,8 +218,10 @@ class Reader:
         return tree
 
     def _read_whole_text(self, element: Element) -> str:
-        """The text of an element with the texts of its elements, in their order. Each level of nested elements repeats
-        the texts below it, so the sum is limited."""
+        """Returns the text of an element with the texts of its elements, in their order.
+
+        Each level of nested elements repeats the texts below it, so the sum is limited.
+        """
         text = "".join(_whole_text(element))
         self._text_budget -= len(text)
         if self._text_budget < 0:
@@ -226,6 +242,10 @@ class Reader:
                 raise self._error(element, message, "M211")
 
     def _read_attributes(self, element: Element, items: list[tuple[str, str]], node: PathNode | None) -> dict[str, Any]:
+        """Converts the attributes of an element to `@name` fields with their declared types.
+
+        `xsi:nil` is kept only if it is true.
+        """
         if len(items) > self._max_attributes:
             raise too_many_attributes(self._max_attributes, element.sourceline)
         keys = self.attributes
@@ -248,14 +268,17 @@ class Reader:
         return tree
 
     def _read_prefixed_attributes(self, element: Element) -> dict[str, Any]:
-        """The attributes of an element on which several have the same local name."""
+        """Returns the attributes of an element on which several have the same local name."""
         keys = attribute_keys(element, self.attributes)
         if len(keys) < len(element.attrib):  # a parser that is fed in chunks says so only at the end
             raise self._error(element, "not XML: an attribute comes twice, with two prefixes of one namespace", "M210")
         return dict(zip(keys.values(), element.values(), strict=True))
 
     def _type_name(self, element: Element, name: str, prefixes: Mapping[str, str]) -> str:
-        """An `xsi:type` with the configured prefix, as names have it. The sender's means nothing in a new document."""
+        """Returns the value of an `xsi:type` with the configured prefix of its namespace.
+
+        The sender's prefix would mean nothing in a new document.
+        """
         prefix, _, local = name.strip().rpartition(":")
         configured_prefix = prefixes.get(element.nsmap.get(prefix or None), prefix)
         if configured_prefix == prefix:
@@ -264,6 +287,10 @@ class Reader:
         return f"{configured_prefix}:{local}" if self._config_format.applies("xml_type_prefix") else name
 
     def _read_leaf(self, element: Element, tree: dict[str, Any], node: PathNode | None) -> Any:
+        """Returns the value of an element without children.
+
+        `tree` has its attributes, beside which the value is `#text`.
+        """
         value: Any = element.text or ""
         if "@type" in tree and self._hides_types and has_built_in_type(element):
             del tree[attribute_keys(element, self.attributes)[TYPE_TAG]]
@@ -281,6 +308,7 @@ class Reader:
         return tree
 
     def _to_declared_type(self, text: str, node: PathNode, element: Element, key: str = "") -> Any:
+        """Converts the text of an element, or of its attribute `key`, to the type of `node`. Raises DecodeError."""
         value = text.strip(WHITESPACE)
         if node.type == "decimal" and _DECIMAL.fullmatch(value):
             return Decimal(value)
@@ -295,12 +323,13 @@ class Reader:
         raise self._error(element, f"{text[:_MAX_SHOWN_CHARS]!r} is no {node.type}", "M293", key)
 
     def _error(self, element: Element, message: str, code: str, key: str = "") -> DecodeError:
+        """Returns a DecodeError with the line and the path of an element, or of its attribute `key`."""
         line = element.sourceline
         place = self.path_of(element) + (f".{key}" if key else "")
         return DecodeError(f"{message} (line {line})", code=code, line=line, place=place)
 
     def path_of(self, element: Element) -> str:
-        """The path of an element in the syntax of expressions, for example `body.Order.Lines`."""
+        """Returns the path of an element in the syntax of expressions, for example `body.Order.Lines`."""
         names = [self.elements[item.tag] for item in element.iterancestors()][::-1]
         names.append(self.elements[element.tag])
         path = ".".join(["body", *names[:20]])
@@ -308,8 +337,11 @@ class Reader:
 
 
 def _whole_text(element: Element) -> Iterator[str]:
-    """The texts of an element and of all elements in it, in their order. An element without content, such as `<br/>`,
-    is a line break: without it, the words before and behind it would become one."""
+    """Yields the texts of an element and of all elements in it, in their order.
+
+    An element without content, such as `<br/>`, is a line break: without it, the words before and behind it would
+    become one.
+    """
     yield element.text or ""
     for child in element:
         if len(child) or child.text:

@@ -1,7 +1,9 @@
 """Reads documents of a known shape with regular expressions: one for the root, and one for each repeated element.
 
-A pattern splits a run of equal elements into columns, one for each of its groups. Steps then join whole columns to
-Structs, which msgspec turns into dicts. So hardly any Python code runs for a single element.
+A pattern splits a run of equal elements into columns, one for each of its groups. Conversions then join whole columns
+to Structs, which msgspec turns into dicts. So hardly any Python code runs for a single element.
+
+Read `Shape`, then `ShapePattern`, then `_ElementRun`.
 """
 
 from __future__ import annotations
@@ -37,22 +39,23 @@ class TooVaried(Exception):
 
 
 class Shape(Struct, frozen=True):
-    """The shape of simple documents: which elements and attributes they have, in which order and in which forms. Holds
-    the forms of an element or an attribute, and the shapes of its attributes and children by their keys. `neighbours`
-    are the pairs of keys that have followed each other; the entries are in an order that fits all."""
+    """Describes one element or attribute as it has occurred in simple documents."""
 
     forms: frozenset[Form] = frozenset()
+    """The forms in which it has occurred."""
     entries: Mapping[str, Shape] = {}
+    """The shapes of its attributes and children by their keys, in an order that fits all documents."""
     neighbours: frozenset[tuple[str, str]] = frozenset()
+    """The pairs of keys that have followed each other."""
 
     def all_keys(self) -> Iterator[str]:
-        """The keys of all levels."""
+        """Yields the keys of all levels."""
         for key, entry in self.entries.items():
             yield key
             yield from entry.all_keys()
 
     def with_values(self, values: list[Any], levels: int = _MAX_LEVELS) -> Shape:
-        """The shape that also describes these values of a tree. None is an absent value. Raises TooVaried."""
+        """Returns the shape that also describes these values of a tree. None is an absent value. Raises TooVaried."""
         items = [item for value in values for item in (value if type(value) is list else [value])]
         forms = self.forms | frozenset(map(_form_of, [*values, *items]))
         trees = [item for item in items if type(item) is dict]
@@ -87,6 +90,7 @@ def _form_of(value: Any) -> Form:
 
 
 def _sort_keys(keys: set[str], neighbours: frozenset[tuple[str, str]]) -> list[str]:
+    """Sorts the keys so that each pair of neighbours keeps its order. Raises TooVaried if no such order exists."""
     if len(keys) > _MAX_NAMES:
         raise TooVaried
     sorter: TopologicalSorter[str] = TopologicalSorter(dict.fromkeys(sorted(keys), ()))
@@ -110,7 +114,10 @@ class Spelling(msgspec.Struct, frozen=True):
 
 
 class _Conversion(msgspec.Struct, frozen=True):
-    """Makes a value of the groups that `pick` selects, or a column of their columns. It replaces the group `at`."""
+    """Combines the groups that `pick` selects, and puts the result in the place of the group `at`.
+
+    `make_value` does that for one element, and `make_column` for the columns of many.
+    """
 
     at: int
     pick: Callable[[list[Any]], Any]
@@ -132,15 +139,17 @@ class ShapePattern:
             raise TooVaried
 
     def document(self, text: str) -> dict[str, Any]:
-        """The tree of a text from the "<" of its root to its last ">". Raises OtherShape."""
+        """Reads a document, given as its text from the "<" of the root to the last ">". Raises OtherShape."""
         return {self._name: msgspec.to_builtins(self._root.value(text))}
 
 
 class _ElementRun:
-    """Reads consecutive elements of one name. `single` are names that have only one place in the whole text.
+    """Reads consecutive elements of one name.
 
-    The methods that write the pattern return its source and the index of the column with the values. They are called in
-    the order of the groups.
+    `unique_names` are the names that occur at only one path of the document.
+
+    The methods that build the pattern return its source, and the index of the column with the values. They must be
+    called in the order of the groups.
     """
 
     def __init__(self, name: str, shape: Shape, spelling: Spelling, unique_names: frozenset[str] = frozenset()) -> None:
@@ -159,10 +168,11 @@ class _ElementRun:
 
     @cached_property
     def _pattern(self) -> re.Pattern[str]:
+        """The compiled pattern of one element. Its last group takes all the remaining text if no element matches."""
         return re.compile(f"{self.source}|(.+)", re.DOTALL)
 
     def value(self, text: str) -> Any:
-        """The value of a text that is one element. Raises OtherShape."""
+        """Returns the value of a text that is one element. Raises OtherShape."""
         match = self._pattern.match(text)
         if match is None or match.end() < len(text):
             raise OtherShape
@@ -178,7 +188,7 @@ class _ElementRun:
         return groups[self._result_column]
 
     def values(self, text: str) -> list[Any]:
-        """The values of the elements that a text consists of. Raises OtherShape."""
+        """Returns the values of the elements that a text consists of. Raises OtherShape."""
         parts = self._pattern.split(text)
         if parts[-2] is not None:  # the last group captures the text from the first element that does not match
             raise OtherShape
@@ -191,15 +201,17 @@ class _ElementRun:
         return [*columns[self._result_column]]
 
     def entry(self, text: str | None) -> Any:
-        """The value of the name in the tree of its parent, from the text of the run."""
+        """Reads the run of one parent as a field of its tree: None, a single value, or a list."""
         if text is None:
             return None
         values = self.values(text)
         return values if len(values) > 1 else values[0]
 
     def entries(self, texts: list[str | None]) -> Iterable[Any]:
-        """Like `entry`, for several parents. Their runs are read at once if a count of start tags shows where each
-        ends."""
+        """Reads the runs of several parents, each like `entry`.
+
+        Their runs are read at once if a count of start tags shows where each ends.
+        """
         if not self._is_countable or not any(texts):
             return map(self.entry, texts)
         values = iter(self.values("".join(filter(None, texts))))
@@ -207,6 +219,7 @@ class _ElementRun:
         return [run[0] if run and len(run) == 1 else run for run in runs]
 
     def _add_group(self, *, is_text: bool = False) -> int:
+        """Reserves the next group of the pattern, and returns its index. In a text the entities will be replaced."""
         if is_text:
             self._text_columns.append(self._group_count)
         self._group_count += 1
@@ -215,6 +228,7 @@ class _ElementRun:
     def _add_conversion(
         self, make: Callable[..., Any], columns: list[int], make_column: Callable[..., Any] | None = None
     ) -> int:
+        """Adds a conversion that combines these columns by `make`, and returns the index of its result."""
         index = columns[0]
         pick = itemgetter(*columns) if len(columns) > 1 else itemgetter(slice(index, index + 1))
         self._conversions.append(
@@ -223,7 +237,10 @@ class _ElementRun:
         return index
 
     def _element_pattern(self, name: str, shape: Shape) -> tuple[str, int]:
-        """At most one alternative matches a text, so that a failure takes no time to try others."""
+        """Builds the pattern of an element, with an alternative for each of its forms.
+
+        At most one alternative matches a text, so that a failure takes no time to try others.
+        """
         tag = re.escape(name)
         forms = shape.forms
         choices: list[tuple[str, int]] = []
@@ -244,7 +261,7 @@ class _ElementRun:
         return f"<{tag}{source}{self._gap}", column
 
     def _content_pattern(self, tag: str, shape: Shape) -> tuple[str, int]:
-        """An element with attributes or children, from behind its name."""
+        """Builds the pattern of an element with attributes or children, from the end of its name on."""
         attributes = {key: self._attribute_pattern(key, entry) for key, entry in shape.entries.items() if key[0] == "@"}
         children = {key: self._child_pattern(key, entry) for key, entry in shape.entries.items() if key[0] != "@"}
         columns = {key: column for key, (_, column) in (attributes | children).items()}
@@ -261,11 +278,13 @@ class _ElementRun:
         )
 
     def _attribute_pattern(self, key: str, shape: Shape) -> tuple[str, int]:
+        """Builds the pattern of an attribute whose value has no entities, tabs or line ends."""
         quote = self._spelling.quote
         source = rf"[ \t\n]++{re.escape(key[1:])}={quote}([^{quote}<&\t\n]*+){quote}"
         return _optional(source, shape), self._add_group()
 
     def _child_pattern(self, name: str, shape: Shape) -> tuple[str, int]:
+        """Builds the pattern of a child. A repeated child is captured as one text, which its own run then reads."""
         if "repeated" not in shape.forms:
             source, column = self._element_pattern(name, shape)
             return _optional(source, shape), column
@@ -280,10 +299,12 @@ class _ElementRun:
 
 
 def _optional(source: str, shape: Shape) -> str:
+    """Makes a pattern optional if its element or attribute can be absent."""
     return f"(?:{source}|)" if "absent" in shape.forms else source
 
 
 def _if_marked(marker: str | None, value: Any) -> Any:
+    """Returns the value if its alternative has matched, which the empty group `marker` shows."""
     return None if marker is None else value
 
 
@@ -295,13 +316,13 @@ def _first_present(first: Any, second: Any, third: Any = None) -> Any:
 
 @lru_cache(maxsize=256)
 def _struct_of(keys: tuple[str, ...]) -> type[msgspec.Struct]:
-    """A Struct that becomes a dict with these keys, without those whose value is None."""
+    """Returns a Struct that becomes a dict with these keys, without those whose value is None."""
     names = {f"field{number}": key for number, key in enumerate(keys)}
     return msgspec.defstruct("Tree", [(name, Any, None) for name in names], rename=names, omit_defaults=True, gc=False)
 
 
 def without_entities(text: str) -> str:
-    """The text with characters in the place of the five entities that XML defines."""
+    """Returns the text with characters in the place of the five entities that XML defines."""
     for entity, letter in _ENTITIES:
         text = text.replace(entity, letter)
     return text

@@ -75,7 +75,7 @@ class NotSimple(Exception):
 
 
 class SimpleReader:
-    """Makes the trees of `Reader` for a codec without `prefixes` and `types`."""
+    """Reads simple documents into the same trees as `Reader`. It serves only codecs without `prefixes` and `types`."""
 
     def __init__(self, parser: Parser, depth: int, max_attributes: int) -> None:
         self._parser = parser
@@ -91,7 +91,10 @@ class SimpleReader:
         self._pause = 4
 
     def document(self, body: bytes) -> dict[str, Any]:
-        """The tree of a document. Raises NotSimple, or the parser's DecodeError for an encoding or a DOCTYPE."""
+        """Reads a document by the pattern of its root if that fits, and otherwise tag by tag.
+
+        Raises NotSimple, or the parser's DecodeError for an encoding or a DOCTYPE.
+        """
         original = body
         prolog = _PROLOG.match(body)
         if prolog is None or prolog["other"] or not self._expects_utf8:
@@ -129,7 +132,10 @@ class SimpleReader:
         return tree
 
     def _compare_with_lxml(self, root: str, tree: dict[str, Any], body: bytes) -> dict[str, Any]:
-        """The tree that lxml reads, or its DecodeError. Switches the root's pattern off when that gave another tree."""
+        """Reads the document again with lxml, and returns that tree or raises its DecodeError.
+
+        If the pattern has given another result, it is switched off.
+        """
         try:
             expected = self._reader.document(self._parser.parse(body))
         except DecodeError:
@@ -140,6 +146,7 @@ class SimpleReader:
         return expected
 
     def _switch_off(self, root: str, size: int) -> None:
+        """Leaves all further documents with this root to lxml, and logs the fault."""
         self._switched_off.add(root)
         self.patterns.pop(root, None)
         log.error(
@@ -170,7 +177,10 @@ class SimpleReader:
         self._chars_to_learning += self._pause * pattern.size
 
     def _without_namespaces(self, text: str, prefix: str) -> str:
-        """The text without the declarations of namespaces in its root, which had this prefix. Raises NotSimple."""
+        """Returns the text without the declarations of namespaces in its root, which had this prefix.
+
+        Raises NotSimple.
+        """
         match = _NAMESPACES.match(text)
         if match is None or text.count("=", 0, text.find("<", 1)) > self._max_attributes:
             raise NotSimple
@@ -179,7 +189,10 @@ class SimpleReader:
         return text[: match.start(1)] + text[match.end() :]
 
     def _read_tag_by_tag(self, pieces: Iterator[str], *, has_entities: bool) -> dict[str, Any]:
-        """Each piece is a tag without its "<", with the text behind it."""
+        """Builds the tree from the pieces of a document.
+
+        Each piece is a tag without its "<", with the text after it. Raises NotSimple.
+        """
         tags = self._tags
         parent_end_tag = ""
         tree: dict[str, Any] = {}
@@ -222,7 +235,7 @@ class SimpleReader:
                 return tree
 
     def _read_tag(self, head: str) -> Tag:
-        """Reads a start tag without its brackets."""
+        """Parses a start tag that is given without its brackets, and caches the result. Raises NotSimple."""
         match = _TAG.fullmatch(head)
         if match is None:
             raise NotSimple
@@ -239,7 +252,10 @@ class SimpleReader:
 
 
 def _simple_text(body: bytes) -> str:
-    """The text of a root element, with the line ends that XML prescribes."""
+    """Decodes a root element, and normalizes its line ends as XML prescribes.
+
+    Raises NotSimple for characters and entities that need the parser.
+    """
     if 0 in body.translate(_CONTROL_TO_ZERO):
         raise NotSimple
     try:
@@ -257,8 +273,10 @@ def _simple_text(body: bytes) -> str:
 
 
 def _without_prefix(text: str, prefix: str, root: str) -> str:
-    """The text without the prefix of its root. Raises NotSimple when only some other tags have it: without it, a start
-    tag could fit a wrong end tag."""
+    """Returns the text without the prefix of its root.
+
+    Raises NotSimple when only some other tags have it: without it, a start tag could fit a wrong end tag.
+    """
     plain = text.replace(f"</{prefix}", "</").replace(f"<{prefix}", "<")
     prefixed_tags = (len(text) - len(plain)) // len(prefix)
     is_root_alone = prefixed_tags == 2 and text.endswith(f"</{prefix}{root}>")
@@ -268,13 +286,15 @@ def _without_prefix(text: str, prefix: str, root: str) -> str:
 
 
 def _most_attributes(shape: Shape) -> int:
+    """Returns the largest number of attributes that an element of the shape can have."""
     own = sum(key[0] == "@" for key in shape.entries)
     return max([own, *map(_most_attributes, shape.entries.values())])
 
 
 @lru_cache(maxsize=64)
 def _are_namespaces(declarations: str, prefix: str) -> bool:
-    """Whether the parser takes all of these attributes as declarations of namespaces, and finds the prefix in them."""
+    """Returns whether the parser takes all of these attributes as declarations of namespaces, and finds the prefix in
+    them."""
     parser = etree.XMLParser(**parser_options(content_only=True))
     try:
         root = etree.fromstring(f"<{prefix}a {declarations}/>".encode(), parser)

@@ -32,7 +32,7 @@ class Splice:
             raise CannotPatch  # a ">" in a value: brackets do not show where tags end
 
     def apply(self, old: Any, new: Any, place: str) -> str:
-        """The text in which the content of the root is changed from the old to the new value."""
+        """Returns the text in which the content of the root is changed from the old to the new value."""
         self._change_element(0, old, new, place)
         pieces = []
         copied_to = 0
@@ -42,7 +42,10 @@ class Splice:
         return "".join([*pieces, self._text[copied_to:]])
 
     def _change_element(self, start: int, old: Any, new: Any, place: str) -> None:
-        """`start` is the position of the element's "<"."""
+        """Collects the edits that turn an element from the old into the new value.
+
+        `start` is the position of its "<".
+        """
         end = self._without_sections.index(">", start)
         if type(old) is not dict:
             self._change_text(start, end, old=old, new=new, place=place)
@@ -66,6 +69,7 @@ class Splice:
                 )
 
     def _change_children(self, content_start: int, name: str, old: Any, new: Any, place: str) -> None:
+        """Collects the edits of the children with this name. Their number must stay the same."""
         if type(old) is not list:
             old = [old]
             new = [new]
@@ -77,7 +81,7 @@ class Splice:
                 self._change_element(start, old[index], new[index], place)
 
     def _find_children(self, content_start: int, name: str) -> Iterator[int]:
-        """Yields the starts of the children with this name, from the beginning of their parent's content."""
+        """Yields the positions of the children with this name. Raises CannotPatch when the text has no more."""
         count = self._without_sections.count
         depth = 0
         counted = content_start
@@ -90,6 +94,7 @@ class Splice:
         raise CannotPatch
 
     def _change_text(self, start: int, end: int, old: Any, new: Any, place: str) -> None:
+        """Adds the edit of an element's text. `start` and `end` are the positions of the brackets of its start tag."""
         if old is None or isinstance(new, _NOT_SINGLE) or new == "":
             raise CannotPatch
         text = escape(self._writer.format_value(new, place), place)
@@ -103,6 +108,7 @@ class Splice:
         self._edits.append((end + 1, text_end, text))
 
     def _change_attribute(self, start: int, end: int, name: str, new: Any, place: str) -> None:
+        """Adds the edit of an attribute's value, in the start tag between `start` and `end`."""
         matches = [item for item in _ATTRIBUTE.finditer(self._text, start, end) if _local_name(item[1]) == name]
         if len(matches) != 1 or isinstance(new, _NOT_SINGLE):
             raise CannotPatch

@@ -1,4 +1,7 @@
-"""Runs the stylesheets of the step `xslt`: XSLT 1.0 on lxml, later versions on Saxon."""
+"""Runs the stylesheets of the step `xslt`: XSLT 1.0 on lxml, later versions on Saxon.
+
+Begin with `load_stylesheet`, which returns the step `Xslt`.
+"""
 
 from __future__ import annotations
 
@@ -38,6 +41,7 @@ class StylesheetResolver(etree.Resolver):
         self._allowed = [(folder / name).resolve() for name in _ALLOWED_FOLDERS]
 
     def resolve(self, url: Any, public_id: Any, context: Any) -> Any:  # type: ignore[override]  # the stubs lack it
+        """Gives lxml the content of an included file, or an empty document if the file is forbidden or unreadable."""
         file = Path(url.removeprefix("file://")).resolve()
         try:
             content = self._read(file) if any(map(file.is_relative_to, self._allowed)) else b""
@@ -58,7 +62,7 @@ class Transform(Protocol):
 
 
 class LxmlTransform:
-    """A stylesheet that runs by XSLT 1.0."""
+    """A stylesheet that lxml runs, by the rules of XSLT 1.0."""
 
     media_type = "application/xml"
 
@@ -85,7 +89,7 @@ class MissingTransform:
 
 
 class Xslt:
-    """Transforms the body into bytes. A `read` must follow to work with a tree."""
+    """The step that applies a stylesheet. Its result is bytes, so a `read` must follow to work with a tree."""
 
     def __init__(self, transform: Transform, params: Mapping[str, Program], warnings: Sequence[Problem] = ()) -> None:
         self.config_warnings = list(warnings)
@@ -95,6 +99,10 @@ class Xslt:
         self._thread_parser = ThreadParser(**PARSER_OPTIONS)
 
     def apply(self, message: Message) -> Sequence[Message]:
+        """Returns the message with the transformed body.
+
+        Raises MessageError if the body is no XML or the stylesheet fails.
+        """
         body = message.body if type(message.body) is bytes else self._xml_bytes(message)
         params = {
             name: _parameter_text(name, element_text(program.evaluate(message)))
@@ -122,6 +130,7 @@ class Xslt:
         return (message.with_(body=transformed, changed=True, **fields),)
 
     def _xml_bytes(self, message: Message) -> bytes:
+        """Returns the XML of a message whose body is a tree: the original bytes, or the changed tree written again."""
         if not message.changed:
             return message.raw
         if message.format != "xml" or message.codec is None:
@@ -131,6 +140,7 @@ class Xslt:
 
 
 def _parameter_text(name: str, value: Any) -> str:
+    """Converts the value of a parameter to a string. Raises MessageError for a list or a map."""
     if isinstance(value, (list, dict)):
         fault = f"xslt: params.{name} is a list or a map, and a parameter needs a string; use one item, or join"
         raise MessageError(fault, code="M261", place=f"params.{name}")
@@ -146,6 +156,7 @@ def load_stylesheet(name: str, params: Mapping[str, Expression], context: Contex
 
 
 def _load_transform(name: str, context: Context) -> tuple[Transform, list[Problem]]:
+    """Compiles a stylesheet for the version that it declares. Returns it with the warnings for `esb check`."""
     try:
         sheet = context.stylesheet(name)
     except OptionError as error:
@@ -159,7 +170,10 @@ def _load_transform(name: str, context: Context) -> tuple[Transform, list[Proble
 
 
 def _load_version_1(sheet: Any, name: str, context: Context) -> tuple[Transform, list[Problem]]:
-    """A stylesheet that declares XSLT 1.0. lxml skips many parts that it does not know."""
+    """Compiles a stylesheet that declares XSLT 1.0. lxml silently skips many parts that it does not know.
+
+    So such a part is an error, or a warning in format 1.
+    """
     if feature := sheet.later_feature():
         message = f"{feature} is not XSLT 1.0"
         hint = 'write version="2.0" or version="3.0" in the stylesheet'
@@ -174,7 +188,10 @@ def _load_version_1(sheet: Any, name: str, context: Context) -> tuple[Transform,
 
 
 def _load_later_version(sheet: Any, name: str, context: Context) -> tuple[Transform, list[Problem]]:
-    """A stylesheet that declares a later version. In format 1, one that lxml compiles is never an error."""
+    """Compiles a stylesheet that declares XSLT 2.0 or later.
+
+    In format 1 a stylesheet that lxml can compile is never an error, and stays on lxml unless it uses a later feature.
+    """
     if context.config_format.applies("xslt_version"):
         return _compile_on_saxon(sheet, context), []
     try:
@@ -214,7 +231,10 @@ def _compile_on_lxml(name: str, context: Context) -> Transform:
 
 
 def _compile_copy(path: Path, folder: Path, read: Callable[[Path], bytes]) -> Any:
-    """`read` remembers the files, so that a later copy is the same stylesheet."""
+    """Compiles one copy of a stylesheet, which gets no access to files or the network when it runs.
+
+    `read` caches the files, so that a later copy is the same stylesheet.
+    """
     own_entities: Mapping[str, Any] = {**PARSER_OPTIONS, "resolve_entities": "internal"}
     parser = etree.XMLParser(**own_entities)
     parser.resolvers.add(StylesheetResolver(folder, read))

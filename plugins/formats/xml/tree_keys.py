@@ -24,8 +24,10 @@ class TreeKeys(dict[str, str]):
     share."""
 
     def __init__(self, marker: str, prefixes: Mapping[str, str] | None) -> None:
-        """`marker` begins each key: "@" for attributes. With `prefixes` (URI to prefix) keys have namespace
-        prefixes."""
+        """Starts without any keys.
+
+        `marker` begins each key: "@" for attributes. With `prefixes` (URI to prefix) keys have namespace prefixes.
+        """
         super().__init__()
         self.marker = marker
         self._prefixes = prefixes
@@ -43,6 +45,7 @@ class TreeKeys(dict[str, str]):
         return key
 
     def _name_of(self, tag: str) -> str:
+        """Returns the local name of a tag, with its configured prefix if keys have prefixes. Raises DecodeError."""
         if not tag.startswith("{"):
             return tag
         uri, _, local = tag[1:].partition("}")
@@ -55,13 +58,15 @@ class TreeKeys(dict[str, str]):
         return f"{prefix}:{local}"
 
     def limited(self) -> TreeKeys:
-        """This object, or an empty one when it has too many keys."""
+        """Returns this cache, or a new and empty one if it has too many keys."""
         return self if len(self) <= _MAX_KEYS else TreeKeys(self.marker, self._prefixes)
 
 
 def attribute_keys(element: Element, keys: TreeKeys) -> dict[str, str]:
-    """The key of each attribute. When two differ only by namespace, the attributes in a namespace have the document's
-    prefix."""
+    """Returns the key of each attribute.
+
+    When two differ only by namespace, the attributes in a namespace have the document's prefix.
+    """
     key_of_tag = {tag: keys[tag] for tag in element.attrib}
     if len(set(key_of_tag.values())) == len(key_of_tag):
         return key_of_tag

@@ -14,7 +14,7 @@ from esb import EncodeError
 _SCHEMA: Final = "http://www.w3.org/2001/XMLSchema"
 _ENVELOPE_1_2: Final = "http://www.w3.org/2003/05/soap-envelope"
 _USUAL_PREFIXES: Final = {"xs": _SCHEMA, "xsd": _SCHEMA}
-"""Only for the values that are certainly names."""
+"""The prefixes that need no configuration. They apply only to values that are certainly qualified names."""
 _NAME_END: Final = re.compile(r""":[^\W\d][\w.-]*+\s*+["'<]""")
 _PREFIX_END: Final = re.compile(r"""["'>]\s*+([^\W\d][\w.-]*+)\Z""")
 _MAX_PREFIX_CHARS: Final = 200
@@ -48,7 +48,7 @@ def declare_value_prefixes(root: str, known: Mapping[str, str], original: Callab
 
 
 def _may_lack_prefix(root: str, known: Mapping[str, str]) -> bool:
-    """A quick search in the text, which spares most documents the parser."""
+    """Returns whether a value may use an undeclared prefix. This quick search spares most documents the parser."""
     declared = {"", "xml", *_DECLARED.findall(_start_tag(root)[0])}
     has_names = XSI in root or "faultcode" in root or _ENVELOPE_1_2 in root
     if not has_names and not any(f"{prefix}:" in root for prefix in known.keys() - declared):
@@ -65,8 +65,11 @@ def _start_tag(root: str) -> re.Match[str]:
 
 
 class _PrefixScan:
-    """`lacking` has the prefixes that a value uses where they are not declared: with the path of the value if that is
-    certainly a name, else with "". `declared` has the first URI of each prefix, wherever it is declared."""
+    """Parses a document to find the prefixes that it declares, and the prefixes that its values lack.
+
+    `lacking` has the prefixes that a value uses where they are not declared: with the path of the value if that is
+    certainly a name, else with "". `declared` has the first URI of each prefix, wherever it is declared.
+    """
 
     def __init__(self, root: str) -> None:
         self.lacking: dict[str, str] = {}
@@ -102,6 +105,10 @@ class _PrefixScan:
         self._check_value(text, "", is_name=is_fault or self._path[-1] == f"{_ENVELOPE_1_2} Value")
 
     def _check_value(self, value: str, attribute: str, *, is_name: bool) -> None:
+        """Records the prefix of a value like `t:Company` if it is not declared here.
+
+        `is_name` says that the value is certainly a qualified name, and not a text that looks like one.
+        """
         match = _NAME.fullmatch(value)
         if match and match[1] not in self._scope and not self.lacking.get(match[1]):
             path = ".".join(name.rpartition(" ")[2] for name in self._path) if is_name else ""

@@ -48,7 +48,16 @@ class WriteOptions(Struct, frozen=True, kw_only=True):
 
 
 class Writer:
-    """Writes whole documents. Raises EncodeError with the field path."""
+    """Writes trees as new documents, and raises EncodeError with the path of a field that XML cannot hold.
+
+    The recursive methods pass on the same arguments, in the same order:
+
+    - `out` collects the pieces of the text.
+    - `names` gives the names and the namespaces that apply at this element.
+    - `separator` is the line break and the indentation before the element, or "" without `indent`.
+    - `place` is the path of the field, for errors.
+    - `depth` is the number of levels that may still be opened.
+    """
 
     def __init__(self, options: WriteOptions) -> None:
         self._options = options
@@ -58,7 +67,7 @@ class Writer:
         self._layouts = Layouts()
 
     def origin_names(self, origin: Origin, path: Path = (), parent_namespace: Namespace | None = None) -> OriginNames:
-        """The names for writing into a document that was read from XML, below the element at `path`."""
+        """Returns the names for writing into a document that was read from XML, below the element at `path`."""
         return OriginNames(
             origin=origin,
             new_names=self._names.for_document(),
@@ -70,8 +79,11 @@ class Writer:
     def write(
         self, tree: Any, origin: Origin | None = None, doctype: str = "", original: Callable[[], str] = str
     ) -> bytes:
-        """The same tree gives the same bytes. `origin` has the namespaces of the document that the tree was read
-        from. Its `doctype` is written if it names the root, and `original` gives its root element."""
+        """Writes a tree as a document.
+
+        The same tree gives the same bytes. `origin` has the namespaces of the document that the tree was read from. Its
+        `doctype` is written if it names the root, and `original` gives its root element.
+        """
         if origin is not None:
             return self._write_document(tree, self.origin_names(origin), doctype, original)
         with suppress(EncodeError, ValueError):  # only the order of the document finds the first error, with its place
@@ -81,6 +93,7 @@ class Writer:
     def _write_document(
         self, tree: Any, names: NewNames | OriginNames, doctype: str, original: Callable[[], str]
     ) -> bytes:
+        """Writes the root element, adds its namespaces, the DOCTYPE and the declaration, and encodes the text."""
         options = self._options
         out: list[str] = []
         separator = "\n" if options.indent else ""
@@ -103,15 +116,15 @@ class Writer:
         return encode_text(xml_declaration + text + separator, options.encoding)
 
     def with_value_prefixes(self, root: str, original: Callable[[], str]) -> str:
-        """The text of a root element, which also declares the prefixes that its values use."""
+        """Adds to the text of a root element the declarations of the prefixes that its values use."""
         return declare_value_prefixes(root, self._names.namespaces, original)
 
     def with_markup(self, root: str) -> str:
-        """The text of a root element as the options `cdata` and `empty` spell it."""
+        """Applies the options `cdata` and `empty` to the text of a root element."""
         return "".join(respell_markup(root, self._options.cdata, has_long_form=self._has_long_form))
 
     def write_fragments(self, key: str, value: Any, names: OriginNames, place: str) -> list[str]:
-        """The elements of one field, each as a document of its own."""
+        """Writes the elements of one field, each as a document of its own."""
         fragments = []
         items = value if isinstance(value, list) else [value]
         for item in items:
@@ -123,7 +136,7 @@ class Writer:
         return fragments
 
     def format_value(self, value: Any, place: str) -> str:
-        """The text of a single value. Raises EncodeError for a value without a form in XML."""
+        """Returns the text of a single value. Raises EncodeError for a value without a form in XML."""
         if isinstance(value, str):
             return value
         if isinstance(value, (int, float, Decimal, date, timedelta)):
@@ -131,7 +144,10 @@ class Writer:
         raise EncodeError(f"XML has no form for {type(value).__name__}", place=place)
 
     def split_root(self, tree: Any) -> tuple[str, Any]:
-        """The name and the content of the root. Raises EncodeError when the tree does not have exactly one root."""
+        """Returns the name and the content of the root.
+
+        Raises EncodeError when the tree does not have exactly one root.
+        """
         root = self._options.root
         keys = list(tree) if isinstance(tree, Mapping) else []
         if root is not None and keys != [root]:
@@ -162,6 +178,7 @@ class Writer:
         place: str,
         depth: int,
     ) -> None:
+        """Writes one element for an object, a single value or null."""
         if value is None and self._options.nulls == "omit":
             return
         if not isinstance(value, str) and isinstance(value, Mapping):
@@ -181,6 +198,7 @@ class Writer:
             self._write_text_and_end(out, name, escape(self.format_value(value, place), place))
 
     def _write_text_and_end(self, out: list[str], name: str, text: str) -> None:
+        """Closes the open start tag, and writes the escaped text and the end of the element."""
         out.append(f">{text}</{name}>" if text or self._has_long_form else "/>")
 
     def _write_null(self, out: list[str], name: str, inner_names: NewNames | OriginNames, place: str) -> None:
@@ -204,6 +222,7 @@ class Writer:
         place: str,
         depth: int,
     ) -> None:
+        """Writes the element for an object: its attributes, then its text and its children."""
         if name in names.ready_keys and not layout.may_declare:
             out.append(f"<{name}")
         else:
@@ -234,22 +253,26 @@ class Writer:
             self._write_text_and_end(out, name, plain_text(value) or self._text_of(tree, [], place))
 
     def _children_of(self, tree: Mapping[str, Any], keys: Sequence[str]) -> list[tuple[str, Any]]:
-        """The fields with these keys that are not left out."""
+        """Returns the fields with these keys that are not left out."""
         return [(key, tree[key]) for key in keys if tree[key] or not self._is_left_out(tree[key])]
 
     def _is_left_out(self, value: Any) -> bool:
+        """Returns whether a value gives no element: it is an empty list, or null with `nulls = "omit"`."""
         return self._options.nulls == "omit" if value is None else bool(value == [])
 
     def _text_of(self, tree: Mapping[str, Any], children: list[tuple[str, Any]], place: str) -> str:
-        """The escaped text of an object with these children."""
+        """Returns the escaped text of an object with these children."""
         value = tree.get(TEXT_KEY)
         if children and MIXED_KEY in tree:
             return escape(self._text_before_children(children, value, place), place)
         return "" if value is None else escape(self.format_value(value, f"{place}.{TEXT_KEY}"), place)
 
     def _text_before_children(self, children: list[tuple[str, Any]], text: Any, place: str) -> str:
-        """The part of a mixed text that is written before its elements: the text without the texts of the elements.
-        Raises EncodeError unless the order may be lost."""
+        """Returns the part of a mixed text that is written before its elements: the text without the texts of the
+        elements.
+
+        Raises EncodeError unless the order may be lost.
+        """
         if not self._options.may_lose_order:
             names = ", ".join(f'"{key}"' for key, _ in children[:8])
             message = (
@@ -275,7 +298,10 @@ class Writer:
         depth: int,
         are_items: bool = False,
     ) -> None:
-        """Writes the fields of an object, or the items of one field."""
+        """Writes the fields of an object, or the items of one field.
+
+        Most of the time of a write is spent here, so the loop itself writes plain objects and plain texts.
+        """
         ready_keys = names.ready_keys
         for key, value in children:
             if type(value) is dict:
@@ -308,6 +334,7 @@ class Writer:
         place: str,
         depth: int,
     ) -> None:
+        """Writes an element for each item of a list. A long list of objects is written by columns, which is faster."""
         least_depth = max(self._options.depth - _MAX_COLUMN_LEVELS, 0)
         is_table = len(items) >= MIN_ITEMS and set(map(type, items)) == {dict}
         if is_table and depth > least_depth and isinstance(names, NewNames) and names.allows_columns:
@@ -324,6 +351,7 @@ class Writer:
             self._write_children(out, zip(repeat(key), items), names, separator, place, depth, are_items=True)
 
     def _field_text(self, names: NewNames, key: str, value: Any, separator: str, depth: int) -> str:
+        """Returns the XML of one field that the `ColumnWriter` cannot write itself."""
         out: list[str] = []
         self._write_children(out, [(key, value)], names, separator, place="", depth=depth)
         return "".join(out)
@@ -331,6 +359,7 @@ class Writer:
     def _write_attribute(
         self, out: list[str], key: Any, value: Any, inner_names: NewNames | OriginNames, place: str
     ) -> None:
+        """Checks an attribute, and adds it to the open start tag with any declaration that it needs."""
         if not isinstance(key, str):
             raise EncodeError(f"names must be strings, not {key!r}", code="M224", place=place)
         place = f"{place}.{key}"
@@ -348,6 +377,7 @@ class Writer:
         out.append(f'{declarations} {name}="{text}"')
 
     def _write_jsonml(self, out: list[str], tree: Any, names: NewNames | OriginNames, place: str, depth: int) -> None:
+        """Writes an element that is given as `[name, {attributes}, content...]`."""
         key, attributes, content = split_element(tree, place)
         if depth <= 0:
             raise EncodeError("nested deeper than the option depth allows", code="M214", place=place[:80])
@@ -370,7 +400,10 @@ class Writer:
 
 
 def _texts_in(value: Any) -> Iterator[str]:
-    """The texts in a part of a tree that was read from XML, without attributes. An empty element is a line break."""
+    """Yields the texts in a branch of a tree that was read from XML, without attributes.
+
+    An empty element is a line break.
+    """
     if isinstance(value, Mapping):
         if MIXED_KEY in value:
             value = value.get(TEXT_KEY)
@@ -384,7 +417,7 @@ def _texts_in(value: Any) -> Iterator[str]:
 
 
 def encode_text(text: str, encoding: str) -> bytes:
-    """The bytes of the text. Characters that the encoding lacks become character references."""
+    """Returns the bytes of the text. Characters that the encoding lacks become character references."""
     if not encoding.startswith("utf") and "<![CDATA[" in text:
         text = divide_sections(text, encoding)
     return text.encode(encoding, "xmlcharrefreplace")

@@ -1,4 +1,7 @@
-"""The names of elements and attributes in written XML, and the namespaces that must be declared for them."""
+"""The names of elements and attributes in written XML, and the namespaces that must be declared for them.
+
+The writer uses `NewNames` for a new document, and `OriginNames` for a tree that was read from XML.
+"""
 
 from __future__ import annotations
 
@@ -22,12 +25,12 @@ _RESERVED_URIS: Final = (BUILT_IN["xml"], "http://www.w3.org/2000/xmlns/")
 
 
 def is_declaration(key: str) -> bool:
-    """Whether the key of a tree is `@xmlns` or `@xmlns:PREFIX`."""
+    """Returns whether the key of a tree is `@xmlns` or `@xmlns:PREFIX`."""
     return key.partition(":")[0] == "@xmlns"
 
 
 def split_declarations(element: Mapping[str, Any], place: str) -> tuple[dict[str, str], Mapping[str, Any]]:
-    """The namespaces that an element declares, by their prefixes, and its other fields. Raises EncodeError."""
+    """Returns the namespaces that an element declares, by their prefixes, and its other fields. Raises EncodeError."""
     try:
         if "@xmlns" not in "".join(element):
             return {}, element
@@ -42,6 +45,7 @@ def split_declarations(element: Mapping[str, Any], place: str) -> tuple[dict[str
 
 
 def _can_declare(key: str, uri: Any) -> bool:
+    """Returns whether XML allows the key `@xmlns` or `@xmlns:PREFIX` to declare this URI."""
     _, colon, prefix = key.partition(":")
     if prefix in BUILT_IN:
         return bool(uri == BUILT_IN[prefix])
@@ -50,7 +54,7 @@ def _can_declare(key: str, uri: Any) -> bool:
 
 
 class _ValidKeys:
-    """The keys that are valid names in one encoding, by their prefixes. It takes no more when it is full."""
+    """A cache of the keys that are valid names in one encoding, by their prefixes. It takes no more when it is full."""
 
     def __init__(self) -> None:
         self.by_prefix: dict[str, set[str]] = {}
@@ -82,7 +86,7 @@ class NewNames:
         self.declared: Mapping[str, str] = {}
 
     def within(self, declared: Mapping[str, str], place: str) -> NewNames:
-        """The names in an element that declares these namespaces."""
+        """Returns the names in an element that declares these namespaces."""
         for prefix in filter(None, declared):
             self.split_key(prefix, place)  # the encoding may lack its letters
         names = NewNames({**self.namespaces, **declared}, self._encoding, self._valid)
@@ -92,13 +96,16 @@ class NewNames:
         return names
 
     def for_document(self, *, allows_columns: bool = False) -> NewNames:
-        """The same names for another document, without the prefixes that this one uses."""
+        """Returns fresh names for another document, with the same namespaces but no used prefixes yet."""
         names = NewNames(self.namespaces, self._encoding, self._valid)
         names.allows_columns = allows_columns
         return names
 
     def element(self, key: str, place: str, declared: Mapping[str, str] | None = None) -> tuple[str, str, NewNames]:
-        """(name, declarations at this element, names below it). `declared` are the element's own namespaces."""
+        """Returns the name of an element, the declarations for its start tag, and the names for its content.
+
+        `declared` has the namespaces that the element declares itself. Raises EncodeError for an invalid key.
+        """
         if declared:
             name, _, inner_names = self.within(declared, place).element(key, place)
             return name, _format_declarations(declared), inner_names
@@ -110,32 +117,44 @@ class NewNames:
         return key, "", self
 
     def _make_ready(self, prefix: str, key: str) -> None:
-        """The first key with a prefix brings all others along, except in declarations, which each element may have."""
+        """Adds a key to `ready_keys`, and with the first key of a prefix all known keys of that prefix.
+
+        Within an element that declares namespaces only the key is added: every element may do so, and each would copy
+        all keys.
+        """
         self.ready_keys.add(key)
         if not self.declared and prefix not in self._ready_prefixes:
             self._ready_prefixes.add(prefix)
             self.ready_keys.update(self._valid.by_prefix.get(prefix, ()))
 
     def attribute(self, key: str, place: str) -> tuple[str, str]:
-        """(name, declarations). Without a prefix an attribute is in no namespace."""
+        """Returns the name of an attribute and the declarations that it needs.
+
+        Without a prefix an attribute is in no namespace.
+        """
         name, declarations, _ = self.element(key, place)
         return name, declarations
 
     def declare_prefix(self, prefix: str, uri: str) -> tuple[str, str]:
-        """(prefix, declarations) for a namespace that the writer itself needs, such as `xsi`."""
+        """Notes that the document uses a prefix, such as `xsi`.
+
+        Returns the prefix and an empty declaration, because the root declares it.
+        """
         if prefix not in self.declared:
             self._used_prefixes[prefix] = uri
         return prefix, ""
 
     def root_declarations(self, start_tag: str) -> str:
-        """The namespace declarations that the root needs besides those in its start tag."""
+        """Returns the namespace declarations that the root needs besides those in its start tag."""
         used = self._used_prefixes
         default = format_declaration("", self.default) if self.default and ' xmlns="' not in start_tag else ""
         return default + "".join([format_declaration(prefix, used[prefix]) for prefix in sorted(used)])
 
     def split_key(self, key: str, place: str, *, is_known: bool = False) -> tuple[str, str]:
-        """(prefix, local name) of a key. Raises EncodeError for an invalid name, and for an unknown prefix unless
-        `is_known`."""
+        """Returns the prefix and the local name of a key.
+
+        Raises EncodeError for an invalid name, and for an unknown prefix unless `is_known`.
+        """
         prefix, colon, local = key.rpartition(":")
         is_declared = not prefix or is_known or prefix in self.namespaces
         if is_declared and key in self._valid.by_prefix.get(prefix, ()):
@@ -181,6 +200,10 @@ class OriginNames:
         self._moved: Mapping[str, Namespace] = {}  # by `@xmlns`: the new namespace for a URI of the original
 
     def element(self, key: str, place: str, declared: Mapping[str, str] | None = None) -> tuple[str, str, OriginNames]:
+        """Returns the name of an element, the declarations for its start tag, and the names for its content.
+
+        If `declared` moves the element to another namespace, its descendants from the same namespace move with it.
+        """
         path = (*self._path, key)
         names = self._new_names.within(declared, place) if declared else self._new_names
         moved = self._moved
@@ -212,6 +235,7 @@ class OriginNames:
         return _qualified_name(namespace.prefix, local), declarations, inner_names
 
     def attribute(self, key: str, place: str) -> tuple[str, str]:
+        """Returns the name of an attribute, with its original prefix, and the declarations that it needs."""
         namespace = self._origin.namespaces.get((*self._path, f"@{key}"))
         prefix, local = self._new_names.split_key(key, place, is_known=namespace is not None)
         if namespace is None and prefix:
@@ -222,7 +246,10 @@ class OriginNames:
         return f"{written_prefix}:{local}", declarations
 
     def declare_prefix(self, prefix: str, uri: str) -> tuple[str, str]:
-        """(prefix, declarations) for a namespace. The prefix gets a number when the element uses it for another URI."""
+        """Returns the prefix to write for a namespace, and its declaration if one is needed.
+
+        The prefix gets a number when the element uses it for another URI.
+        """
         assert self._scope is not None
         free_prefix = prefix
         number = 0
@@ -233,11 +260,12 @@ class OriginNames:
         return free_prefix, _declare(self._scope, Namespace(uri, free_prefix))
 
     def root_declarations(self, start_tag: str) -> str:
-        """Always "": every element declares its own namespaces."""
+        """Returns "", because every element declares its own namespaces."""
         return ""
 
     def _root_scope(self, namespace: Namespace) -> dict[str, str]:
-        """The prefixes that the root declares, without the one of its own namespace, which is declared separately."""
+        """Returns the prefixes that the root declares, without the one of its own namespace, which is declared
+        separately."""
         return {prefix: uri for prefix, uri in self._origin.declared.items() if prefix != namespace.prefix}
 
 
@@ -254,6 +282,10 @@ def _format_declarations(scope: Mapping[str, str]) -> str:
 
 
 def format_declaration(prefix: str, uri: str) -> str:
+    """Returns the attribute that declares a namespace, with a space before it.
+
+    The prefix "" is the default namespace.
+    """
     quoted = uri.replace("&", "&amp;").replace("<", "&lt;").replace('"', "&quot;")
     return f' xmlns:{prefix}="{quoted}"' if prefix else f' xmlns="{quoted}"'
 
@@ -263,7 +295,7 @@ def _qualified_name(prefix: str, local: str) -> str:
 
 
 def encoding_label(name: str) -> str:
-    """The name of an encoding in an XML declaration."""
+    """Returns the name of an encoding in an XML declaration."""
     if name.startswith("iso8859"):
         return name.replace("iso8859", "ISO-8859")
     if name.startswith("cp125"):

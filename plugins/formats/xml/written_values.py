@@ -31,7 +31,10 @@ _ENTITIES: Final = {
 
 
 def plain_text(value: Any) -> str:
-    """The text of a value that needs no escape and cannot be refused, so that it needs no place; else ""."""
+    """Returns the text of a value that can be written without escaping or further checks.
+
+    Returns "" for any other value. The caller then takes the slower way, which knows the path for an error.
+    """
     kind = type(value)
     if kind is Decimal:
         text = str(value)
@@ -45,8 +48,11 @@ def plain_text(value: Any) -> str:
 
 
 def column_texts(values: Sequence[Any], special: re.Pattern[str] = _SPECIAL_IN_TEXT) -> Sequence[str] | None:
-    """The escaped texts of many values; None unless all are strings with content, or all are other single values.
-    Raises EncodeError without a place, and ValueError."""
+    """Returns the escaped texts of many values, or None unless all are strings with content, or all are other single
+    values.
+
+    Raises EncodeError without a place, and ValueError.
+    """
     kinds = set(map(type, values))
     if all(issubclass(kind, str) for kind in kinds):
         if not all(values):
@@ -63,13 +69,20 @@ def column_texts(values: Sequence[Any], special: re.Pattern[str] = _SPECIAL_IN_T
 
 
 def _has_special(text: str, special: re.Pattern[str]) -> bool:
-    """A pattern is slow in a long text. All special characters without an entity are unprintable."""
+    """Returns whether the text has a character that `special` matches.
+
+    The pattern is slow on a long text, so a quicker test comes first: every special character has an entity or is
+    unprintable.
+    """
     may_have = any(letter in text for letter in _ENTITIES) or not text.isprintable()
     return may_have and special.search(text) is not None
 
 
 def escape(text: str, place: str, special: re.Pattern[str] = _SPECIAL_IN_TEXT) -> str:
-    """The text with entities for special characters. Raises EncodeError for characters that XML does not allow."""
+    """Returns the text with entities for special characters.
+
+    Raises EncodeError for characters that XML does not allow.
+    """
     if special.search(text) is None:
         return text
 

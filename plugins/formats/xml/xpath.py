@@ -24,7 +24,10 @@ class XPath:
         self._cached: tuple[bytes, Element] | None = None
 
     def __call__(self, scope: Mapping[str, Any], path: Any) -> Any:
-        """Raises MissingField when nothing matches, and DecodeError when `raw` is not XML."""
+        """Evaluates a path on the variable `raw` of the scope.
+
+        Raises MissingField when nothing matches, and DecodeError when `raw` is not XML.
+        """
         if not isinstance(path, str):
             raise ExpressionError("xpath takes a string: the path", text=str(path))
         prefixes: Mapping[str, str] = scope.get("namespaces", {}) or {}
@@ -38,7 +41,10 @@ class XPath:
         return _exact_number(result, path) if isinstance(result, float) else result
 
     def _parse_root(self, raw: bytes) -> Element:
-        """The parsed document. The last one is cached, because several expressions are evaluated on each message."""
+        """Returns the parsed document.
+
+        The last one is cached, because several expressions are evaluated on each message.
+        """
         last = self._cached
         if last is not None and last[0] is raw:
             return last[1]
@@ -48,6 +54,7 @@ class XPath:
 
 
 def _text_values(matches: list[Any], path: str) -> Any:
+    """Returns the text of a single match, or a list for several. Raises MissingField for none."""
     if not matches:
         raise MissingField(f"xpath: there is nothing at {path}", text=path)
     texts = [item if isinstance(item, str) else "".join(item.itertext()) for item in matches]
@@ -55,6 +62,7 @@ def _text_values(matches: list[Any], path: str) -> Any:
 
 
 def _exact_number(value: float, path: str) -> Decimal | int:
+    """Converts a number of XPath to an integer or a decimal. Raises ExpressionError for NaN and infinity."""
     if value.is_integer():
         return int(value)
     number = Decimal(repr(value))
