@@ -155,8 +155,11 @@ def follow_tasks(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def record_fatal_signal(file: Path) -> None:
-    """From now on, writes the stacks of all threads to the file when a fault ends the process, such as SIGSEGV in a
-    thread of a C library. Without effect on a full disk, or when faults go elsewhere (`PYTHONFAULTHANDLER`)."""
+    """Arranges that the stacks of all threads are written to the file when a fault ends the process.
+
+    An example is SIGSEGV in a thread of a C library. It has no effect on a full disk, or when faults are already
+    reported elsewhere (`PYTHONFAULTHANDLER`).
+    """
     if not faulthandler.is_enabled():
         with suppress(OSError):
             faulthandler.enable(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600))

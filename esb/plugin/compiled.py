@@ -103,12 +103,8 @@ maps. Raises ValueError, whose text continues the placeholder: "holds a line bre
 
 
 class TextFormat(Protocol):
-    """The rules by which a text template escapes its values for one format.
-
-    It gets the literal texts of the template in order, and so knows the syntax around each placeholder.
-
-    It may have the member `escapes`, a pattern like the result of `Component.escapes`. Its matches become the
-    `warnings` of the template.
+    """Escapes the values of text templates. It gets the template's literal texts in order, and so knows the present
+    place. It may have `escapes`, a pattern as from `Component.escapes`, whose matches become the template's `warnings`.
     """
 
     @property

@@ -72,6 +72,7 @@ class _Importer(importlib.abc.MetaPathFinder, importlib.abc.Loader):
         self.loaded: dict[Path, tuple[str, ModuleType]] = {}
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
+        """Tells Python how to import a module of a local plugin. Returns None for any other module."""
         if name not in self.sources:
             return None
         file = self.sources[name][0]

@@ -129,8 +129,10 @@ class Parked(Exception):
 
 
 def is_outcome(miss: Any) -> bool:
-    """Whether a `miss` is an outcome and no value. The bare words "drop", "dead" and "quarantine" are values there:
-    they can be the status of an article."""
+    """Returns whether a `miss` is an outcome and no value.
+
+    The bare words "drop", "dead" and "quarantine" are values there: they can be the status of an article.
+    """
     if isinstance(miss, Mapping) and len(miss) == 1:
         [(word, reason)] = miss.items()
         return word in OUTCOME_WORDS and isinstance(reason, str) and (word != "reply" or is_outcome(f"reply {reason}"))

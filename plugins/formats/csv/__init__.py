@@ -294,7 +294,9 @@ class CsvCodec:
         hint = "" if fault is None else f"; line {fault.line} is not in it: {fault}"
         for column, program in self._sum_totals.items():
             expected = program.evaluate(message)
-            check_total(f'the sum of "{column}"', expected, reader.sums[column], f"sum.{column}", hint)
+            check_total(
+                f'the sum of "{column}"', expected, actual=reader.sums[column], place=f"sum.{column}", hint=hint
+            )
 
 
 def _read_options(options: Options, dialect: CsvDialect, mark: str) -> ReadOptions:
@@ -372,6 +374,7 @@ def _check_characters(options: Options) -> None:
 
 
 def _traits(options: Options) -> Iterable[Trait]:
+    """Yields the properties of the codec with these options, on which the bus and `esb check` act."""
     yield from ("rows", "delimited")
     if not options.types:
         yield "texts"

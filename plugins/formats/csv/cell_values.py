@@ -107,4 +107,6 @@ class CellValues:
                     values[column] = options.typed_value(values[column], kind)
                 except ValueError as error:
                     hint = f'; write true = "{values[column].strip()}" if it means true' if kind == "bool" else ""
-                    values[column] = self._found_values.read(values[column], kind, column, line, f"{error}{hint}")
+                    values[column] = self._found_values.read(
+                        values[column], kind, column, line, problem=f"{error}{hint}"
+                    )

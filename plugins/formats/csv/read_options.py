@@ -90,4 +90,11 @@ class ReadOptions(Struct, frozen=True, kw_only=True):
 
     def typed_value(self, text: str, kind: FieldType, dates: Sequence[str] = ()) -> Any:
         """Converts a cell to this type. Raises ValueError."""
-        return typed_value(text, kind, self.decimal, self.dialect.delimiter, self.booleans, dates or self.dates)
+        return typed_value(
+            text,
+            kind,
+            mark=self.decimal,
+            delimiter=self.dialect.delimiter,
+            booleans=self.booleans,
+            dates=dates or self.dates,
+        )

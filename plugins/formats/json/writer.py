@@ -122,6 +122,7 @@ class Writer:
         raise EncodeError(f"JSON has no form for {_type_name(value)}", place=place)
 
     def _object_to_json_types(self, value: Mapping[Any, Any], place: str, depth: int) -> dict[str, Any]:
+        """Converts the members of an object. Raises EncodeError for a key that is no string."""
         converted = {}
         for key, item in value.items():
             if not isinstance(key, str):

@@ -84,6 +84,7 @@ def _order_of(contract: str, context: Context) -> ElementOrder:
 
 
 def _traits(options: Options) -> Iterable[Trait]:
+    """Yields the properties of the codec with these options, on which the bus and `esb check` act."""
     yield "elements"
     if not options.types:
         yield "texts"

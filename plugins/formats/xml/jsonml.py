@@ -30,6 +30,7 @@ class JsonmlReader:
         return self.document(element)
 
     def _read_element(self, element: Element, depth: int) -> list[Any]:
+        """Converts an element and its content. `depth` is the number of levels left."""
         if depth <= 0:
             message = f"nested deeper than {self._depth} levels (option depth, line {element.sourceline})"
             raise DecodeError(message, code="M214", line=element.sourceline)

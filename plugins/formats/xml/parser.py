@@ -131,6 +131,7 @@ class Parser:
         return split_doctype(to_utf8(body, self.encoding))[0].decode("utf-8", "replace")
 
     def _parse(self, body: bytes, *, content_only: bool) -> Element:
+        """Parses a checked document, with the thread's parser where that fits and otherwise with a new one."""
         parser = self._thread_parser.parser
         is_long = len(body) > USUAL_MAX_TEXT_BYTES
         if not content_only or len(body) > SHARED_PARSER_MAX_BYTES:
@@ -197,6 +198,7 @@ def detect_encoding(body: bytes, encoding: str | None) -> str:
 
 @lru_cache(maxsize=256)
 def _detect_encoding(body: bytes, encoding: str | None) -> str:
+    """Does the work of `detect_encoding` on the first bytes of a document, which are the key of the cache."""
     if body.startswith(_UTF32_BOMS):
         raise DecodeError("UTF-32 is not read", code="M213", line=1)
     if body.startswith(_UTF16_BOMS):

@@ -213,6 +213,7 @@ def _load_later_version(sheet: Any, name: str, context: Context) -> tuple[Transf
 
 
 def _compile_on_saxon(sheet: Any, context: Context) -> Transform:
+    """Compiles a stylesheet of XSLT 2.0 or later. Raises OptionError."""
     try:
         transform: Transform = sheet.compile(context.time_zone)
     except ValueError as error:
@@ -221,6 +222,7 @@ def _compile_on_saxon(sheet: Any, context: Context) -> Transform:
 
 
 def _compile_on_lxml(name: str, context: Context) -> Transform:
+    """Compiles the stylesheet with this file name as XSLT 1.0. Raises OptionError."""
     path = context.resource(name)
     allowed = next((parent for parent in path.parents if parent.name in _ALLOWED_FOLDERS), None)
     folder = context.folder if allowed is None else allowed.parent
