@@ -1,5 +1,5 @@
 """The last release and today's code get the same generated routes, messages and answers. Each difference has a line in
-CHANGES. CONTRIBUTING.md says what to do with a new difference, and at a release."""
+CHANGES. tests/README.md says what to do with a new difference, and at a release."""
 
 from __future__ import annotations
 

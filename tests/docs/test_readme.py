@@ -14,7 +14,8 @@ from support.paths import ROOT
 
 pytestmark = pytest.mark.slow
 
-_, _, MAIN_JOB, MAP_LINES, SECOND, *_ = blocks(ROOT / "README.md")
+_, _, SECOND, *_ = blocks(ROOT / "README.md")
+MAIN_JOB, MAP_LINES = blocks(ROOT / "examples" / "mapping" / "README.md")
 
 
 def test_the_second_block_is_the_one_that_the_project_promises() -> None:

@@ -1,5 +1,5 @@
 """The last release and today's code go through the same drawn weeks of traffic, faults and repairs. Each difference has a
-line in CHANGES. CONTRIBUTING.md says what to do with a new difference, and at a release."""
+line in CHANGES. tests/README.md says what to do with a new difference, and at a release."""
 
 from __future__ import annotations
 

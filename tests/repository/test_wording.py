@@ -54,7 +54,7 @@ def find_unidiomatic(source: Source) -> list[str]:
 
 def test_no_text_has_an_unidiomatic_phrase() -> None:
     """SQL files are left out: a store keeps the comments of its schema."""
-    files = [*ROOT.glob("*.md"), ROOT / "benchmarks" / "README.md"]
+    files = [*ROOT.glob("*.md"), *ROOT.glob("benchmarks/*.md"), ROOT / "tests" / "README.md"]
     for folder in ("docs", "esb", "plugins", "examples"):
         files += [path for path in (ROOT / folder).rglob("*") if path.suffix in (".md", ".py", ".toml", ".html", ".js")]
     assert apply_rule(find_unidiomatic, map(read_source, files)) == {}

@@ -114,6 +114,6 @@ def test_a_server_is_recognised_in_a_shell_line_and_behind_a_wrapper() -> None:
     assert servers_in([sys.executable, "-c", "print('curl')"]) == set()
 
 
-def test_contributing_names_every_server() -> None:
-    text = (ROOT / "CONTRIBUTING.md").read_text()
+def test_the_readme_of_the_tests_names_every_server() -> None:
+    text = (ROOT / "tests" / "README.md").read_text()
     assert [name for name in SERVERS if f"`{name}`" not in text] == []
