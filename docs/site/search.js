@@ -60,7 +60,9 @@
       const [rarity, strengths] = measure(` ${words[n - 1]} ${words[n]} `);
       columns.push(strengths.map((strength) => ranking.pair * rarity * strength));
     }
-    return entries.map((entry, n) => entry.weight * sum(columns.map((column) => column[n])));
+    const typed = ` ${words.join(" ")} `;
+    const weigh = (entry) => (entry.heading_stems === typed ? entry.weight * ranking.whole_heading : entry.weight);
+    return entries.map((entry, n) => weigh(entry) * sum(columns.map((column) => column[n])));
   }
 
   function measure(phrase) {

@@ -30,7 +30,7 @@ class Ranking(Struct, frozen=True):
     saturation: float = 2.0
     """A word that is counted so often has half of its highest score."""
     usual_length: int = 600
-    shortest: float = 0.4
+    shortest: float = 1.0
     """The count of a word is divided by `shortest` plus the section's characters per `usual_length`."""
     page: float = 0.2
     """The share of a word's score that comes from the whole page."""
@@ -38,6 +38,8 @@ class Ranking(Struct, frozen=True):
     """The exponent of a word's rarity. Below 1, a rare word such as "single" does not outweigh the subject."""
     pair: float = 0.2
     """The worth of two typed words that also follow each other in the section."""
+    whole_heading: float = 1.15
+    """The factor for a section whose heading consists of exactly the typed words."""
     sentence: float = 1.5
     """In the choice of a hit's line, a whole sentence is worth so many words more than a row or a line of code."""
     max_words: int = 30
@@ -100,7 +102,12 @@ def _score_entries(entries: Sequence[Entry], words: Sequence[str], choices: Sequ
     for first, second in pairwise(words):
         for n, score in _score_word(entries, sizes, [f" {first} {second} "]).items():
             scores[n] += RANKING.pair * score
-    return [entry.weight * score for entry, score in zip(entries, scores, strict=True)]
+    typed = f" {' '.join(words)} "
+    return [_weigh(entry, typed) * score for entry, score in zip(entries, scores, strict=True)]
+
+
+def _weigh(entry: Entry, typed: str) -> float:
+    return entry.weight * RANKING.whole_heading if entry.heading_stems == typed else entry.weight
 
 
 def _score_word(entries: Sequence[Entry], sizes: Counter[str], choice: Sequence[str]) -> dict[int, float]:

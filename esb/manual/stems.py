@@ -12,7 +12,7 @@ _CAMEL_CASE: Final = re.compile(r"[a-z]+[A-Z]")
 
 _STOP_WORDS: Final = """about already an and any anything are as at be been by can could did do does esb for from get
 has have how in into is it its me my need of on or our see should so some something than that the their them there
-these they this to us use used using want was we were what when where which why will with would you your"""
+these they this to us use used using want was we were what when which why will with would you your"""
 STOP_WORDS: Final = frozenset(_STOP_WORDS.split())
 
 IRREGULAR: Final = {

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.paths import ROOT
-from support.questions import EVERYDAY_QUESTIONS, NEWCOMER_QUESTIONS, OTHER_QUESTIONS
+from support.questions import EVERYDAY_QUESTIONS, FIRST_DAY_QUESTIONS, NEWCOMER_QUESTIONS, OTHER_QUESTIONS
 from support.small_configs import registry
 
 from esb.cli import COMMANDS
@@ -34,7 +34,7 @@ def write_manual(folder: Path, pages: dict[str, str]) -> Path:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("questions", "first", "least"),
-    [(EVERYDAY_QUESTIONS, 3, 12), (OTHER_QUESTIONS, 3, 27), (NEWCOMER_QUESTIONS, 2, 94)],
+    [(EVERYDAY_QUESTIONS, 3, 12), (OTHER_QUESTIONS, 3, 27), (NEWCOMER_QUESTIONS, 2, 94), (FIRST_DAY_QUESTIONS, 1, 27)],
 )
 @pytest.mark.soak(ci_step=3)
 def test_one_of_the_first_hits_answers_a_question(questions: dict[str, str], first: int, least: int) -> None:
@@ -114,6 +114,11 @@ def test_a_keyword_finds_a_section_whose_text_lacks_it(tmp_path: Path) -> None:
     page = "# SQL\n\n## By a growing column\n\nesb remembers the position.\n"
     manual = write_manual(tmp_path, {"reference/adapters/sql.md": page, "tasks/a.md": page})
     assert find("watermarks", manual) == ["reference/adapters/sql.md#by-a-growing-column"]
+
+
+def test_a_heading_with_exactly_the_typed_words_comes_before_a_longer_heading(tmp_path: Path) -> None:
+    pages = {"tasks/a.md": "# A\n\n## Send mail alerts\n", "reference/b.md": "# B\n\n## Send mail\n"}
+    assert find("send an email", write_manual(tmp_path, pages))[0] == "reference/b.md#send-mail"
 
 
 def test_all_keywords_belong_to_a_section() -> None:

@@ -156,3 +156,36 @@ NEWCOMER_QUESTIONS = {
 """100 questions in the terms of other products, written without the manual. The answers are model-labelled. The search
 was tuned with all of them, so they guard against regressions, and only new questions can measure it. Of 50 such
 questions, 47 had a page with the answer among their first two hits."""
+
+FIRST_DAY_QUESTIONS = {
+    "read files from a folder": r"/(files|file-to-file-json|csv-folder-to-http)\.md",
+    "write a file": r"/(files|file-to-file-json)\.md",
+    "how do I install esb": r"/install\.md",
+    "start the bus": r"/(tutorial|deployment)\.md",
+    "my first route": r"/(tutorial|routes)\.md",
+    "receive an HTTP request": r"/(http|http-request-reply)\.md",
+    "call a REST API": r"/http\.md",
+    "convert XML to JSON": r"/(xml-order-to-json|map-an-order|file-to-file-json)\.md",
+    "read a CSV file": r"/(csv|csv-folder-to-http)\.md",
+    "read an Excel file": r"/xlsx\.md",
+    "insert rows into a database": r"/(sql|large-csv-to-database|csv-to-database-and-api)\.md",
+    "read from a RabbitMQ queue": r"/(amqp|route-rabbitmq-by-content)\.md",
+    "send an email": r"/mail\.md",
+    "download files by SFTP": r"/(sftp|sftp-upload)\.md",
+    "run a job every night": r"/(timer|nightly-timer)\.md",
+    "rename a field": r"/(maps|map-an-order|set-and-remove)\.md",
+    "filter messages": r"/check-and-filter\.md",
+    "send a message to two targets": r"/(multicast|two-systems-one-down|routes)\.md",
+    "route by the value of a field": r"/(xml-orders-by-content|routing-tables|routes|route-rabbitmq-by-content)\.md",
+    "where do I put a password": r"/passwords\.md",
+    "test my route": r"/testing\.md",
+    "where is my message": r"/(find-a-message|troubleshooting)\.md",
+    "why did my message fail": r"/(troubleshooting|find-a-message|replay)\.md",
+    "send a failed message again": r"/replay\.md",
+    "how often does it retry": r"/(retries|retry-policies)\.md",
+    "open the web UI": r"/web-page\.md",
+    "where are the logs": r"/logs-and-tracing\.md",
+    "change the configuration without a restart": r"/plan-and-apply\.md",
+    "format a date": r"/(dates|days-and-times)\.md",
+    "run as a service": r"/deployment\.md",
+}
