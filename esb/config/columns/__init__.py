@@ -2,4 +2,6 @@
 
 Begin with `with_named_columns` in `routes`, which follows the rows through the steps. `origins` follows them through
 one expression.
+
+The readers apply `spell_columns` to their header, which is why these columns are found in any letter case.
 """

@@ -1,5 +1,8 @@
 """The workbench: a page on which a map is built beside its sample and its result. `endpoints.py` serves it in a bus,
-`commands.py` without one, and both use `desk.py`. The package `trial` runs in a process of its own."""
+`commands.py` without one, and both use `desk.py`. The package `trial` runs in a process of its own.
+
+`trial/` computes the results and errors, and `static/workbench-paths.js` builds the path that a click inserts.
+"""
 
 from __future__ import annotations
 

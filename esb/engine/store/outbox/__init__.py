@@ -22,4 +22,9 @@ The other modules have one topic each:
 A *line* is the sequence of deliveries, or of messages, with the same order key; its *head* is the first of them. The
 *ledger* is the table of known keys. A `row` of the type int is the id of a row. In the row of a message, `open` counts
 its unfinished work, and `worst` is the highest `END_SEVERITY` of its deliveries.
+
+Releases, replays, edits and waivers all pass `reenter` in `reentry.py`, so write a rule for repairs there.
+`ValueIndex.judge` says whether a value is outdated: `record_keys.py` defines a record, `ages.py` defines its age, and
+`newer_values.py` guards the repairs. `facts.py` gives the stage of a message, and says whether a delivery is a request
+or a stop of a routing slip, both in Python and in SQL.
 """
