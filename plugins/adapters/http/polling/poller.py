@@ -4,28 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
-from functools import partial
 from typing import Any, Final
 
-from esb_plugins.adapters.http.call_url import check_filled
 from esb_plugins.adapters.http.connection import Response
-from esb_plugins.adapters.http.outcome import (
-    MAX_EVIDENCE_BYTES,
-    classify,
-    delivery_error,
-    describe_incomplete,
-    format_of,
-    media_type_of,
-)
 from esb_plugins.adapters.http.paging import (
     DoubtedPoll,
     Doubts,
     Progress,
-    next_address,
-    parse_response,
     source_message_ids,
 )
 from esb_plugins.adapters.http.polling import poll_doubts
+from esb_plugins.adapters.http.polling.handover import accept_all
+from esb_plugins.adapters.http.polling.page_fetcher import PageFetcher
+from esb_plugins.adapters.http.polling.page_reader import Page, PageReader
 from esb_plugins.adapters.http.polling.poll_documents import PollDocuments, UnexpectedPage
 from esb_plugins.adapters.http.polling.poll_options import HttpPoll
 from esb_plugins.adapters.http.polling.poll_request import PollRequests
@@ -33,62 +24,28 @@ from esb_plugins.adapters.http.polling.poll_state import state_after, state_afte
 from esb_plugins.adapters.http.polling.poll_window import (
     time_of_header,
 )
-from esb_plugins.adapters.http.rate_limits import is_limited
-from esb_plugins.adapters.http.session import NtlmAuth
-from esb_plugins.adapters.http.source_client import SourceClient, fill_header
-from esb_plugins.steps.page_numbers import page_numbers
+from esb_plugins.adapters.http.source_client import SourceClient
 from esb_plugins.steps.paging import (
-    END_STATUSES,
-    compile_option,
     digests_of,
-    end_statuses,
-    evaluate_items,
-    further_page,
-    list_of_items,
-    next_link,
-    pointer_to_next,
-    reports_errors,
 )
-from msgspec import Struct, to_builtins
+from msgspec import to_builtins
 from msgspec.structs import replace
 
 from esb import (
     Accept,
-    Busy,
-    CaselessHeaders,
     Context,
     DeliveryError,
-    ExpressionError,
     Incoming,
     MessageError,
-    MissingField,
     Rejected,
-    StoreError,
     Throttled,
     note_guess,
 )
-
-RETRY_DELAY_S: Final = 1.0
-"""Wait before items that were refused temporarily are submitted again."""
-MAX_BATCH_ITEMS: Final = 200
-"""Maximum number of items in one commit."""
 
 MAX_GROWTH_S: Final = 86400
 """Without `longest`, a window with an unexpected page grows up to this length."""
 MAX_EQUAL_STATES: Final = 3
 """An unexpected page moves the state when it has given the same new one so often. The time in an error differs."""
-
-
-class Page(Struct, frozen=True):
-    """The items of a page, the message body and the digest of each, and the address of the next page or "". `problem`
-    is the reason why the next page cannot be requested."""
-
-    items: Sequence[Any]
-    bodies: Sequence[bytes]
-    digests: tuple[str, ...]
-    next_url: str
-    problem: Rejected | None = None
-    unexpected: UnexpectedPage | None = None
 
 
 class HttpPoller:
@@ -98,24 +55,16 @@ class HttpPoller:
     def __init__(self, options: HttpPoll, context: Context, client: SourceClient, documents: PollDocuments) -> None:
         self._options = options
         self._context = context
-        self._client = client
-        self._url = context.template(options.poll)
-        self._headers = {name: context.template(text) for name, text in options.headers.items()}
-        self._items = compile_option(context, "items", options.items)
-        self._next = compile_option(context, "next", options.next)
-        self._cursor = compile_option(context, "cursor", options.cursor)
-        is_counted = options.page is not None and options.cursor is None
-        self._numbers = page_numbers(options.page or "", options.first, options.step) if is_counted else None
-        self._requests = PollRequests(options, context)
+        requests = PollRequests(options, context)
+        self._fetcher = PageFetcher(options, context, client, requests)
+        self._reader = PageReader(options, context, requests, documents)
+        self._items = self._reader.items_program
         self._documents = documents
         self._state = {name: context.expression(text) for name, text in options.state.items()}
         self._has_positions = self._items is not None and any(uses_item(program) for program in self._state.values())
-        self._codecs = {name: context.codec(name) for name in ("json", "xml")}
+        self._json = context.codec("json")
         self.progress = Progress(state=options.start)
-        self._has_warned = self._has_gone_back = self._has_seen_repeat = False
-        self._is_announced = False
-        self._longest_page = 0
-        self._end = end_statuses(options)
+        self._has_gone_back = False
         # An item with its own position is the same item in every page and poll.
         self._is_known_by_content = self._has_positions or (options.has_overlap and self._items is not None)
         self._offered_states: list[Mapping[str, Any]] = []
@@ -141,7 +90,7 @@ class HttpPoller:
         self.progress = progress
 
     def _checkpoint(self, progress: Progress) -> bytes:
-        return self._codecs["json"].encode(to_builtins(self._regular or progress, builtin_types=(Decimal,)))
+        return self._json.encode(to_builtins(self._regular or progress, builtin_types=(Decimal,)))
 
     async def poll(self, accept: Accept) -> None:
         """Reads all pages, beginning where the last poll was interrupted."""
@@ -169,9 +118,9 @@ class HttpPoller:
         if not self._options.sends_window_end:
             return
         polls = [poll for poll in self.progress.doubts.polls if poll.api == "is back"]
-        is_announced = self._is_announced
+        is_announced = self._reader.is_next_announced
         wait = await self.repeat(accept, polls, is_early=True)
-        self._is_announced = is_announced
+        self._reader.is_next_announced = is_announced
         if wait:
             await self._context.clock.sleep(wait)
 
@@ -205,13 +154,13 @@ class HttpPoller:
         if self.progress.window is not None and self._options.period is not None:
             scope["period"] = self.progress.window.variables(self._options.period)
         pages = self._begin_poll()
-        url = self.progress.url or self._first_url(scope)
+        url = self.progress.url or self._fetcher.first_url(scope)
         seen = {url}
         for _ in range(pages):
             response = await self._fetch_page(url, scope)
             if response is None:
                 return
-            page = self._read_page(url, response, scope)
+            page = self._reader.read(url, response, scope, self.progress)
             next_url = self._unseen_next_url(page, url, seen)
             if page.unexpected is None:
                 self._offered_states.clear()
@@ -229,7 +178,7 @@ class HttpPoller:
             is_known = (tagged, tag, items) == (progress.tagged, progress.tag, progress.tagged_items)
             if tag and is_known and page.problem is None and not progress.url:
                 return  # the API ignores If-None-Match
-            last_page = () if self._numbers is None else page.digests
+            last_page = page.digests if self._reader.counts_pages else ()
             progress = replace(
                 progress, url=next_url, tagged=tagged, tag=tag, tagged_items=items, last_page=last_page, last_url=url
             )
@@ -250,7 +199,7 @@ class HttpPoller:
         )
 
     def _unseen_next_url(self, page: Page, url: str, seen: set[str]) -> str:
-        if page.next_url == url and self._cursor is not None and not page.items:
+        if page.next_url == url and self._options.cursor is not None and not page.items:
             return ""  # some APIs repeat their last cursor when there is nothing more
         if page.next_url in seen:
             self._context.logger("http").warning(
@@ -289,7 +238,7 @@ class HttpPoller:
             await self._stay()
             return False
         now = self._context.clock.now()
-        position = progress if self._numbers is not None else progress.restarted()
+        position = progress if self._reader.counts_pages else progress.restarted()
         position = replace(position, first=progress.first, begun=progress.begun, tag="", doubts=Doubts())
         poll = DoubtedPoll(position, page.unexpected.form, since=now, asked_at=now)
         if is_repeat or self._is_known_by_content or self._options.sends_window_end:
@@ -338,7 +287,7 @@ class HttpPoller:
         before = self.progress
         if page.items:
             return state_after(self._state, scope, page.items, before.begun)
-        if self._numbers is not None and before.url:
+        if self._reader.counts_pages and before.url:
             return before.state  # the page before may have got more items since it was read
         return state_after_empty_page(self._state, scope, self._items, has_had_items=before.count > 0)
 
@@ -351,7 +300,8 @@ class HttpPoller:
         if page.items:
             self.is_window_unread = False  # in a longer window, these items could get other ids
             count = self.progress.count + 1
-            await self._accept_all(accept, self._messages(page, progress.last_url, response, count, position))
+            messages = self._messages(page, progress.last_url, response, count, position)
+            await accept_all(accept, messages, self._context)
             self._warn_of_going_back(progress)
         elif page.unexpected or (progress.state, progress.count) != (self.progress.state, self.progress.count):
             await self._context.save_checkpoint(self._checkpoint(position))
@@ -361,7 +311,7 @@ class HttpPoller:
         position = self.progress
         if not position.url:
             self.progress = replace(position, first=position.count, begun=position.state, last_page=())
-        elif self._numbers is not None and self._has_positions and position.last_url:
+        elif self._reader.counts_pages and self._has_positions and position.last_url:
             # The last page may have got more items. The state of a later page would pass over them.
             self.progress = replace(position, url=position.last_url, last_page=())
             return self._options.pages + 1
@@ -379,7 +329,7 @@ class HttpPoller:
         page is refused, its address may have expired: the poll then restarts at the first page, so that none is
         omitted."""
         try:
-            response = await self._request_page(url, scope, conditional=not self.progress.url)
+            response = await self._fetcher.fetch(url, scope, self.progress, is_announced=self._reader.is_next_announced)
         except Rejected:
             self.progress = self.progress.restarted()
             raise
@@ -390,196 +340,9 @@ class HttpPoller:
             self.progress = replace(self.progress, window=replace(window, api_time=api_time))
         return response
 
-    def _first_url(self, scope: Mapping[str, Any]) -> str:
-        """Returns the address of the first page."""
-        url = str(self._url.fill(scope, "url")).partition(" ")[2].strip()
-        if "" not in self._options.start.values():  # otherwise the first poll has such a path too
-            check_filled(url, self._options.poll)
-        return url if self._options.first is None else self._requests.address(url, self._options.first)
-
-    async def _request_page(self, url: str, scope: Mapping[str, Any], *, conditional: bool) -> Response | None:
-        """Sends the request for a page. Returns None if there is no page, or no changed one. Raises the DeliveryError
-        of any other outcome."""
-        headers = {"Accept": "application/json"}
-        headers |= {name: fill_header(text, scope) for name, text in self._headers.items()}
-        if conditional and self.progress.tagged == url and self.progress.tag:
-            headers["If-None-Match"] = self.progress.tag
-        auth = None if isinstance(self._context.auth, NtlmAuth) else self._context.auth
-        if auth is not None:
-            headers |= await auth.headers()
-        method, body = self._method_and_body(url, scope)
-        if body and "content-type" not in map(str.lower, headers):
-            headers["Content-Type"] = self._requests.media_type
-        response = await self._send_confirmed(method, url, headers, body)
-        if is_limited(response):
-            raise delivery_error(response, "throttled", self._context.clock.now())
-        if response.status == 304:
-            return None
-        if self.progress.url and self._is_behind_last_page(response.status):
-            self._context.logger("http").info(
-                "%s: answered %d behind the last page: %s", self._context.name, response.status, url[:200]
-            )
-            return None
-        if self.progress.url and response.status in END_STATUSES:
-            advice = f"if the API answers so behind its last page, write end = [{response.status}]"
-            raise Rejected(
-                f"answered {response.status} for the next page; {advice}", evidence=response.body[:MAX_EVIDENCE_BYTES]
-            )
-        outcome = classify(response.status)
-        if outcome != "delivered":
-            if outcome == "auth" and auth is not None:
-                auth.invalidate_token()
-            raise delivery_error(response, outcome, self._context.clock.now())
-        if not response.is_complete:
-            raise Rejected(describe_incomplete(response), code="D446")
-        return response
-
-    def _is_behind_last_page(self, status: int) -> bool:
-        """The default of `end` does not apply to a page that the one before has announced. Format 1 warns."""
-        options = self._options
-        format = self._context.config_format
-        if status not in self._end or not self._is_announced or options.end is not None or options.partial:
-            return status in self._end
-        if format.applies("further pages") or options.is_post or options.period:
-            return False
-        format.note("further pages", options.poll)
-        return True
-
-    def _method_and_body(self, url: str, scope: Mapping[str, Any]) -> tuple[str, bytes]:
-        """All pages of a poll have the same body, with the state at its beginning."""
-        options = self._options
-        is_link = options.next is not None and self.progress.url
-        if not (options.next_method == "POST" if is_link else options.is_post):
-            return "GET", b""
-        return "POST", self._requests.body(url, {**scope, "state": self.progress.begun})
-
-    async def _send_confirmed(self, method: str, url: str, headers: dict[str, str], body: bytes) -> Response:
-        """Requests a page twice when nothing shows that it is whole: a cut does not hit the same byte again."""
-        seconds = self._context.timeout
-        limit = int(self._options.max_reply)
-        get = partial(self._client.send, method, url, headers, body, seconds=seconds, limit=limit)
-        first = await get()
-        if not first.is_unconfirmed or first.status != 200:
-            return first
-        second = await get()
-        if second.is_unconfirmed and second.status == 200 and second.body != first.body:
-            reason = "the answer has no length, TLS did not end properly, and a second answer differs"
-            raise Rejected(f"{reason}; if the server always answers so, write close_notify = false", code="D446")
-        return second
-
-    def _read_page(self, url: str, response: Response, scope: dict[str, Any]) -> Page:
-        """Reads a page, and sets its variables in `scope`. A page that the API has given before has no items."""
-        headers = CaselessHeaders(response.headers)
-        scope |= {"status": response.status, "header": headers, "body": parse_response(response, self._codecs)}
-        scope["Link"] = next_link(response.headers.get("link", ""))
-        items = self._extract_items(scope, response)
-        unexpected = self._documents.find_unexpected(response, scope["body"], has_items=bool(items))
-        page = self._build_page(url, response, scope, () if unexpected else items)
-        is_confirmed = unexpected is not None and unexpected.form in self.progress.doubts.confirmed
-        return page if is_confirmed else replace(page, unexpected=unexpected)
-
-    def _build_page(self, url: str, response: Response, scope: Mapping[str, Any], items: Sequence[Any]) -> Page:
-        json = self._codecs["json"]
-        bodies = [response.body for _ in items] if self._items is None else [json.encode(item) for item in items]
-        digests = digests_of(bodies)
-        if self._numbers is None:
-            try:
-                is_new = True
-                next_url = self._next_url((self._next and response.url) or url, scope)
-            except Rejected as problem:
-                return Page(items, bodies, digests, "", problem)
-        else:
-            is_new, number = self._numbers.next_page(self._requests.number(url), digests, self.progress.last_page)
-            next_url = "" if number is None else self._requests.address(url, number)
-            self._is_announced = bool(further_page(response.status, response.headers, response.body, is_paged=True))
-            self._warn_of_repeat(digests, is_last=number is None)
-        if not next_url and (items or (self._next is None and self._options.page is None)):
-            self._check_last_page(response)
-        return Page(items, bodies, digests, next_url) if is_new else Page((), (), digests, next_url)
-
-    def _warn_of_repeat(self, digests: Sequence[str], *, is_last: bool) -> None:
-        """A full page that comes twice may be the last one, but the API may also ignore or limit the parameter."""
-        self._longest_page = max(self._longest_page, len(digests))
-        is_repeat = is_last and digests and digests == self.progress.last_page
-        if is_repeat and len(digests) == self._longest_page and not self._has_seen_repeat:
-            self._has_seen_repeat = True
-            self._context.logger("http").warning(
-                '%s: a full page equals the one before, and ends the poll; check that the API counts by "%s"',
-                self._context.name,
-                self._options.page,
-            )
-
-    def _extract_items(self, scope: Mapping[str, Any], response: Response) -> Sequence[Any]:
-        """Returns the items of a page. Without the option `items` the whole response is one item. A page without a body
-        or without its list has no items."""
-        if not response.body.strip():
-            return []
-        if (self._options.is_post or self._options.period or self._cursor) and reports_errors(scope["body"]):
-            reason = f"answered {response.status}, and reports errors: {response.body[:200].decode(errors='replace')}"
-            raise Rejected(reason, evidence=response.body[:MAX_EVIDENCE_BYTES], code="D446")
-        if self._items is None:
-            return [scope["body"]]
-        try:
-            items = evaluate_items(self._items, scope)
-        except MissingField as error:
-            if response.is_result:  # the GET had no query, and an empty page would move the position past its items
-                reason = f"answered {', '.join(response.redirects)}, and a GET there gives no items: {error}"
-                advice = "if the API has moved, write its new address"
-                evidence = response.body[:MAX_EVIDENCE_BYTES]
-                raise Rejected(f"{reason}; {advice}", evidence=evidence, code="D446") from error
-            self._warn_without_list(error)
-            return []
-        except ExpressionError as error:
-            if not isinstance(scope["body"], str):
-                raise
-            media = response.headers.get("content-type", "none")[:80]
-            reason = f"the answer is neither JSON nor XML, its Content-Type is {media}"
-            raise Rejected(reason, evidence=response.body[:MAX_EVIDENCE_BYTES], code="D446") from error
-        found = list_of_items(items, scope["body"], is_xml=format_of(media_type_of(response)) == "xml")
-        if found is None:
-            raise Rejected(
-                f"{self._items.text:.60} is no list in the answer",
-                evidence=response.body[:MAX_EVIDENCE_BYTES],
-                code="D446",
-            )
-        return found
-
-    def _warn_without_list(self, error: MissingField) -> None:
-        """Logs once that a page has no list, if no page had one before: `items` may be misspelt."""
-        if not self.progress.count and not self._has_warned:
-            self._has_warned = True
-            self._context.logger("http").warning("%s: the answer has no items: %s", self._context.name, error)
-
-    def _next_url(self, url: str, scope: Mapping[str, Any]) -> str:
-        if self._cursor is not None:
-            cursor = pointer_to_next(self._cursor, scope)
-            return "" if cursor is None else self._requests.address(url, cursor)
-        if self._next is None or scope["body"] is None:
-            return ""
-        try:
-            return next_address(url, self._next.evaluate(scope))
-        except MissingField:
-            return ""
-
-    def _check_last_page(self, response: Response) -> None:
-        """Raises Rejected when the last page that the options find has a further one. Format 1 warns."""
-        options = self._options
-        format = self._context.config_format
-        is_paged = options.next is not None or options.page is not None
-        state = " ".join(options.state.values())
-        further = further_page(response.status, response.headers, response.body, is_paged=is_paged, state=state)
-        if not further or options.partial:
-            return
-        if format.applies("further pages") or options.is_post or options.cursor or options.period:
-            advice = "write next, cursor or page so that they find it, or partial = true"
-            note_guess("the response seems to have a further page, so it is not used", advice, is_information=True)
-            raise Rejected(f"the answer has a further page ({further}); {advice}", code="D541")
-        format.note("further pages", options.poll)
-
     def _messages(self, page: Page, url: str, response: Response, count: int, position: Progress) -> list[Incoming]:
         """Creates a message from each item of page `count`. The last one carries the new position as its checkpoint."""
-        json = self._codecs["json"]
-        media = response.headers.get("content-type", "") if self._items is None else json.media_type
+        media = response.headers.get("content-type", "") if self._items is None else self._json.media_type
         prefix = self._context.name if self._is_known_by_content else f"{self._context.name} {count}"
         ids = source_message_ids(prefix, page.digests)
         about = {"url": url.partition("#")[0], "count": len(page.bodies)}
@@ -589,37 +352,3 @@ class HttpPoller:
         ]
         messages[-1] = replace(messages[-1], checkpoint=self._checkpoint(position))
         return messages
-
-    async def _accept_all(self, accept: Accept, messages: Sequence[Incoming]) -> None:
-        """Returns when all messages are on disk or finally refused. The last one, with the checkpoint, is submitted
-        after the others."""
-        for begin in range(0, len(messages) - 1, MAX_BATCH_ITEMS):
-            waiting: Sequence[Incoming] = messages[begin : min(begin + MAX_BATCH_ITEMS, len(messages) - 1)]
-            while waiting:
-                outcomes = await accept.many(waiting)
-                waiting = [
-                    message
-                    for message, outcome in zip(waiting, outcomes, strict=True)
-                    if isinstance(outcome, Exception) and self._is_retryable(outcome)
-                ]
-                if waiting:
-                    await self._context.clock.sleep(RETRY_DELAY_S)
-        while True:
-            try:
-                await accept(messages[-1])
-                return
-            except (MessageError, Busy, StoreError) as error:
-                if not self._is_retryable(error):
-                    return
-                await self._context.clock.sleep(RETRY_DELAY_S)
-
-    def _is_retryable(self, error: Exception) -> bool:
-        """Whether an item is to be submitted again. Raises an error that is neither a temporary nor a final refusal."""
-        if isinstance(error, MessageError):
-            self._context.logger("http").warning(
-                "%s: its route refused an item: %s %s", self._context.name, error.code, error
-            )
-            return False
-        if isinstance(error, (Busy, StoreError)):
-            return True
-        raise error
