@@ -6,20 +6,23 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-import re
 import shutil
-from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
-from functools import lru_cache
-from itertools import groupby, islice, takewhile
+from itertools import groupby, takewhile
 from pathlib import Path
 from typing import Any
-from zoneinfo import ZoneInfo
 
 from esb_plugins.adapters.file import claimed_files, durable_files
-from esb_plugins.adapters.file.durable_files import read_state
+from esb_plugins.adapters.file.early_files import (
+    REASON_ENDING,
+    AcceptedFile,
+    EarlyFiles,
+    describe_grown,
+    find_grown,
+)
+from esb_plugins.adapters.file.outcome_folders import FileMover, OutcomeFolder
 from esb_plugins.adapters.file.pending_deletes import PendingDelete, delete_files, is_pending, pending_name
 from esb_plugins.adapters.file.trace_context import read_context
 from esb_plugins.adapters.outcomes import result_or_raise
@@ -29,120 +32,16 @@ from esb_plugins.file_kit.bad_files import BadFiles
 from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.new_names import fit_name
 from esb_plugins.file_kit.rejected_files import REFUSAL_LOG_TEXT, Rejections, has_rows_of, rejected_files
-from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES, TODAY_PLACEHOLDER
+from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES
 from esb_plugins.file_kit.unpacking import member_file_name, member_message
 from msgspec import Struct
 
 from esb import Accept, Accepted, Busy, Closing, Context, Incoming, MessageError, StoreError, Unavailable, describe
 
-MAX_REASONS = 10_000
-"""Reasons of earlier runs that are read at the start."""
-_REASON_BEGIN = "it was still being written when it was taken"
-_REASON_ENDING = ".reason.txt"
-
 MAX_INLINE_BYTES = 65_536
 """Maximum size of a file that is submitted as bytes. The bus reads a larger one itself, in chunks."""
 RETRY_DELAY_S = 1.0
 """Wait before a refused file is submitted again."""
-
-
-class OutcomeFolder:
-    """The `done` or the `bad` folder. Its path is relative to the configuration's folder if it begins with the same
-    part as the watched path, or else to the folder in which a file was found."""
-
-    def __init__(self, base: Path, watched: str, name: str, zone: ZoneInfo) -> None:
-        self._base = base
-        self._name = name
-        self._zone = zone
-        # Each poll asks for the same path.
-        self._join: Callable[[Path, str], Path] = lru_cache(maxsize=1)(Path.joinpath)
-        path = Path(name)
-        self._is_below_base = path.is_absolute() or path.parts[:1] == Path(watched).parts[:1]
-
-    def path_at(self, folder: Path, now: float) -> Path:
-        """Returns the target path for a file from `folder` at the time `now` (seconds since the epoch)."""
-        name = self._name
-        if TODAY_PLACEHOLDER in name:
-            name = name.replace(TODAY_PLACEHOLDER, datetime.fromtimestamp(now, self._zone).date().isoformat())
-        return self._join(self._parent_of(folder), name)
-
-    def _parent_of(self, folder: Path) -> Path:
-        return self._base if self._is_below_base else folder
-
-    def matches(self, folder: Path, parent: Path) -> bool:
-        """Whether `folder`, which is in `parent`, is this folder, of any day. Both paths are resolved, because
-        otherwise a differently written path would let processed files be read again."""
-        first = Path(self._name).parts[0]
-        whole = self._base / self._name if self._is_below_base else parent / first
-        pattern = re.escape(str(whole.resolve())).replace(re.escape(TODAY_PLACEHOLDER), r"\d{4}-\d\d-\d\d")
-        return re.fullmatch(pattern, str(folder.resolve())) is not None
-
-
-class AcceptedFile(Struct, frozen=True):
-    """An accepted file that was moved to `path`: its original name and watched folder, the message id, the number of
-    bytes in the message, and the time at which its size is checked again."""
-
-    path: Path
-    name: str
-    folder: Path
-    message: str
-    size: int
-    recheck_at: float
-
-
-class EarlyFiles:
-    """Finds files that were read before their sender had finished them. They are remembered until they are moved out of
-    the `bad` folder. Holds the accepted files whose size is checked once more, and the incomplete ones that were found
-    (`in_bad`, with the reason)."""
-
-    def __init__(self) -> None:
-        self._accepted: deque[AcceptedFile] = deque()
-        self._read_folders: set[Path] = set()
-        self.in_bad: dict[Path, str] = {}
-
-    def add(self, file: AcceptedFile) -> None:
-        self._accepted.append(file)
-
-    def paths(self) -> set[Path]:
-        return {file.path for file in self._accepted}
-
-    def take_due(self, now: float) -> list[AcceptedFile]:
-        """Returns the files that are to be checked now, and forgets them."""
-        due: list[AcceptedFile] = []
-        while self._accepted and self._accepted[0].recheck_at <= now:
-            due.append(self._accepted.popleft())
-        return due
-
-    def needs_refresh(self, bad: Path) -> bool:
-        return bool(self.in_bad) or bad not in self._read_folders
-
-    def refresh(self, bad: Path) -> None:
-        """Forgets the incomplete files that are no longer in their folder. Reads the incomplete files of earlier runs
-        from a `bad` folder once."""
-        self.in_bad = {path: reason for path, reason in self.in_bad.items() if path.exists()}
-        if bad in self._read_folders:
-            return
-        self._read_folders.add(bad)
-        for path in islice(bad.glob(f"*{_REASON_ENDING}"), MAX_REASONS) if bad.is_dir() else ():
-            file = path.with_name(path.name.removesuffix(_REASON_ENDING))
-            reason = path.read_text("utf-8", "replace")
-            if reason.startswith(_REASON_BEGIN) and file.exists():
-                self.in_bad[file] = reason.strip()
-
-
-def find_grown(files: Sequence[AcceptedFile]) -> list[tuple[AcceptedFile, int]]:
-    """Returns the files whose size has changed, with the new size. Files that were removed are skipped."""
-    states = [(file, read_state(file.path.parent, file.path.name)) for file in files]
-    return [(file, now.size) for file, now in states if now and now.size != file.size]
-
-
-def describe_grown(file: AcceptedFile, size: int) -> str:
-    """The reason beside an incomplete file."""
-    message = f"message {file.message}" if file.message else "its message"
-    return (
-        f"{_REASON_BEGIN}: {message} has its first {file.size} bytes of {size}. Let its sender use a name"
-        " that ends in .part until then, or make settled longer"
-    )
 
 
 class FileItem(Struct, frozen=True):
@@ -421,39 +320,6 @@ class Handover:
         self._context.logger("file").warning("%s waits in work: %s", display_name(path.name), reason)
 
 
-class FileMover:
-    """Moves claimed files. Calls that arrive during a move are combined into the next one, with one fsync."""
-
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._waiting: list[tuple[tuple[Path, Path, str], asyncio.Future[Path | OSError]]] = []
-        self._busy = asyncio.Lock()
-
-    async def move(self, path: Path, folder: Path, name: str) -> Path:
-        """Moves a file and returns its new path when that is on disk. Raises OSError."""
-        future: asyncio.Future[Path | OSError] = asyncio.get_running_loop().create_future()
-        self._waiting.append(((path, folder, name), future))
-        async with self._busy:
-            if not future.done():
-                await asyncio.sleep(0)  # lets other ready tasks add their files
-                await self._move_waiting()
-        return result_or_raise(future.result())
-
-    async def _move_waiting(self) -> None:
-        batch, self._waiting = self._waiting, []
-        outcomes = await self._context.thread(self._move_all, [move for move, _ in batch])
-        for (_, future), outcome in zip(batch, outcomes, strict=True):
-            future.set_result(outcome)
-
-    def _move_all(self, moves: Sequence[tuple[Path, Path, str]]) -> Sequence[Path | OSError]:
-        try:
-            for folder in {folder for _, folder, _ in moves}:
-                self._context.mounts.require(folder)
-        except (Unavailable, OSError) as error:
-            return [OSError(errno.ENODEV, describe(error))] * len(moves)
-        return claimed_files.move_files(moves)
-
-
 def split_batches(items: Sequence[Any]) -> Iterator[Sequence[Any]]:
     """Splits items into batches of one commit each."""
     for start in range(0, len(items), MAX_BATCH_FILES):
@@ -505,7 +371,7 @@ def _write_reason(path: Path, place: Path, name: str, reason: str, member: bool)
     durable_files.make_folder(place)
     existing = durable_files.find_copy(path, place, name) if member else None
     name = existing or durable_files.find_free_name(path, place, name)
-    durable_files.replace_file(place / fit_name(name, _REASON_ENDING), f"{reason}\n".encode())
+    durable_files.replace_file(place / fit_name(name, REASON_ENDING), f"{reason}\n".encode())
     return place / name
 
 

@@ -3,12 +3,8 @@
 from __future__ import annotations
 
 import codecs
-import errno
-import hashlib
 import os
-import sqlite3
-import weakref
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import lru_cache
 from itertools import chain, takewhile
@@ -17,18 +13,13 @@ from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 from esb_plugins.adapters.file import durable_files
 from esb_plugins.adapters.file.rolling import RolledNames
+from esb_plugins.adapters.file.written_ids import (
+    WrittenIds,
+    index_name,
+)
 from msgspec import Struct
 
 from esb import BodyLines, Rejected
-
-MEMORY_S = 90 * 86400
-"""Seconds for which an id is remembered."""
-CLOCK_SKEW_S = 60
-"""Seconds by which the clock of the file system may be behind."""
-
-_MAX_PARAMETERS = 999
-_SCHEMA = """CREATE TABLE IF NOT EXISTS written (id BLOB PRIMARY KEY, at INTEGER NOT NULL) WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS written_at ON written (at);"""
 
 MAX_ENTRIES = 4000
 """Number of deliveries in the journal. Of older ones only the ids are kept, in an index."""
@@ -37,85 +28,6 @@ CONFIRMED = "ok\n"
 """Written when the lines of all entries before it are in their files."""
 MAX_WRITE_BYTES = 4_000_000
 """A write of this size takes no further delivery."""
-
-
-class WrittenIds:
-    """The ids of deliveries that have left the journal of an appended file. A restored store sends them again. They are
-    in an index on disk, created with its first id. The caller holds the lock of the journal. Raises OSError."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self._db: sqlite3.Connection | None = None
-        self._close_db: Callable[[], object] = lambda: None
-        self._stamp = (0, 0, 0)
-
-    def add(self, ids: Iterable[str], at: float) -> None:
-        """Saves the ids of deliveries that were written up to this time, and deletes old ones."""
-        self.close()
-        with self._open() as db:
-            for digests in _in_chunks(sorted(map(_digest, ids))):
-                values = ", ".join([f"(?, {int(at)})"] * len(digests))
-                db.execute(f"INSERT OR REPLACE INTO written VALUES {values}", digests)
-            db.execute("DELETE FROM written WHERE at < ?", (at - MEMORY_S,))
-        self.close()
-
-    def written(self, created: Mapping[str, float]) -> set[str]:
-        """The ids that were written, among these. A message that was `created` later is another one: its `once` key,
-        from which the id comes, was used again."""
-        try:
-            state = self._path.lstat()
-        except FileNotFoundError:
-            return set()
-        stamp = (state.st_ino, state.st_size, state.st_mtime_ns)
-        if stamp != self._stamp:
-            self.close()
-            self._stamp = stamp
-        ids = {_digest(name): name for name in created}
-        found = []
-        with self._open() as db:
-            for digests in _in_chunks(list(ids)):
-                marks = ", ".join("?" * len(digests))
-                found += db.execute(f"SELECT id, at FROM written WHERE id IN ({marks})", digests).fetchall()
-        return {ids[digest] for digest, at in found if at >= created[ids[digest]] - CLOCK_SKEW_S}
-
-    def close(self) -> None:
-        """Closes the index, which stays open between lookups. The next call opens it again."""
-        self._close_db()
-        self._db = None
-
-    @contextmanager
-    def _open(self) -> Iterator[sqlite3.Connection]:
-        try:
-            with self._db or self._connect() as db:
-                yield db
-        except sqlite3.Error as error:
-            self.close()
-            raise OSError(errno.EIO, f"{self._path.name}: {error}") from error
-
-    def _connect(self) -> sqlite3.Connection:
-        if self._path.is_symlink():
-            raise OSError(errno.ELOOP, f"{self._path.name} is a link")
-        # The locks of SQLite fail on some network file systems.
-        db = self._db = sqlite3.connect(f"{self._path.absolute().as_uri()}?nolock=1", uri=True, check_same_thread=False)
-        # A write may continue in its thread after the target has ended, so the target cannot close it.
-        self._close_db = weakref.finalize(self, db.close)
-        db.executescript(_SCHEMA)
-        return db
-
-
-def _in_chunks(digests: list[bytes]) -> Iterator[list[bytes]]:
-    """One statement takes many ids, because the thread waits for the interpreter's lock after each statement."""
-    return (digests[at : at + _MAX_PARAMETERS] for at in range(0, len(digests), _MAX_PARAMETERS))
-
-
-def _digest(delivery_id: str) -> bytes:
-    return hashlib.blake2b(delivery_id.encode(), digest_size=16).digest()
-
-
-def index_name(name: str) -> str:
-    """The name of the index for a file name. A long one is hashed, because SQLite adds a suffix for its own journal."""
-    encoded = name.encode(errors="surrogateescape")
-    return f".esb-{name if len(encoded) < 200 else hashlib.sha256(encoded).hexdigest()}.ids"
 
 
 class HeadMismatch(Exception):

@@ -15,52 +15,34 @@ from esb_plugins.adapters.file import claimed_files
 from esb_plugins.adapters.file.durable_files import FileState
 from esb_plugins.adapters.file.empty_folder import EmptyFolder, SharedChecks
 from esb_plugins.adapters.file.folder_lock import FolderLock
-from esb_plugins.adapters.file.handover import Handover, OutcomeFolder, split_batches
+from esb_plugins.adapters.file.handover import Handover, split_batches
+from esb_plugins.adapters.file.outcome_folders import OutcomeFolder
 from esb_plugins.adapters.file.peers import source_peer
 from esb_plugins.adapters.file.pending_deletes import PendingDelete, list_pending
+from esb_plugins.adapters.file.source_options import FileOptions, check_options, exclusive_names
 from esb_plugins.adapters.file.triggers import claim_release, find_releases, finish_releases
 from esb_plugins.adapters.file.unread_files import Unread, find_unread
 from esb_plugins.file_kit import file_names, source_rules
-from esb_plugins.file_kit.archives import Unpack
-from esb_plugins.file_kit.file_names import check_match, display_name
+from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.file_order import (
     HELD_AFTER_S,
     HOLDS_UP,
-    Order,
     latest_readable,
     order_warnings,
     runs_in_order,
 )
-from esb_plugins.file_kit.markers import Trigger, check_trigger
+from esb_plugins.file_kit.markers import Trigger
 from esb_plugins.file_kit.open_lines import OpenLineWait, ends_within_line
-from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER, After
-from esb_plugins.file_kit.target_rules import way_up
-from esb_plugins.file_kit.unpacking import check_unpack, file_fields, limits_of
+from esb_plugins.file_kit.source_rules import RECHECK_FACTOR
+from esb_plugins.file_kit.unpacking import file_fields, limits_of
 from msgspec import Struct, field
 
-from esb import Accept, Component, Context, Duration, Location, OptionError, Reach, Sample, Source, Unavailable
+from esb import Accept, Component, Context, Location, Reach, Sample, Source, Unavailable
 
 T = TypeVar("T")
 Listing = Mapping[Path, Sequence[FileState]]
 SEARCH_INTERVAL_S = 60.0
 """Time between two searches, because a folder can have many files."""
-
-
-class FileOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`match`: a pattern or a list. `settled`: how long the size and time of a file must not change. `trigger`: a
-    marker file that shows that the other files are complete, or `NAME.ok` or `STEM.ok` for one file. `unpack`: each
-    member of an archive becomes a message. `done` and `bad` may contain {today}."""
-
-    folder: str
-    match: str | tuple[str, ...] = "*"
-    settled: Duration = Duration(2)
-    order: Order = "path"
-    trigger: str | None = None
-    recursive: bool = False
-    unpack: bool | Unpack = False
-    after: After = "move"
-    done: str = "done"
-    bad: str = "bad"
 
 
 class ActiveFiles(Struct, eq=False):
@@ -475,41 +457,6 @@ async def _open_claiming(options: FileOptions, context: Context) -> AsyncIterato
             yield source
     finally:
         active.sources.remove(source)
-
-
-def check_options(options: FileOptions) -> None:
-    """Raises OptionError for a pattern instead of a folder, a `done` or `bad` outside the watched folder, an invalid
-    trigger, or an invalid limit."""
-    folder, _, pattern = options.folder.rpartition("/")
-    if "*" in options.folder:
-        hint = f'write file = "{folder or "."}", match = "{pattern}"'
-        raise OptionError("folder", f'"{options.folder}" is a pattern, but file must be a folder', hint)
-    check_match(options.match)
-    up = way_up(options.folder)
-    for name in ("done", "bad"):
-        text = getattr(options, name).replace(TODAY_PLACEHOLDER, "")
-        place = Path(text)
-        levels = (place.relative_to(up) if place.is_relative_to(up) else place).parts
-        if not levels or ".." in levels or "{" in text or place == Path(options.folder):
-            raise OptionError(
-                name,
-                f"{name} must be another folder than the watched one, without ..",
-                "it may contain {today}",
-                code="E240",
-            )
-    source_rules.check_outcome_folders(options.after, options.done, options.bad, moves=options.after != "leave")
-    check_trigger(options.trigger)
-    check_unpack(options.unpack)
-
-
-def exclusive_names(options: FileOptions) -> list[str]:
-    """Returns the files that this source claims, for the check that no other source claims the same."""
-    if options.after == "leave":
-        return []
-    folder = os.path.normpath(options.folder)
-    place = f"in folder {folder if Path(folder).is_absolute() else f'{{here}}{folder}'}"
-    claimed = [f"{pattern} {place}" for pattern in file_names.as_patterns(options.match)]
-    return [*claimed, *(f"{files}/*" for files in claimed)] if options.recursive else claimed
 
 
 def _reach(options: FileOptions) -> Reach:

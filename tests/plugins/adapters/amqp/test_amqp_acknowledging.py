@@ -8,7 +8,8 @@ from contextlib import nullcontext
 import pytest
 from esb_plugins.adapters.amqp.client import ReceivedMessage
 from esb_plugins.adapters.amqp.properties import Properties
-from esb_plugins.adapters.amqp.source import SOURCE, QueueSession, UnacknowledgedMessages
+from esb_plugins.adapters.amqp.sessions import QueueSession, UnacknowledgedMessages
+from esb_plugins.adapters.amqp.source import SOURCE
 from esb_plugins.adapters.amqp.window import RecentSizes, acknowledge
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of
 from support.waiting import until

@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import aio_pika
 import pytest
-from esb_plugins.adapters.amqp import source, window
+from esb_plugins.adapters.amqp import sessions, source, window
 from esb_plugins.adapters.amqp.client import HEARTBEAT_FRAME, MAX_SILENT_BEATS, Client
 from esb_plugins.adapters.amqp.window import RecentSizes, choose_prefetch
 from pamqp import commands, frame
@@ -208,7 +208,7 @@ async def test_a_given_prefetch_stays(broker):
 async def test_large_messages_stay_in_the_socket_and_narrow_the_window(broker, monkeypatch):
     monkeypatch.setattr(window, "FIRST_PREFETCH", 20)
     monkeypatch.setattr(window, "WINDOW_BYTES", 300_000)
-    monkeypatch.setattr(source, "WINDOW_BYTES", 300_000)
+    monkeypatch.setattr(sessions, "WINDOW_BYTES", 300_000)
     bodies = [b"%d" % number + bytes(200_000) for number in range(80)]
     async with filled(broker, bodies, "quorum") as (name, queue):
         async with started(queue) as session:

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 from esb_plugins.adapters.file import journal
-from esb_plugins.adapters.file.journal import MEMORY_S, WrittenIds
+from esb_plugins.adapters.file.written_ids import MEMORY_S, WrittenIds
 
 
 @pytest.mark.parametrize("name", ["a?b #%.txt", "n" * 240], ids=["signs", "long"])

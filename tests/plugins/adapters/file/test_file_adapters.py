@@ -13,8 +13,9 @@ from zoneinfo import ZoneInfo
 
 import pytest
 from esb_plugins.adapters.file import claimed_files, durable_files
-from esb_plugins.adapters.file.handover import OutcomeFolder
-from esb_plugins.adapters.file.source import ActiveFiles, FileOptions, FileSource, check_options
+from esb_plugins.adapters.file.outcome_folders import OutcomeFolder
+from esb_plugins.adapters.file.source import ActiveFiles, FileSource
+from esb_plugins.adapters.file.source_options import FileOptions, check_options
 from esb_plugins.file_kit import rejected_files
 from support.file_bus import file_bus, ten_polls
 from support.plugin_context import FakeServices, make_context

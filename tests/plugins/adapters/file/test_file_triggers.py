@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from esb_plugins.adapters.file import claimed_files, durable_files, triggers
-from esb_plugins.adapters.file.source import FileOptions, check_options
+from esb_plugins.adapters.file.source_options import FileOptions, check_options
 from esb_plugins.file_kit.markers import Trigger
 from support.file_bus import file_bus, ten_polls
 from support.waiting import until

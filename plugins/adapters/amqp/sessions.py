@@ -1,0 +1,309 @@
+"""The sessions of the source `amqp`. A session fetches and acknowledges the messages of one connection."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from itertools import islice
+from typing import Final, Literal, Protocol
+
+from esb_plugins.adapters.amqp.client import Client, ReceivedMessage
+from esb_plugins.adapters.amqp.connection import (
+    translate_setup_errors,
+)
+from esb_plugins.adapters.amqp.incoming import to_incoming
+from esb_plugins.adapters.amqp.stream import Stream, offset_of
+from esb_plugins.adapters.amqp.window import MIN_PREFETCH, WINDOW_BYTES, RecentSizes, Window
+from msgspec.structs import replace
+
+from esb import (
+    BrokerSession,
+    Context,
+    Incoming,
+    MessageError,
+    Unavailable,
+)
+
+MAX_RETURNS: Final = 2
+"""Returns after which a message is no longer left to its queue."""
+_COUNT_HEADERS: Final = ("x-delivery-count", "x-acquired-count")
+MIN_WAIT_S: Final = 0.5
+"""A shorter time in the window is not recorded in `source.waited`."""
+
+
+def count_returns(message: ReceivedMessage) -> int:
+    """The returns that the queue has counted. A classic queue counts none."""
+    count = message.properties.headers.get(_COUNT_HEADERS[0]) if message.redelivered else None
+    return count if isinstance(count, int) else 0
+
+
+def is_at_risk(message: ReceivedMessage) -> bool:
+    return count_returns(message) >= MAX_RETURNS
+
+
+class UnacknowledgedMessages:
+    """Messages at risk that were stored after their connection had ended. The queue delivers them once more.
+
+    The broker takes a message back that is not acknowledged within 30 minutes, or whose connection ends. A quorum queue
+    counts these returns and deletes the message at its delivery limit: 20 by default from RabbitMQ 4 on. A client
+    cannot read the limit.
+    """
+
+    def __init__(self) -> None:
+        self._messages: list[ReceivedMessage] = []
+
+    @property
+    def is_empty(self) -> bool:
+        return not self._messages
+
+    def clear(self) -> None:
+        self._messages.clear()
+
+    def add(self, message: ReceivedMessage) -> None:
+        self._messages.append(_without_delivery(message))
+
+    def take(self, message: ReceivedMessage) -> bool:
+        """Whether this message was stored already. Each message is recognised once."""
+        if not is_at_risk(message):
+            return False
+        try:
+            self._messages.remove(_without_delivery(message))
+        except ValueError:
+            return False
+        return True
+
+
+def _without_delivery(message: ReceivedMessage) -> ReceivedMessage:
+    """The message without the values that differ between its deliveries."""
+    properties = message.properties
+    headers = {name: value for name, value in properties.headers.items() if name not in _COUNT_HEADERS}
+    fields = {name: value for name, value in properties.fields.items() if name not in _COUNT_HEADERS}
+    return replace(
+        message, tag=0, size=0, received_at=0.0, properties=replace(properties, headers=headers, fields=fields)
+    )
+
+
+class QueueOptions(Protocol):
+    @property
+    def url(self) -> str: ...
+    @property
+    def queue(self) -> str: ...
+    @property
+    def prefetch(self) -> int | None: ...
+    @property
+    def refused(self) -> Literal["keep", "reject"]: ...
+    @property
+    def keep(self) -> Literal["all", "undelivered"]: ...
+    @property
+    def unpack(self) -> bool | None: ...
+
+
+class QueueSession(BrokerSession[ReceivedMessage]):
+    """The broker sends unacknowledged messages again when the connection has ended."""
+
+    can_refuse = True
+    counts_returns = True  # AMQP does not tell whether it is a quorum queue
+    expects_items = False  # another consumer may be the single active one; heartbeats show a silent broker
+
+    def __init__(
+        self,
+        client: Client,
+        options: QueueOptions,
+        context: Context,
+        unacknowledged: UnacknowledgedMessages,
+        sizes: RecentSizes,
+    ) -> None:
+        self._client = client
+        self._options = options
+        self._context = context
+        self._unacknowledged = unacknowledged
+        self._sizes = sizes
+        self.window = Window(client, options.queue, options.prefetch, sizes)
+        self._received: deque[ReceivedMessage] = deque()
+        self._received_bytes = 0
+        self._changed = asyncio.Event()
+        self._refused = 0
+        self._refusal = self._wait = ""
+        self._submitted_tag = 0
+        client.on_message = self._receive
+        client.ended.add_done_callback(lambda _: self._changed.set())
+
+    async def start(self) -> None:
+        async with translate_setup_errors(self._options.url, self._context):
+            await self.window.consume()
+
+    def returns_of(self, message: ReceivedMessage, /) -> int:
+        return count_returns(message)
+
+    def take_unfetched(self) -> Sequence[ReceivedMessage]:
+        messages = list(self._received)
+        self._received.clear()
+        return self._open(messages)
+
+    def _receive(self, message: ReceivedMessage) -> None:
+        if message.properties.expiration:
+            message = replace(message, received_at=self._context.clock.now())
+        self._received.append(message)
+        self._received_bytes += message.size
+        self._changed.set()
+        if self._received_bytes > WINDOW_BYTES:
+            self._limit_reading()
+
+    def _limit_reading(self) -> None:
+        """The prefetch was chosen for the sizes of earlier messages, and larger ones may follow."""
+        is_full = self._received_bytes > WINDOW_BYTES and len(self._received) >= MIN_PREFETCH
+        self._client.set_reading(not is_full or self._options.prefetch is not None)
+
+    @property
+    def max_batch(self) -> int:
+        """Half the prefetch, so that the broker sends the other half meanwhile."""
+        return max(1, self.window.prefetch // 2)
+
+    def size_of(self, message: ReceivedMessage, /) -> int:
+        return message.size
+
+    @property
+    def lost(self) -> Unavailable | None:
+        return Unavailable(str(self._client.ended.result())) if self._client.ended.done() else None
+
+    async def fetch(self, limit: int, /) -> Sequence[ReceivedMessage]:
+        while not (self._received or self._client.ended.done()):
+            self._changed.clear()
+            await self._changed.wait()
+        if (lost := self.lost) is not None:
+            raise lost
+        self._protect_order(islice(self._received, limit))
+        messages = [self._received.popleft() for _ in range(min(limit, len(self._received)))]
+        size = sum([message.size for message in messages])
+        self._sizes.add(len(messages), size)
+        self._received_bytes -= size
+        self._limit_reading()
+        return self._open(messages)
+
+    def _open(self, messages: list[ReceivedMessage]) -> list[ReceivedMessage]:
+        """Returns the messages that must be stored. No acknowledgement of later ones includes them."""
+        messages = self._skip_stored(messages)
+        self.window.open_tags.update([message.tag for message in messages])
+        return messages
+
+    def _protect_order(self, messages: Iterable[ReceivedMessage]) -> None:
+        """After a crash a window of messages without ids is accepted again, behind newer ones. A wide window ends with
+        its connection: a change of the consumer would first store all its messages."""
+        if self._options.prefetch is not None or not self._context.accepted_format().is_ordered:
+            self._sizes.is_narrow = False
+        elif not all(message.properties.message_id for message in messages):
+            self._sizes.is_narrow = True
+        if self.window.is_too_wide:
+            raise Unavailable("a message has no id, and the route keeps an order: connecting with a smaller window")
+
+    def _skip_stored(self, messages: list[ReceivedMessage]) -> list[ReceivedMessage]:
+        """Acknowledges the messages that `rescue` has stored, and returns the others."""
+        if self._unacknowledged.is_empty:
+            return messages
+        others = []
+        for message in messages:
+            if self._unacknowledged.take(message):
+                self._client.acknowledge(message.tag)
+            else:
+                others.append(message)
+        return others
+
+    def to_incoming(self, message: ReceivedMessage, /) -> Incoming:
+        options = self._options
+        is_repeat = message.tag <= self._submitted_tag
+        if not is_repeat:
+            self._submitted_tag = message.tag
+        incoming = to_incoming(
+            options.queue,
+            message,
+            can_reject=not (message.redelivered and options.refused == "keep" and is_at_risk(message)),
+            keep=options.keep,
+            is_repeat=is_repeat,
+            unpacks=bool(message.properties.content_encoding) and self._unpacks(),
+        )
+        if message.received_at and (waited_s := self._context.clock.now() - message.received_at) >= MIN_WAIT_S:
+            return replace(incoming, about={**incoming.about, "waited": round(waited_s, 1)})
+        return incoming
+
+    def _unpacks(self) -> bool:
+        chosen = self._options.unpack
+        return not self._context.accepted_format().has_own_reader if chosen is None else chosen
+
+    async def acknowledge(self, messages: Sequence[ReceivedMessage], /) -> None:
+        self.window.acknowledge(messages)
+
+    async def refuse(self, message: ReceivedMessage, error: MessageError, /) -> None:
+        queue = f"queue {self._options.queue}"
+        reason = f"{error.code} {error}"
+        if self._options.refused == "reject":
+            self._context.logger("amqp").warning("a message of %s is rejected: %s", queue, reason)
+            self._client.reject(message.tag)
+            self.window.open_tags.discard(message.tag)
+            return
+        self._refused += 1
+        self.window.is_fixed = True  # it cannot be filled with stored messages any more
+        self._refusal = f"{self._refused} refused and not acknowledged, the last one: {reason}"
+        self._report()
+
+    def report_wait(self, reason: str, /) -> None:
+        if reason != self._wait:
+            self._wait = reason
+            self._report()
+
+    def _report(self) -> None:
+        problems = "; ".join(filter(None, (self._wait, self._refusal)))
+        problem = problems and f"queue {self._options.queue}: {problems}"
+        if self._refused < self.window.prefetch:
+            self._context.health("degraded" if problem else "up", problem)
+        else:
+            self._context.health("down", f"{problem}; no others come while these are here (prefetch)", code="A302")
+
+    async def rescue(self, waiting: Sequence[ReceivedMessage], store: Callable[[Incoming], Awaitable[bool]], /) -> None:
+        """Stores the messages that their queue may soon delete. Nothing is consumed meanwhile: the queue would count
+        each further delivery towards its limit."""
+        self._unacknowledged.clear()
+        for message in filter(is_at_risk, waiting):
+            if await store(self.to_incoming(message)):
+                self._unacknowledged.add(message)
+
+
+class StreamSession(QueueSession):
+    """The session of a consumer with an offset. A broker that has no streams may ignore the offset: its messages have
+    none, and are those of a queue."""
+
+    def __init__(
+        self,
+        client: Client,
+        options: QueueOptions,
+        context: Context,
+        unacknowledged: UnacknowledgedMessages,
+        sizes: RecentSizes,
+        stream: Stream,
+    ) -> None:
+        super().__init__(client, options, context, unacknowledged, sizes)
+        self._stream = stream
+        self.counts_returns = False
+
+    async def start(self) -> None:
+        """The consumer has begun with the connection, to learn that this is a stream."""
+
+    def report_wait(self, reason: str, /) -> None:
+        super().report_wait(reason)
+        self._stream.show_notice(is_replaced=not reason)
+
+    async def fetch(self, limit: int, /) -> Sequence[ReceivedMessage]:
+        self._stream.show_notice()
+        messages = await super().fetch(limit)
+        if not messages or offset_of(messages[0]) is None:
+            return messages
+        self.in_order = self.window.is_fixed = True
+        await self._stream.follow(messages)
+        if self._context.is_spare_worker:  # each consumer gets every message
+            self.window.acknowledge(messages)
+            return ()
+        return messages
+
+    def to_incoming(self, message: ReceivedMessage, /) -> Incoming:
+        incoming = super().to_incoming(message)
+        return self._stream.with_position(incoming, message) if self.in_order else incoming

@@ -1,0 +1,83 @@
+"""Finds files that were read too early: their sender had only paused, and has written more since."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from itertools import islice
+from pathlib import Path
+
+from esb_plugins.adapters.file.durable_files import read_state
+from msgspec import Struct
+
+MAX_REASONS = 10_000
+"""Reasons of earlier runs that are read at the start."""
+_REASON_BEGIN = "it was still being written when it was taken"
+REASON_ENDING = ".reason.txt"
+
+
+class AcceptedFile(Struct, frozen=True):
+    """An accepted file that was moved to `path`: its original name and watched folder, the message id, the number of
+    bytes in the message, and the time at which its size is checked again."""
+
+    path: Path
+    name: str
+    folder: Path
+    message: str
+    size: int
+    recheck_at: float
+
+
+class EarlyFiles:
+    """Finds files that were read before their sender had finished them. They are remembered until they are moved out of
+    the `bad` folder. Holds the accepted files whose size is checked once more, and the incomplete ones that were found
+    (`in_bad`, with the reason)."""
+
+    def __init__(self) -> None:
+        self._accepted: deque[AcceptedFile] = deque()
+        self._read_folders: set[Path] = set()
+        self.in_bad: dict[Path, str] = {}
+
+    def add(self, file: AcceptedFile) -> None:
+        self._accepted.append(file)
+
+    def paths(self) -> set[Path]:
+        return {file.path for file in self._accepted}
+
+    def take_due(self, now: float) -> list[AcceptedFile]:
+        """Returns the files that are to be checked now, and forgets them."""
+        due: list[AcceptedFile] = []
+        while self._accepted and self._accepted[0].recheck_at <= now:
+            due.append(self._accepted.popleft())
+        return due
+
+    def needs_refresh(self, bad: Path) -> bool:
+        return bool(self.in_bad) or bad not in self._read_folders
+
+    def refresh(self, bad: Path) -> None:
+        """Forgets the incomplete files that are no longer in their folder. Reads the incomplete files of earlier runs
+        from a `bad` folder once."""
+        self.in_bad = {path: reason for path, reason in self.in_bad.items() if path.exists()}
+        if bad in self._read_folders:
+            return
+        self._read_folders.add(bad)
+        for path in islice(bad.glob(f"*{REASON_ENDING}"), MAX_REASONS) if bad.is_dir() else ():
+            file = path.with_name(path.name.removesuffix(REASON_ENDING))
+            reason = path.read_text("utf-8", "replace")
+            if reason.startswith(_REASON_BEGIN) and file.exists():
+                self.in_bad[file] = reason.strip()
+
+
+def find_grown(files: Sequence[AcceptedFile]) -> list[tuple[AcceptedFile, int]]:
+    """Returns the files whose size has changed, with the new size. Files that were removed are skipped."""
+    states = [(file, read_state(file.path.parent, file.path.name)) for file in files]
+    return [(file, now.size) for file, now in states if now and now.size != file.size]
+
+
+def describe_grown(file: AcceptedFile, size: int) -> str:
+    """The reason beside an incomplete file."""
+    message = f"message {file.message}" if file.message else "its message"
+    return (
+        f"{_REASON_BEGIN}: {message} has its first {file.size} bytes of {size}. Let its sender use a name"
+        " that ends in .part until then, or make settled longer"
+    )

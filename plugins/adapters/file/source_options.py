@@ -1,0 +1,72 @@
+"""The options of the source `file`, and their check."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from esb_plugins.file_kit import file_names, source_rules
+from esb_plugins.file_kit.archives import Unpack
+from esb_plugins.file_kit.file_names import check_match
+from esb_plugins.file_kit.file_order import (
+    Order,
+)
+from esb_plugins.file_kit.markers import check_trigger
+from esb_plugins.file_kit.source_rules import TODAY_PLACEHOLDER, After
+from esb_plugins.file_kit.target_rules import way_up
+from esb_plugins.file_kit.unpacking import check_unpack
+from msgspec import Struct
+
+from esb import Duration, OptionError
+
+
+class FileOptions(Struct, frozen=True, forbid_unknown_fields=True):
+    """`match`: a pattern or a list. `settled`: how long the size and time of a file must not change. `trigger`: a
+    marker file that shows that the other files are complete, or `NAME.ok` or `STEM.ok` for one file. `unpack`: each
+    member of an archive becomes a message. `done` and `bad` may contain {today}."""
+
+    folder: str
+    match: str | tuple[str, ...] = "*"
+    settled: Duration = Duration(2)
+    order: Order = "path"
+    trigger: str | None = None
+    recursive: bool = False
+    unpack: bool | Unpack = False
+    after: After = "move"
+    done: str = "done"
+    bad: str = "bad"
+
+
+def check_options(options: FileOptions) -> None:
+    """Raises OptionError for a pattern instead of a folder, a `done` or `bad` outside the watched folder, an invalid
+    trigger, or an invalid limit."""
+    folder, _, pattern = options.folder.rpartition("/")
+    if "*" in options.folder:
+        hint = f'write file = "{folder or "."}", match = "{pattern}"'
+        raise OptionError("folder", f'"{options.folder}" is a pattern, but file must be a folder', hint)
+    check_match(options.match)
+    up = way_up(options.folder)
+    for name in ("done", "bad"):
+        text = getattr(options, name).replace(TODAY_PLACEHOLDER, "")
+        place = Path(text)
+        levels = (place.relative_to(up) if place.is_relative_to(up) else place).parts
+        if not levels or ".." in levels or "{" in text or place == Path(options.folder):
+            raise OptionError(
+                name,
+                f"{name} must be another folder than the watched one, without ..",
+                "it may contain {today}",
+                code="E240",
+            )
+    source_rules.check_outcome_folders(options.after, options.done, options.bad, moves=options.after != "leave")
+    check_trigger(options.trigger)
+    check_unpack(options.unpack)
+
+
+def exclusive_names(options: FileOptions) -> list[str]:
+    """Returns the files that this source claims, for the check that no other source claims the same."""
+    if options.after == "leave":
+        return []
+    folder = os.path.normpath(options.folder)
+    place = f"in folder {folder if Path(folder).is_absolute() else f'{{here}}{folder}'}"
+    claimed = [f"{pattern} {place}" for pattern in file_names.as_patterns(options.match)]
+    return [*claimed, *(f"{files}/*" for files in claimed)] if options.recursive else claimed
