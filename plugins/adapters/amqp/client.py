@@ -147,10 +147,10 @@ class Client(asyncio.Protocol):
         self._body_frames: list[bytes] = []
         self._unconfirmed: dict[int, Confirms] = {}
         self._returned: set[int] = set()
-        self._last_publish = 0
+        self._last_publish_number = 0
         self._write_buffer: list[bytes] = []
         self._writable = asyncio.Event()
-        self._beat_interval = 0.0
+        self._beat_interval_s = 0.0
         self._is_open = False
         self._silent_beats = 0
         self._heartbeat_timer: asyncio.TimerHandle | None = None
@@ -176,14 +176,17 @@ class Client(asyncio.Protocol):
         if "PLAIN" not in start.mechanisms.split():
             raise ConnectionEnded(f"the broker knows no login by password, but {start.mechanisms}", 403)
         client_properties: Any = {"product": "esb", "connection_name": login.name, "capabilities": CAPABILITIES}
-        start_ok = commands.Connection.StartOk(client_properties, "PLAIN", f"\0{login.user}\0{login.password}", "en_US")
+        start_ok = commands.Connection.StartOk(
+            client_properties, mechanism="PLAIN", response=f"\0{login.user}\0{login.password}", locale="en_US"
+        )
         tune = await self._request(frame.marshal(start_ok, 0), commands.Connection.Tune)
         self._max_frame_bytes = tune.frame_max or 131_072
         self.max_payload_bytes = self._max_frame_bytes - 8
         heartbeat = min(login.heartbeat, tune.heartbeat) if tune.heartbeat else login.heartbeat
-        self._write(frame.marshal(commands.Connection.TuneOk(1, self._max_frame_bytes, heartbeat), 0))
+        tune_ok = commands.Connection.TuneOk(channel_max=1, frame_max=self._max_frame_bytes, heartbeat=heartbeat)
+        self._write(frame.marshal(tune_ok, 0))
         await self._request(frame.marshal(commands.Connection.Open(login.vhost), 0), commands.Connection.OpenOk)
-        self._beat_interval = heartbeat / 2
+        self._beat_interval_s = heartbeat / 2
         self._is_open = True
         self._send_heartbeat()
         await self.call(commands.Channel.Open(), commands.Channel.OpenOk)
@@ -194,7 +197,7 @@ class Client(asyncio.Protocol):
             self._is_closing = True
             self.on_message = lambda _: None
             self.set_reading(True)
-            close_method = commands.Connection.Close(200, "closed", 0, 0)
+            close_method = commands.Connection.Close(reply_code=200, reply_text="closed", class_id=0, method_id=0)
             try:
                 async with asyncio.timeout(CLOSE_TIMEOUT_S):
                     await self._request(frame.marshal(close_method, 0), commands.Connection.CloseOk)
@@ -295,13 +298,18 @@ class Client(asyncio.Protocol):
             if 0 < len(body) <= max_chunk:
                 frames += (pack(BODY, 1, len(body)), body, FRAME_END)
                 continue
-            for at in range(0, len(body), max_chunk):
-                chunk = body[at : at + max_chunk]
+            for offset in range(0, len(body), max_chunk):
+                chunk = body[offset : offset + max_chunk]
                 frames += (pack(BODY, 1, len(chunk)), chunk, FRAME_END)
         self._write(b"".join(frames))
-        confirms = Confirms(self._last_publish + 1, message_ids, {}, self._loop.create_future())
-        self._last_publish += len(messages)
-        for number in range(confirms.first, self._last_publish + 1):
+        confirms = Confirms(
+            first=self._last_publish_number + 1,
+            message_ids=message_ids,
+            outcomes={},
+            complete=self._loop.create_future(),
+        )
+        self._last_publish_number += len(messages)
+        for number in range(confirms.first, self._last_publish_number + 1):
             self._unconfirmed[number] = confirms
         return confirms
 
@@ -354,14 +362,14 @@ class Client(asyncio.Protocol):
         """Sends a heartbeat every half interval, and aborts the connection when the broker is silent for too long. The
         silence is counted in our own heartbeats, so that a pause of this process is not counted as one of the
         broker."""
-        if not self._beat_interval or self.ended.done():
+        if not self._beat_interval_s or self.ended.done():
             return
         self._silent_beats = self._silent_beats + 1 if self._is_reading else 0
         if self._silent_beats > MAX_SILENT_BEATS:
-            self._abort(f"no heartbeat from the broker for {MAX_SILENT_BEATS * self._beat_interval:g} s")
+            self._abort(f"no heartbeat from the broker for {MAX_SILENT_BEATS * self._beat_interval_s:g} s")
             return
         self._write(HEARTBEAT_FRAME)
-        self._heartbeat_timer = self._loop.call_later(self._beat_interval, self._send_heartbeat)
+        self._heartbeat_timer = self._loop.call_later(self._beat_interval_s, self._send_heartbeat)
 
     def _abort(self, reason: str) -> None:
         """Ends the connection without waiting for the broker."""
@@ -372,19 +380,19 @@ class Client(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self._silent_beats = 0
         data = self._unparsed + data if self._unparsed else data
-        at = 0
+        offset = 0
         size = len(data)
         has_ended = self.ended.done
         unpack = _FRAME_HEADER.unpack_from
-        while size - at > 7 and not has_ended():
-            kind, _, length = unpack(data, at)
-            end = at + 7 + length
+        while size - offset > 7 and not has_ended():
+            kind, _, length = unpack(data, offset)
+            end = offset + 7 + length
             if kind not in _FRAME_KINDS or length > self._max_frame_bytes:
                 self._abort("what answers is no AMQP 0-9-1 broker")
                 return
             if end >= size:
                 break
-            payload, at = data[at + 7 : end], end + 1
+            payload, offset = data[offset + 7 : end], end + 1
             if kind == METHOD:
                 if payload[:4] in (_DELIVER, _RETURN):
                     self._content_method = payload
@@ -405,16 +413,16 @@ class Client(asyncio.Protocol):
                     payload = b"".join((*self._body_frames, payload))
                     self._body_frames.clear()
                 self._on_content(payload)
-        self._unparsed = data[at:]
+        self._unparsed = data[offset:]
 
     def _on_method(self, payload: bytes) -> None:
-        name = payload[:4]
-        if name in (_ACK, _NACK):
+        method_id = payload[:4]
+        if method_id in (_ACK, _NACK):
             tag, flags = _TAG_AND_FLAGS.unpack_from(payload, 4)
-            self._on_confirm(tag, bool(flags & 1), name == _ACK)
+            self._on_confirm(tag, multiple=bool(flags & 1), is_accepted=method_id == _ACK)
         else:
             _, _, method = frame.unmarshal(_FRAME_HEADER.pack(METHOD, 1, len(payload)) + payload + FRAME_END)
-            self._on_other(method)
+            self._on_control_method(method)
 
     def _on_content(self, body: bytes) -> None:
         """Handles a complete message: one from a queue, or a published one that the broker returns."""
@@ -422,16 +430,25 @@ class Client(asyncio.Protocol):
         if method[:4] == _RETURN:
             self._on_return()
             return
-        at = 5 + method[4]  # behind the consumer tag
-        tag, redelivered = _TAG_AND_FLAGS.unpack_from(method, at)
-        address = method[at + _TAG_AND_FLAGS.size :]
-        last, exchange, key = self._last_address
-        if address != last:
-            exchange, at = parse_short_string(address, 0)
-            key, _ = parse_short_string(address, at)
+        offset = 5 + method[4]  # behind the consumer tag
+        tag, redelivered = _TAG_AND_FLAGS.unpack_from(method, offset)
+        address = method[offset + _TAG_AND_FLAGS.size :]
+        last_address, exchange, key = self._last_address
+        if address != last_address:
+            exchange, offset = parse_short_string(address, 0)
+            key, _ = parse_short_string(address, offset)
             self._last_address = (address, exchange, key)
         size = self._header_bytes + len(body)
-        self.on_message(ReceivedMessage(tag, redelivered != 0, exchange, key, self._properties, body, size))
+        message = ReceivedMessage(
+            tag=tag,
+            redelivered=redelivered != 0,
+            exchange=exchange,
+            routing_key=key,
+            properties=self._properties,
+            body=body,
+            size=size,
+        )
+        self.on_message(message)
 
     @property
     def consumer_tag(self) -> str:
@@ -447,11 +464,13 @@ class Client(asyncio.Protocol):
                 self._returned.add(number)
                 return
 
-    def _on_confirm(self, tag: int, multiple: bool, accepted: bool) -> None:
+    def _on_confirm(self, tag: int, *, multiple: bool, is_accepted: bool) -> None:
         unconfirmed = self._unconfirmed
         returned = self._returned
         # The delivery tag 0 with `multiple` means all outstanding messages (AMQP 0-9-1, basic.ack).
-        for number in list(takewhile((tag or self._last_publish).__ge__, unconfirmed)) if multiple else (tag,):
+        last_tag = tag or self._last_publish_number
+        numbers = list(takewhile(last_tag.__ge__, unconfirmed)) if multiple else (tag,)
+        for number in numbers:
             confirms = unconfirmed.pop(number, None)
             if confirms is None:
                 continue
@@ -460,13 +479,12 @@ class Client(asyncio.Protocol):
                 returned.remove(number)
                 outcomes[number - confirms.first] = Unroutable()
             else:
-                outcomes[number - confirms.first] = None if accepted else PublishRefused()
-            if (
-                len(outcomes) == len(confirms.message_ids) and not confirms.complete.done()
-            ):  # a future that is done was cancelled
+                outcomes[number - confirms.first] = None if is_accepted else PublishRefused()
+            is_decided = len(outcomes) == len(confirms.message_ids)
+            if is_decided and not confirms.complete.done():  # a future that is done was cancelled
                 confirms.complete.set_result(None)
 
-    def _on_other(self, method: Any) -> None:
+    def _on_control_method(self, method: Any) -> None:
         match method:
             case commands.Connection.Close() | commands.Channel.Close():
                 channel = 1 if isinstance(method, commands.Channel.Close) else 0

@@ -31,8 +31,8 @@ _decode_json = msgspec.json.Decoder().decode
 
 def type_of(field: bytes, text: str, *, is_header: bool) -> HeaderType:
     """The type of a received field, with `is_header` one that the message has as `text`."""
-    if (found := _TYPES.get(field[0])) is not None:
-        return found if is_header else HeaderType(found.kind, found.native, text)
+    if (known_type := _TYPES.get(field[0])) is not None:
+        return known_type if is_header else HeaderType(known_type.kind, known_type.native, text)
     native = f"amqp:{chr(field[0])}"
     data = field[5:]
     is_exact = is_header and PassedHeader("", text, "escaped bytes").data == data
@@ -54,15 +54,15 @@ def encode_field(header: PassedHeader) -> bytes:
     native = header.native.removeprefix("amqp:")
     try:
         if header.kind == "number":
-            return _number(header.text, native)
+            return _encode_number(header.text, native)
         if header.kind in ("boolean", "json"):
-            return _json_value(_decode_json(header.text), 1)
+            return _encode_value(_decode_json(header.text), 1)
     except (ValueError, ArithmeticError, struct.error, msgspec.DecodeError, TooLong):
         pass
-    return _sized(b"x" if "bytes" in header.kind and native != "S" else b"S", header.data)
+    return _encode_sized(b"x" if "bytes" in header.kind and native != "S" else b"S", header.data)
 
 
-def _number(text: str, native: str) -> bytes:
+def _encode_number(text: str, native: str) -> bytes:
     """Keeps the width that the number had, if it still fits. Raises ValueError or struct.error."""
     if native in ("f", "d"):
         return native.encode() + NUMBERS[ord(native)].pack(float(text))
@@ -70,26 +70,31 @@ def _number(text: str, native: str) -> bytes:
         try:
             return native.encode() + NUMBERS[ord(native)].pack(int(text))
         except (TypeError, KeyError, struct.error):
-            return _json_value(int(text), 1)
+            return _encode_value(int(text), 1)
     number = Decimal(text)
     places = max(0, -int(number.as_tuple().exponent))
     return b"D" + struct.pack(">Bi", places, int(number.scaleb(places)))
 
 
-def _json_value(value: Any, depth: int) -> bytes:
+def _encode_value(value: Any, depth: int) -> bytes:
     if depth > MAX_DEPTH:
         raise ValueError("it is nested too deeply")
     if isinstance(value, dict):
-        fields = (encode_short_string("a name", name) + _json_value(item, depth + 1) for name, item in value.items())
-        return _sized(b"F", b"".join(fields))
+        fields = (encode_short_string("a name", name) + _encode_value(item, depth + 1) for name, item in value.items())
+        return _encode_sized(b"F", b"".join(fields))
     if isinstance(value, list):
-        return _sized(b"A", b"".join(_json_value(item, depth + 1) for item in value))
+        return _encode_sized(b"A", b"".join(_encode_value(item, depth + 1) for item in value))
     if value is None or isinstance(value, str):
-        return b"V" if value is None else _sized(b"S", value.encode())
+        return b"V" if value is None else _encode_sized(b"S", value.encode())
     is_small = -(2**31) <= value < 2**31
-    kind = b"t" if isinstance(value, bool) else b"d" if isinstance(value, float) else b"I" if is_small else b"l"
+    if isinstance(value, bool):
+        kind = b"t"
+    elif isinstance(value, float):
+        kind = b"d"
+    else:
+        kind = b"I" if is_small else b"l"
     return kind + NUMBERS[kind[0]].pack(value)
 
 
-def _sized(kind: bytes, data: bytes) -> bytes:
+def _encode_sized(kind: bytes, data: bytes) -> bytes:
     return kind + len(data).to_bytes(4) + data

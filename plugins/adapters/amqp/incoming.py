@@ -38,7 +38,7 @@ _PROPERTIES: Final = {
     name.replace("_", "-"): name for name in ("correlation_id", "reply_to", "type", "priority", "expiration")
 } | source_properties("timestamp", "message_id", "user_id", "app_id")
 _NO_HEADERS: Final[tuple[dict[str, str], dict[str, HeaderType]]] = ({}, {})
-_encode = msgspec.json.Encoder().encode
+_encode_json = msgspec.json.Encoder().encode
 _LINE_BREAKS: Final = re.compile(r"[\r\n\0]")
 _MEDIA_TYPE: Final = re.compile(r"[\w.+-]+/[\w.+-]+( *;[ -~]*)?", re.ASCII)
 
@@ -80,12 +80,12 @@ def to_incoming(
     """Converts a received message. One with a message id gets a source message id, made of queue, message id and body,
     so that a redelivery is recognised as a duplicate. `is_repeat`: it was submitted before."""
     properties = message.properties
-    claim = None
+    source_id = None
     digest = b""
     if properties.message_id:
         digest = hashlib.sha256(message.body).digest()
-        claim = f"{queue}/{properties.message_id}/{digest.hex()}"
-    headers, types = _headers(queue, properties) if properties.headers or properties.unreadable else _NO_HEADERS
+        source_id = f"{queue}/{properties.message_id}/{digest.hex()}"
+    headers, types = _convert_headers(queue, properties) if properties.headers or properties.unreadable else _NO_HEADERS
     incoming = Incoming(
         body=message.body,
         headers=headers,
@@ -108,7 +108,7 @@ def to_incoming(
             "content_encoding": properties.content_encoding,
             "timestamp": None if properties.timestamp is None else parse_timestamp(properties.timestamp),
         },
-        source_id=claim,
+        source_id=source_id,
         can_reject=can_reject,
         media_type=media_type_of(properties.content_type, properties.content_encoding),
         sha256=digest,
@@ -133,7 +133,7 @@ def _still_packed(incoming: Incoming, content_encoding: str) -> Incoming:
 
 def _unpacked(incoming: Incoming, message: ReceivedMessage) -> Incoming:
     """The message without its compression. One that stays packed gets the media type of its compression."""
-    coding, rest = split_encoding(message.properties.content_encoding)
+    coding, charset = split_encoding(message.properties.content_encoding)
     if not coding:
         return incoming
     if coding in MEDIA_TYPES:
@@ -142,8 +142,8 @@ def _unpacked(incoming: Incoming, message: ReceivedMessage) -> Incoming:
         body = unpack(message.body, coding)
     except ValueError as error:
         return replace(incoming, problem=Problem("M880", f"the body cannot be unpacked as {coding}: {error}"))
-    media_type = media_type_of(message.properties.content_type, rest)
-    about = {**incoming.about, "content_encoding": rest}
+    media_type = media_type_of(message.properties.content_type, charset)
+    about = {**incoming.about, "content_encoding": charset}
     return replace(incoming, body=body, sha256=b"", media_type=media_type, about=about)
 
 
@@ -151,13 +151,13 @@ def _unpacked(incoming: Incoming, message: ReceivedMessage) -> Incoming:
 def media_type_of(content_type: str, content_encoding: str) -> str:
     """Returns the content type. Some libraries, such as Spring, name its charset in `content_encoding`."""
     media = content_type if _MEDIA_TYPE.fullmatch(content_type) else ""
-    joined = f"{media}; charset={content_encoding}"
-    if ContentType.parse(media).charset or ContentType.parse(joined).encoding in ("", "utf-8"):
+    with_charset = f"{media}; charset={content_encoding}"
+    if ContentType.parse(media).charset or ContentType.parse(with_charset).encoding in ("", "utf-8"):
         return media
-    return joined if _MEDIA_TYPE.fullmatch(joined) else media
+    return with_charset if _MEDIA_TYPE.fullmatch(with_charset) else media
 
 
-def _headers(queue: str, properties: Properties) -> tuple[dict[str, str], dict[str, HeaderType]]:
+def _convert_headers(queue: str, properties: Properties) -> tuple[dict[str, str], dict[str, HeaderType]]:
     """Returns the headers and their types: strings unchanged, other values as JSON. Headers that are too long or
     contain a line break or NUL are only there for `pass_headers`, because other protocols could not carry them."""
     headers: dict[str, str] = {}
@@ -165,7 +165,7 @@ def _headers(queue: str, properties: Properties) -> tuple[dict[str, str], dict[s
     dropped = list(properties.unreadable)
     fields = properties.fields
     for name, value in properties.headers.items():
-        text = value if isinstance(value, str) else _encode(value).decode()
+        text = value if isinstance(value, str) else _encode_json(value).decode()
         if len(text) <= MAX_HEADER_CHARS and not _LINE_BREAKS.search(name) and not _LINE_BREAKS.search(text):
             headers[name] = text
             if name in fields:

@@ -24,49 +24,49 @@ class QueueCounter:
     one closes it."""
 
     def __init__(self) -> None:
-        self._turn = asyncio.Lock()
-        self._questions = 0
-        self._opened = AsyncExitStack()
+        self._connection_lock = asyncio.Lock()
+        self._pending_counts = 0
+        self._exit_stack = AsyncExitStack()
         self._client: Client | None = None
 
     async def count(self, options: StreamOptions, context: Context) -> int:
         """Raises Unauthorized or Unavailable."""
-        self._questions += 1
+        self._pending_counts += 1
         try:
-            return await self._count_in_turn(options, context)
+            return await self._count_on_shared_connection(options, context)
         finally:
-            self._questions -= 1
-            if not self._questions:
+            self._pending_counts -= 1
+            if not self._pending_counts:
                 await self._close()
 
-    async def _count_in_turn(self, options: StreamOptions, context: Context) -> int:
+    async def _count_on_shared_connection(self, options: StreamOptions, context: Context) -> int:
         try:
             async with asyncio.timeout(MAX_WAIT_S):
-                await self._turn.acquire()
+                await self._connection_lock.acquire()
         except TimeoutError:
             async with open_client(options, context) as client:
-                return await _count(client, options, context)
+                return await _ask_count(client, options, context)
         try:
             if self._client is None:
-                self._client = await self._opened.enter_async_context(open_client(options, context))
-            return await _count(self._client, options, context)
+                self._client = await self._exit_stack.enter_async_context(open_client(options, context))
+            return await _ask_count(self._client, options, context)
         except BaseException:
             await self._close()  # the channel is closed, or the next question would get a late reply
             raise
         finally:
-            self._turn.release()
+            self._connection_lock.release()
 
     async def _close(self) -> None:
         self._client = None
-        await self._opened.pop_all().aclose()
+        await self._exit_stack.pop_all().aclose()
 
 
-async def _count(client: Client, options: StreamOptions, context: Context) -> int:
-    place = f"queue {options.queue} at {options.url}"
-    async with translate_setup_errors(place, context):
+async def _ask_count(client: Client, options: StreamOptions, context: Context) -> int:
+    where = f"queue {options.queue} at {options.url}"
+    async with translate_setup_errors(where, context):
         reply = await client.call(DeclareQueue(queue=options.queue, passive=True), commands.Queue.DeclareOk)
     if reply.message_count is None:
-        raise Unavailable(f"{place}: the broker has not counted its messages", code="D481")
+        raise Unavailable(f"{where}: the broker has not counted its messages", code="D481")
     return reply.message_count
 
 

@@ -16,13 +16,13 @@ from esb import Sample, Script, SourcePeer, Verdict, serve_stand_in
 
 _PASSWORDS: Final = (Sample(body=b"").secret, "guest")
 _REPLIES: Final[Mapping[str, Any]] = {
-    "Connection.StartOk": commands.Connection.Tune(1, 131_072, 0),
+    "Connection.StartOk": commands.Connection.Tune(channel_max=1, frame_max=131_072, heartbeat=0),
     "Connection.Open": commands.Connection.OpenOk(),
     "Connection.Close": commands.Connection.CloseOk(),
     "Channel.Open": commands.Channel.OpenOk(),
     "Confirm.Select": commands.Confirm.SelectOk(),
     "Exchange.Declare": commands.Exchange.DeclareOk(),
-    "Queue.Declare": commands.Queue.DeclareOk("orders", 0, 0),
+    "Queue.Declare": commands.Queue.DeclareOk("orders", message_count=0, consumer_count=0),
     "Basic.Qos": commands.Basic.QosOk(),
     "Basic.Consume": commands.Basic.ConsumeOk("check"),
 }
@@ -37,9 +37,11 @@ async def _frames(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) ->
         head = await reader.readexactly(7)
         _, channel, received = frame.unmarshal(head + await reader.readexactly(int.from_bytes(head[3:]) + 1))
         if isinstance(received, commands.Connection.StartOk) and received.response.split("\0")[-1] not in _PASSWORDS:
-            writer.write(frame.marshal(commands.Connection.Close(403, "ACCESS_REFUSED", 10, 11), 0))
+            refusal = commands.Connection.Close(403, "ACCESS_REFUSED", class_id=10, method_id=11)
+            writer.write(frame.marshal(refusal, 0))
             return
-        if (name := getattr(received, "name", "")) in _REPLIES:
+        name = getattr(received, "name", "")
+        if name in _REPLIES:
             writer.write(frame.marshal(_REPLIES[name], channel))
         yield received
 
@@ -58,7 +60,8 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
             if move == "close":
                 return
             if move == "no":
-                writer.write(frame.marshal(commands.Channel.Close(406, "PRECONDITION_FAILED", 60, 40), 1))
+                refusal = commands.Channel.Close(406, "PRECONDITION_FAILED", class_id=60, method_id=40)
+                writer.write(frame.marshal(refusal, 1))
             elif move == "later":
                 writer.write(frame.marshal(commands.Basic.Nack(tag), 1))
             elif move != "silence":
@@ -80,7 +83,14 @@ async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
             writer, numbers = consumers[-1]
             numbers.append(number)
             properties = commands.Basic.Properties(message_id=str(number))
-            writer.write(frame.marshal(commands.Basic.Deliver("check", len(numbers), is_repeat, "", "orders"), 1))
+            method = commands.Basic.Deliver(
+                consumer_tag="check",
+                delivery_tag=len(numbers),
+                redelivered=is_repeat,
+                exchange="",
+                routing_key="orders",
+            )
+            writer.write(frame.marshal(method, 1))
             writer.write(frame.marshal(header.ContentHeader(0, len(message), properties), 1))
             writer.write(frame.marshal(body.ContentBody(message), 1))
 
@@ -93,8 +103,10 @@ async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
                     deliver(number, is_repeat=True)
             elif isinstance(received, (commands.Basic.Ack, commands.Basic.Reject)):
                 last = received.delivery_tag or 0
-                for number in numbers[0 if getattr(received, "multiple", False) else last - 1 : last]:
-                    if not (verdict := messages[number][1]).done():
+                first = 0 if getattr(received, "multiple", False) else last - 1
+                for number in numbers[first:last]:
+                    _, verdict = messages[number]
+                    if not verdict.done():
                         verdict.set_result("yes" if isinstance(received, commands.Basic.Ack) else "no")
 
     async def send(message: bytes) -> Verdict:

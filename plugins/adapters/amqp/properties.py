@@ -43,7 +43,7 @@ class Properties(Struct, frozen=True):
     correlation_data: bytes = b""
 
 
-_FIELDS: Final = [(0x8000 >> place, name) for place, name in enumerate(Properties.__struct_fields__[:-3])]
+_FIELDS: Final = [(0x8000 >> index, name) for index, name in enumerate(Properties.__struct_fields__[:-3])]
 """The flag of each property, in the order in which they are encoded."""
 _FLAGS: Final = {name: flag for flag, name in _FIELDS}
 
@@ -81,16 +81,16 @@ class HeaderPattern:
         before = encode_content_header(0, replace(properties, message_id="", timestamp=None, type=""))
         flags = _HEADER_PREFIX.unpack_from(before)[3] | _FLAGS["message_id"] | _FLAGS["timestamp"]
         self._flags = flags | (_FLAGS["type"] if properties.type else 0)
-        self._before = before[_HEADER_PREFIX.size :]
-        self._after = encode_short_string("type", properties.type) if properties.type else b""
+        self._before_id = before[_HEADER_PREFIX.size :]
+        self._after_timestamp = encode_short_string("type", properties.type) if properties.type else b""
 
     def encode(self, size: int, message_id: str, timestamp: int) -> bytes:
         """Encodes the header of one message. Raises TooLong."""
         encoded_id = message_id.encode("utf-8", "backslashreplace")
         if len(encoded_id) > MAX_SHORT_BYTES:
             raise TooLong("message_id", message_id)
-        before = self._before
-        after = self._after
+        before = self._before_id
+        after = self._after_timestamp
         pack = _header_layout(len(before), len(encoded_id), len(after))
         return pack(_BASIC_CLASS, size, self._flags, before, encoded_id, timestamp, after)
 

@@ -38,94 +38,95 @@ def parse_content_header(data: bytes) -> tuple[int, Properties]:
     """Parses a content header. Returns the size of the body, and the properties up to the first malformed one."""
     size, flags = _SIZE_AND_FLAGS.unpack_from(data)
     values = _DEFAULTS.copy()
-    at = _SIZE_AND_FLAGS.size
+    offset = _SIZE_AND_FLAGS.size
     try:
-        for place in _places(flags >> (16 - _UNREADABLE)):
-            if place == _HEADERS:
-                end = at + 4 + _LENGTH.unpack_from(data, at)[0]
-                if end > at + 4:
-                    values[place], values[_UNREADABLE], values[_FIELDS] = _parse_headers(data, at + 4, end)
-            elif place in (_MODE, _PRIORITY):
-                values[place] = data[at]
-                end = at + 1
-            elif place == _TIMESTAMP:
-                values[place] = _LONG.unpack_from(data, at)[0]
-                end = at + 8
+        for index in _present_indexes(flags >> (16 - _UNREADABLE)):
+            if index == _HEADERS:
+                end = offset + 4 + _LENGTH.unpack_from(data, offset)[0]
+                if end > offset + 4:
+                    values[index], values[_UNREADABLE], values[_FIELDS] = _parse_headers(data, offset + 4, end)
+            elif index in (_MODE, _PRIORITY):
+                values[index] = data[offset]
+                end = offset + 1
+            elif index == _TIMESTAMP:
+                values[index] = _LONG.unpack_from(data, offset)[0]
+                end = offset + 8
             else:
-                end = at + 1 + data[at]
-                values[place] = data[at + 1 : end].decode("utf-8", "backslashreplace")
-                if place == _CORRELATION_ID and values[place].encode() != data[at + 1 : end]:
-                    values[_CORRELATION_DATA] = data[at + 1 : end]
-            at = end
+                end = offset + 1 + data[offset]
+                values[index] = data[offset + 1 : end].decode("utf-8", "backslashreplace")
+                if index == _CORRELATION_ID and values[index].encode() != data[offset + 1 : end]:
+                    values[_CORRELATION_DATA] = data[offset + 1 : end]
+            offset = end
     except _MALFORMED:
         values[_UNREADABLE] += ("what follows",)
     return size, Properties(*values)
 
 
 @cache
-def _places(flags: int) -> tuple[int, ...]:
+def _present_indexes(flags: int) -> tuple[int, ...]:
     """The indexes of the properties whose flags are set. The highest bit stands for the first property."""
-    return tuple(place for place in range(_UNREADABLE) if flags >> (_UNREADABLE - 1 - place) & 1)
+    return tuple(index for index in range(_UNREADABLE) if flags >> (_UNREADABLE - 1 - index) & 1)
 
 
-def parse_short_string(data: bytes, at: int) -> tuple[str, int]:
+def parse_short_string(data: bytes, offset: int) -> tuple[str, int]:
     """Returns a short string, and the offset behind it."""
-    end = at + 1 + data[at]
-    return data[at + 1 : end].decode("utf-8", "backslashreplace"), end
+    end = offset + 1 + data[offset]
+    return data[offset + 1 : end].decode("utf-8", "backslashreplace"), end
 
 
-def _parse_headers(data: bytes, at: int, end: int) -> tuple[dict[str, Any], tuple[str, ...], dict[str, bytes]]:
+def _parse_headers(data: bytes, offset: int, end: int) -> tuple[dict[str, Any], tuple[str, ...], dict[str, bytes]]:
     """Returns the headers that can be parsed, the names of the others, and `Properties.fields`."""
     headers: dict[str, Any] = {}
     unreadable: list[str] = []
     fields: dict[str, bytes] = {}
-    while at < end:
-        name, at = parse_short_string(data, at)
+    while offset < end:
+        name, offset = parse_short_string(data, offset)
         try:
-            value, behind = _parse_value(data, at, 1)
-            if data[at] != _TEXT or ("\\" in value and value.encode() != data[at + 5 : behind]):
-                fields[name] = data[at:behind]
+            value, value_end = _parse_value(data, offset, 1)
+            if data[offset] != _TEXT or ("\\" in value and value.encode() != data[offset + 5 : value_end]):
+                fields[name] = data[offset:value_end]
             headers[name] = value
-            at = behind
+            offset = value_end
         except _MALFORMED:
             unreadable.append(name)
-            if data[at : at + 1] not in (b"F", b"A"):
+            if data[offset : offset + 1] not in (b"F", b"A"):
                 break  # the size of the value is unknown, so the next header cannot be located
-            at += 5 + _LENGTH.unpack_from(data, at + 1)[0]
+            offset += 5 + _LENGTH.unpack_from(data, offset + 1)[0]
     return headers, tuple(unreadable), fields
 
 
-def _parse_value(data: bytes, at: int, depth: int) -> tuple[Any, int]:
+def _parse_value(data: bytes, offset: int, depth: int) -> tuple[Any, int]:
     """Returns a value of an AMQP field table or list, and the offset behind it. Raises one of _MALFORMED."""
-    kind, at = data[at], at + 1
+    kind, offset = data[offset], offset + 1
     number = NUMBERS.get(kind)
     if number is not None:
-        return number.unpack_from(data, at)[0], at + number.size
+        return number.unpack_from(data, offset)[0], offset + number.size
     if kind == ord("V"):
-        return None, at
+        return None, offset
     if kind == ord("D"):
-        places, digits = _DECIMAL.unpack_from(data, at)
-        return f"{Decimal(digits).scaleb(-places):f}", at + _DECIMAL.size
-    begin = at + 4
-    end = begin + _LENGTH.unpack_from(data, at)[0]
+        places, digits = _DECIMAL.unpack_from(data, offset)
+        return f"{Decimal(digits).scaleb(-places):f}", offset + _DECIMAL.size
+    begin = offset + 4
+    end = begin + _LENGTH.unpack_from(data, offset)[0]
     if kind in b"Sx":
         return data[begin:end].decode("utf-8", "backslashreplace"), end
     if kind not in b"FA" or depth == MAX_DEPTH:
         raise ValueError(chr(kind))
-    return (_parse_fields if kind == ord("F") else _parse_list)(data, begin, end, depth + 1), end
+    parse_items = _parse_fields if kind == ord("F") else _parse_list
+    return parse_items(data, begin, end, depth + 1), end
 
 
-def _parse_fields(data: bytes, at: int, end: int, depth: int) -> dict[str, Any]:
+def _parse_fields(data: bytes, offset: int, end: int, depth: int) -> dict[str, Any]:
     fields: dict[str, Any] = {}
-    while at < end:
-        name, at = parse_short_string(data, at)
-        fields[name], at = _parse_value(data, at, depth)
+    while offset < end:
+        name, offset = parse_short_string(data, offset)
+        fields[name], offset = _parse_value(data, offset, depth)
     return fields
 
 
-def _parse_list(data: bytes, at: int, end: int, depth: int) -> list[Any]:
+def _parse_list(data: bytes, offset: int, end: int, depth: int) -> list[Any]:
     values: list[Any] = []
-    while at < end:
-        value, at = _parse_value(data, at, depth)
+    while offset < end:
+        value, offset = _parse_value(data, offset, depth)
         values.append(value)
     return values

@@ -35,27 +35,28 @@ class ReplyingSource:
     async def run(self, accept: Accept, /) -> None:
         async with aclosing(self._connection):
             await self._wait_out_alarm()
-            await self._consumer.run(
-                ReplyingAccept(accept, self._send, self._context, "amqp", self._consumer.report_wait)
+            replying = ReplyingAccept(
+                accept, self._send_reply, self._context, subject="amqp", report_wait=self._consumer.report_wait
             )
+            await self._consumer.run(replying)
 
     async def _wait_out_alarm(self) -> None:
         """Requests that are taken during an alarm would return at each restart. The broker shows an alarm only by
         holding up a message with a body. The consumer reports any other failure."""
         reason = "the source takes no requests, because the broker takes no replies: an alarm for memory or disk"
-        report = asyncio.get_running_loop().call_later(RETRY_DELAY_S, self._context.health, "degraded", reason)
+        report_timer = asyncio.get_running_loop().call_later(RETRY_DELAY_S, self._context.health, "degraded", reason)
         try:
             with suppress(DeliveryError, ReplyRefused):
-                await self._send(_PROBE, Reply(body=b"probe"))
+                await self._send_reply(_PROBE, Reply(body=b"probe"))
         finally:
-            report.cancel()
+            report_timer.cancel()
 
-    async def _send(self, request: Incoming, reply: Reply) -> None:
+    async def _send_reply(self, request: Incoming, reply: Reply) -> None:
         """Returns when the broker has confirmed the reply. Raises ReplyRefused, and DeliveryError.
 
         The wait has no time limit: a reply that an alarm holds up arrives later, so a second attempt would double it.
         Heartbeats end a connection whose broker is silent."""
-        method, header = _encode(request, reply)
+        method, header = _encode_reply(request, reply)
         client = await self._connection.get()
         if len(header) > client.max_payload_bytes:
             raise ReplyRefused(f"its headers have {len(header)} bytes, the broker takes {client.max_payload_bytes}")
@@ -74,7 +75,7 @@ class ReplyingSource:
             )
 
 
-def _encode(request: Incoming, reply: Reply) -> tuple[bytes, bytes]:
+def _encode_reply(request: Incoming, reply: Reply) -> tuple[bytes, bytes]:
     """The method frame and the content header. Raises ReplyRefused."""
     about = request.about
     headers = {name: text for name, text in reply.headers.items() if ":" not in name}  # others are for SOAP

@@ -9,21 +9,13 @@ from itertools import islice
 from typing import Final, Literal, Protocol
 
 from esb_plugins.adapters.amqp.client import Client, ReceivedMessage
-from esb_plugins.adapters.amqp.connection import (
-    translate_setup_errors,
-)
+from esb_plugins.adapters.amqp.connection import translate_setup_errors
 from esb_plugins.adapters.amqp.incoming import to_incoming
 from esb_plugins.adapters.amqp.stream import Stream, offset_of
 from esb_plugins.adapters.amqp.window import MIN_PREFETCH, WINDOW_BYTES, RecentSizes, Window
 from msgspec.structs import replace
 
-from esb import (
-    BrokerSession,
-    Context,
-    Incoming,
-    MessageError,
-    Unavailable,
-)
+from esb import BrokerSession, Context, Incoming, MessageError, Unavailable
 
 MAX_RETURNS: Final = 2
 """Returns after which a message is no longer left to its queue."""
@@ -123,9 +115,10 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         self._received: deque[ReceivedMessage] = deque()
         self._received_bytes = 0
         self._changed = asyncio.Event()
-        self._refused = 0
-        self._refusal = self._wait = ""
-        self._submitted_tag = 0
+        self._refused_count = 0
+        self._refusal_reason = ""
+        self._wait_reason = ""
+        self._last_submitted_tag = 0
         client.on_message = self._receive
         client.ended.add_done_callback(lambda _: self._changed.set())
 
@@ -139,7 +132,7 @@ class QueueSession(BrokerSession[ReceivedMessage]):
     def take_unfetched(self) -> Sequence[ReceivedMessage]:
         messages = list(self._received)
         self._received.clear()
-        return self._open(messages)
+        return self._mark_open(messages)
 
     def _receive(self, message: ReceivedMessage) -> None:
         if message.properties.expiration:
@@ -179,9 +172,9 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         self._sizes.add(len(messages), size)
         self._received_bytes -= size
         self._limit_reading()
-        return self._open(messages)
+        return self._mark_open(messages)
 
-    def _open(self, messages: list[ReceivedMessage]) -> list[ReceivedMessage]:
+    def _mark_open(self, messages: list[ReceivedMessage]) -> list[ReceivedMessage]:
         """Returns the messages that must be stored. No acknowledgement of later ones includes them."""
         messages = self._skip_stored(messages)
         self.window.open_tags.update([message.tag for message in messages])
@@ -201,19 +194,20 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         """Acknowledges the messages that `rescue` has stored, and returns the others."""
         if self._unacknowledged.is_empty:
             return messages
-        others = []
+        unstored = []
         for message in messages:
-            if self._unacknowledged.take(message):
+            is_stored = self._unacknowledged.take(message)
+            if is_stored:
                 self._client.acknowledge(message.tag)
             else:
-                others.append(message)
-        return others
+                unstored.append(message)
+        return unstored
 
     def to_incoming(self, message: ReceivedMessage, /) -> Incoming:
         options = self._options
-        is_repeat = message.tag <= self._submitted_tag
+        is_repeat = message.tag <= self._last_submitted_tag
         if not is_repeat:
-            self._submitted_tag = message.tag
+            self._last_submitted_tag = message.tag
         incoming = to_incoming(
             options.queue,
             message,
@@ -222,7 +216,10 @@ class QueueSession(BrokerSession[ReceivedMessage]):
             is_repeat=is_repeat,
             unpacks=bool(message.properties.content_encoding) and self._unpacks(),
         )
-        if message.received_at and (waited_s := self._context.clock.now() - message.received_at) >= MIN_WAIT_S:
+        if not message.received_at:
+            return incoming
+        waited_s = self._context.clock.now() - message.received_at
+        if waited_s >= MIN_WAIT_S:
             return replace(incoming, about={**incoming.about, "waited": round(waited_s, 1)})
         return incoming
 
@@ -241,20 +238,20 @@ class QueueSession(BrokerSession[ReceivedMessage]):
             self._client.reject(message.tag)
             self.window.open_tags.discard(message.tag)
             return
-        self._refused += 1
+        self._refused_count += 1
         self.window.is_fixed = True  # it cannot be filled with stored messages any more
-        self._refusal = f"{self._refused} refused and not acknowledged, the last one: {reason}"
-        self._report()
+        self._refusal_reason = f"{self._refused_count} refused and not acknowledged, the last one: {reason}"
+        self._report_health()
 
     def report_wait(self, reason: str, /) -> None:
-        if reason != self._wait:
-            self._wait = reason
-            self._report()
+        if reason != self._wait_reason:
+            self._wait_reason = reason
+            self._report_health()
 
-    def _report(self) -> None:
-        problems = "; ".join(filter(None, (self._wait, self._refusal)))
+    def _report_health(self) -> None:
+        problems = "; ".join(filter(None, (self._wait_reason, self._refusal_reason)))
         problem = problems and f"queue {self._options.queue}: {problems}"
-        if self._refused < self.window.prefetch:
+        if self._refused_count < self.window.prefetch:
             self._context.health("degraded" if problem else "up", problem)
         else:
             self._context.health("down", f"{problem}; no others come while these are here (prefetch)", code="A302")
@@ -264,7 +261,8 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         each further delivery towards its limit."""
         self._unacknowledged.clear()
         for message in filter(is_at_risk, waiting):
-            if await store(self.to_incoming(message)):
+            is_stored = await store(self.to_incoming(message))
+            if is_stored:
                 self._unacknowledged.add(message)
 
 
@@ -297,7 +295,8 @@ class StreamSession(QueueSession):
         messages = await super().fetch(limit)
         if not messages or offset_of(messages[0]) is None:
             return messages
-        self.in_order = self.window.is_fixed = True
+        self.in_order = True
+        self.window.is_fixed = True
         await self._stream.follow(messages)
         if self._context.is_spare_worker:  # each consumer gets every message
             self.window.acknowledge(messages)

@@ -18,11 +18,7 @@ from esb_plugins.adapters.amqp.lag import read_lag
 from esb_plugins.adapters.amqp.methods import BindQueue, DeclareQueue
 from esb_plugins.adapters.amqp.peers import source_peer
 from esb_plugins.adapters.amqp.replies import ReplyingSource
-from esb_plugins.adapters.amqp.sessions import (
-    QueueSession,
-    StreamSession,
-    UnacknowledgedMessages,
-)
+from esb_plugins.adapters.amqp.sessions import QueueSession, StreamSession, UnacknowledgedMessages
 from esb_plugins.adapters.amqp.stream import Stream, describe_position, parse_start
 from esb_plugins.adapters.amqp.window import NotAStream, RecentSizes
 from esb_plugins.adapters.broker_replies import sends_replies
@@ -93,7 +89,7 @@ class Queue:
         self._unacknowledged = UnacknowledgedMessages()
         self._sizes = RecentSizes()
         self._stream = Stream(options, context)
-        self._place = f"queue {options.queue} at {options.url}"
+        self._where = f"queue {options.queue} at {options.url}"
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[QueueSession]:
@@ -117,9 +113,14 @@ class Queue:
         offset = await self._stream.find_start()
         async with open_client(self._options, self._context) as client:
             session = StreamSession(
-                client, self._options, self._context, self._unacknowledged, self._sizes, self._stream
+                client=client,
+                options=self._options,
+                context=self._context,
+                unacknowledged=self._unacknowledged,
+                sizes=self._sizes,
+                stream=self._stream,
             )
-            async with translate_setup_errors(self._place, self._context):
+            async with translate_setup_errors(self._where, self._context):
                 await self._declare(client, create=False)
                 await session.window.consume(offset)
             await self._stream.record_start()
@@ -131,7 +132,7 @@ class Queue:
             raise Unavailable("it is no stream, and only a stream has a start; remove start", code="D488")
         async with open_client(self._options, self._context) as client:
             session = QueueSession(client, self._options, self._context, self._unacknowledged, self._sizes)
-            async with translate_setup_errors(self._place, self._context):
+            async with translate_setup_errors(self._where, self._context):
                 await self._declare(client, create=create)
             yield session
 
@@ -180,7 +181,7 @@ def check_options(options: AmqpSource) -> None:
 
 
 @asynccontextmanager
-async def _open(options: AmqpSource, context: Context) -> AsyncIterator[Source]:
+async def _open_source(options: AmqpSource, context: Context) -> AsyncIterator[Source]:
     consumer = make_consumer(options, context)
     yield ReplyingSource(consumer, options, context) if sends_replies(context) else consumer
 
@@ -216,10 +217,15 @@ def _leftovers(options: AmqpSource) -> list[Leftover]:
     host, port, vhost = split_url(options.url)
     server = f"{host}:{port}"
     queue = f'the queue "{options.queue}" in the virtual host "{vhost}"'
-    whole = f"{queue} stays bound and goes on filling; if nobody else reads it, delete it with rabbitmqctl delete_queue"
+    queue_notice = (
+        f"{queue} stays bound and goes on filling; if nobody else reads it, delete it with rabbitmqctl delete_queue"
+    )
     bound = [f'{queue} stays bound to "{options.exchange}" with "{key}"' for key in options.bindings]
     effect = ", so these messages still arrive; unbind it at the broker (esb docs amqp)"
-    return [Leftover(server, (queue,), whole), *(Leftover(server, (queue, text), text + effect) for text in bound)]
+    return [
+        Leftover(server, (queue,), queue_notice),
+        *(Leftover(server, (queue, text), text + effect) for text in bound),
+    ]
 
 
 SOURCE = Component(
@@ -234,7 +240,7 @@ SOURCE = Component(
     reach=lambda options: Reach(reads=[options.ca, options.cert, options.key]),
     locations=_locations,
     leftovers=_leftovers,
-    open=_open,
+    open=_open_source,
     trusted=True,
     check=check_options,
     zone_warnings=start_warnings,

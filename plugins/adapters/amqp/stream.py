@@ -109,7 +109,8 @@ def _apply_reset(memory: Memory, reset: Reset, memories: Mapping[str, Memory]) -
     if any(reset.id == known.reset for known in memories.values()):
         return memory
     try:
-        _parse_reset(start := reset.values["start"] if len(reset.values) == 1 else "")
+        start = reset.values["start"] if len(reset.values) == 1 else ""
+        _parse_reset(start)
     except (KeyError, ValueError):
         raise ValueError('a stream needs --set start=VALUE, with "earliest", "latest", an offset or a time') from None
     return Memory(reset.at / 1000, memory.generation + 1, reset=reset.id, start=start)
@@ -117,7 +118,8 @@ def _apply_reset(memory: Memory, reset: Reset, memories: Mapping[str, Memory]) -
 
 def describe_position(options: StreamOptions, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
     """Empty for a queue, and for a stream that was never read. Raises ValueError for a wrong reset."""
-    if options.queue not in (memories := read_checkpoint(checkpoint, dict[str, Memory])):
+    memories = read_checkpoint(checkpoint, dict[str, Memory])
+    if options.queue not in memories:
         return {}
     memory = _apply_reset(memories[options.queue], _decode_reset(reset), memories)
     if memory.witnesses or memory.witness:
@@ -147,7 +149,11 @@ def judge(found: Witnesses, late: int | None, position: int, witnesses: Witnesse
     It was made again if it has none of the messages that were read, so if its oldest one is new. The time alone does
     not prove that, because the clock of the broker may be ahead."""
     oldest = min(found)
-    changed = [at for at, digest in witnesses.items() if at >= oldest and not found.get(at, "").startswith(digest)]
+    changed = [
+        offset
+        for offset, digest in witnesses.items()
+        if offset >= oldest and not found.get(offset, "").startswith(digest)
+    ]
     is_short = max(found) < position
     if oldest in changed or (late == oldest and (changed or is_short)):
         return "made again"
@@ -155,9 +161,9 @@ def judge(found: Witnesses, late: int | None, position: int, witnesses: Witnesse
         return Doubt("it ends before that offset")
     if changed:
         return Doubt(f"it has another message at offset {min(changed)}")
-    last = max(witnesses, default=-1)
-    has_equals = list(witnesses.values()).count(witnesses.get(last, "")) > 1
-    if late is not None and late <= last and (late == oldest or has_equals):
+    last_witness = max(witnesses, default=-1)
+    has_equals = list(witnesses.values()).count(witnesses.get(last_witness, "")) > 1
+    if late is not None and late <= last_witness and (late == oldest or has_equals):
         return Doubt(f"by the clock of the broker, its messages from offset {late} on have arrived later")
     return "same"
 
@@ -174,7 +180,7 @@ class Stream:
         self._checkpoints: dict[int, bytes] = {}
         self._jump_checked_at = 0.0
         self._shown_notice = ""
-        self._is_proven = options.start is not None
+        self._is_known_stream = options.start is not None
 
     @property
     def _partition(self) -> str:
@@ -200,19 +206,20 @@ class Stream:
         self._memories = memories
         self._memory = memory
 
-    async def _report(self, memory: Memory, notice: str) -> None:
+    async def _save_notice(self, memory: Memory, notice: str) -> None:
         self._context.logger("amqp").warning("%s", notice)
         await self._save(replace(memory, notice=notice, notice_time=self._context.clock.now()))
 
     def show_notice(self, *, is_replaced: bool = False) -> None:
         """`is_replaced`: another report has taken the place of the notice in the health."""
         is_current = self._context.clock.now() - self._memory.notice_time < NOTICE_LIFETIME_S
-        if (notice := self._memory.notice if is_current else "") != self._shown_notice or is_replaced:
+        notice = self._memory.notice if is_current else ""
+        if notice != self._shown_notice or is_replaced:
             self._shown_notice = notice
             self._context.health("degraded" if notice else "up", notice)
 
     def _check_placement(self) -> None:
-        if self._is_proven and self._context.runs_on_other_nodes:
+        if self._is_known_stream and self._context.runs_on_other_nodes:
             reason = "it is a stream, and only one node knows how far it has read"
             raise Unavailable(f'{reason}; write node = "NAME" beside queue', code="D488")
 
@@ -232,13 +239,15 @@ class Stream:
         if position is None:
             has_begun = start == "next" and self._options.queue in self._memories
             return datetime.fromtimestamp(memory.since, UTC) if has_begun else start
-        verdict = memory.doubt or await self._examine(position)
+        verdict: Verdict | None = memory.doubt
+        if verdict is None:
+            verdict = await self._examine(position)
         if verdict == "same":
             self._next_offset = position + 1
             return self._next_offset
         if verdict == "made again":
             notice = f"D552 the stream {self._options.queue} was made again: it is read from its first message"
-            await self._report(Memory(memory.since, memory.generation + 1, reset=memory.reset), notice)
+            await self._save_notice(Memory(memory.since, memory.generation + 1, reset=memory.reset), notice)
             return "first"
         await self._save(replace(memory, doubt=verdict))  # a stream that grows again could hide the reason
         raise Unavailable(self._describe_doubt(position, verdict), code="D552")
@@ -259,17 +268,19 @@ class Stream:
         now = self._context.clock.now()
         witnesses = {offset: digest for offset, digest in memory.witnesses.items() if offset <= position}
         after = datetime.fromtimestamp(int(memory.read_at or now) + CLOCK_MARGIN_S, UTC)
-        empty = f"D552 the stream {self._options.queue} is empty: it was made again, or retention has deleted all"
+        empty_notice = (
+            f"D552 the stream {self._options.queue} is empty: it was made again, or retention has deleted all"
+        )
         loop = asyncio.get_running_loop()
-        timer = loop.call_later(EMPTY_AFTER_S, lambda: self._context.health("degraded", empty, code="D552"))
+        timer = loop.call_later(EMPTY_AFTER_S, lambda: self._context.health("degraded", empty_notice, code="D552"))
         try:
             answers = await self._sample(*{position, *witnesses}, after)
         finally:
             timer.cancel()
         found = dict(sorted(answers.values()))
         late = answers[after][0] if memory.read_at and after in answers else None
-        read = {offset: digest[:DIGEST_LETTERS] for offset, digest in found.items() if offset <= position}
-        self._memory = replace(memory, witnesses=read, read_at=memory.read_at or now)
+        new_witnesses = {offset: digest[:DIGEST_LETTERS] for offset, digest in found.items() if offset <= position}
+        self._memory = replace(memory, witnesses=new_witnesses, read_at=memory.read_at or now)
         return judge(found, late, position, witnesses)
 
     async def record_start(self) -> None:
@@ -281,36 +292,39 @@ class Stream:
         Waits while the stream is empty. The broker serves the consumers of a channel together, so all answers are there
         one round trip after that of the last consumer."""
         queue = self._options.queue
-        found = dict[str, tuple[int, str]]()
+        first_by_tag = dict[str, tuple[int, str]]()
         arrived = asyncio.Event()
         async with open_client(self._options, self._context) as client:
 
             def receive(message: ReceivedMessage) -> None:
-                if client.consumer_tag not in found:  # RabbitMQ 3.10 sends a whole chunk, whatever the prefetch
-                    found[client.consumer_tag] = (offset_of(message) or 0, digest_of(message))
+                if client.consumer_tag not in first_by_tag:  # RabbitMQ 3.10 sends a whole chunk, whatever the prefetch
+                    first_by_tag[client.consumer_tag] = (offset_of(message) or 0, digest_of(message))
                 arrived.set()
 
             client.on_message = receive
             client.ended.add_done_callback(lambda _: arrived.set())
             async with translate_setup_errors(self._options.url, self._context):
-                tags = {start: await start_consumer(client, queue, 1, start) for start in (*starts, _FIRST)}
-            while not (tags["first"] in found or client.ended.done()):
+                tags = {
+                    start: await start_consumer(client, queue, prefetch=1, offset=start) for start in (*starts, _FIRST)
+                }
+            while not (tags["first"] in first_by_tag or client.ended.done()):
                 arrived.clear()
                 await arrived.wait()
             async with translate_setup_errors(self._options.url, self._context):
-                await client.call(commands.Basic.Qos(0, 1, False), commands.Basic.QosOk)
-        return {start: found[tag] for start, tag in tags.items() if tag in found}
+                await client.call(
+                    commands.Basic.Qos(prefetch_size=0, prefetch_count=1, global_=False), commands.Basic.QosOk
+                )
+        return {start: first_by_tag[tag] for start, tag in tags.items() if tag in first_by_tag}
 
     async def follow(self, messages: Sequence[ReceivedMessage]) -> None:
         """Reports the messages that retention has deleted before these. Raises DeliveryError."""
-        self._is_proven = True
+        self._is_known_stream = True
         self._check_placement()
         for message in messages:
             expected = self._next_offset
             offset = offset_of(message) or 0
-            if expected is not None and offset > expected and await self._is_gap(expected, offset):
-                gap = f"the offsets {expected} to {offset - 1} were deleted before they were read"
-                await self._report(self._memory, f"D912 the stream {self._options.queue} has a gap: {gap}")
+            if expected is not None and offset > expected:
+                await self._report_if_gap(expected, offset)
             self._next_offset = offset + 1
         self._add_witnesses({offset_of(message) or 0: message for message in messages})
         self.show_notice()
@@ -327,15 +341,19 @@ class Stream:
         if len(self._checkpoints) > MAX_CHECKPOINTS:
             del self._checkpoints[min(self._checkpoints)]
 
-    async def _is_gap(self, expected: int, offset: int) -> bool:
+    async def _report_if_gap(self, expected: int, offset: int) -> None:
         now = self._context.clock.now()
         if offset - expected == 1 and self._checkpoints:
-            return False  # a consumer reads its segment to the end, and the next may begin with an entry of the broker
+            return  # a consumer reads its segment to the end, and the next may begin with an entry of the broker
         if offset - expected <= SMALL_JUMP and now - self._jump_checked_at < JUMP_CHECK_INTERVAL_S:
-            return False
-        is_gap = (await self._sample())["first"][0] >= offset
+            return
+        answers = await self._sample()
+        first_offset, _ = answers["first"]
+        is_gap = first_offset >= offset
         self._jump_checked_at = 0.0 if is_gap else now
-        return is_gap
+        if is_gap:
+            gap = f"the offsets {expected} to {offset - 1} were deleted before they were read"
+            await self._save_notice(self._memory, f"D912 the stream {self._options.queue} has a gap: {gap}")
 
     def with_position(self, incoming: Incoming, message: ReceivedMessage) -> Incoming:
         """A message that is only counted would not move the position, so all are stored."""
@@ -350,7 +368,13 @@ class Stream:
         """The broker reports the `length` of a stream, with the messages that were read. That number is some seconds
         old, and retention may have moved the first offset since, so it is only used if a message waits. Raises
         NotAStream."""
-        if not length or (position := await self._load()) is None or self._memory.doubt:
+        if not length:
+            return length
+        position = await self._load()
+        if position is None or self._memory.doubt:
             return length
         answers = await self._sample(position + 1)
-        return max(1, min(length, answers["first"][0] + length - position - 1)) if position + 1 in answers else 0
+        if position + 1 not in answers:
+            return 0
+        first_offset, _ = answers["first"]
+        return max(1, min(length, first_offset + length - position - 1))

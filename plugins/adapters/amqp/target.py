@@ -131,8 +131,8 @@ class AmqpPublisher:
         self._blocked_attempts = 0
         self._last_envelope: Envelope | None = None
         given = {name: getattr(options, name) for name in (*_PROPERTY_OPTIONS, "content_type")}
-        self._given: dict[str, str] = {name: text for name, text in given.items() if text is not None}
-        self._passing = HeaderFilter(
+        self._configured_properties: dict[str, str] = {name: text for name, text in given.items() if text is not None}
+        self._header_filter = HeaderFilter(
             options.pass_headers, context.logger("amqp"), refusal=refusal, properties=_PROPERTIES
         )
 
@@ -173,9 +173,9 @@ class AmqpPublisher:
         try:
             await self._wait_confirmed(client, confirms)
         finally:
-            for place, failure in confirms.outcomes.items():
-                envelope = envelopes[place]
-                results[keys[place]] = envelope.receipt if failure is None else _publish_error(failure, envelope)
+            for index, failure in confirms.outcomes.items():
+                envelope = envelopes[index]
+                results[keys[index]] = envelope.receipt if failure is None else _publish_error(failure, envelope)
 
     async def _publish(self, client: Client, delivery: Delivery) -> Receipt:
         envelope, message = self._encode(client, delivery, delivery.content or await delivery.body())
@@ -247,7 +247,8 @@ class AmqpPublisher:
                 exchange.address = envelope.address
                 exchange.headers = envelope.shown_headers
             else:
-                envelope = self._last_envelope = self._make_envelope(delivery, attributes, packing or {}, made_of)
+                envelope = self._make_envelope(delivery, attributes, packing or {}, made_of)
+                self._last_envelope = envelope
             header = envelope.header.encode(len(body), delivery.id, envelope.timestamp or int(delivery.created))
         except TooLong as error:
             raise Rejected(str(error), code="D486") from error
@@ -260,37 +261,37 @@ class AmqpPublisher:
         self, delivery: Delivery, attributes: Mapping[str, str], packing: Mapping[str, str], made_of: tuple[object, ...]
     ) -> Envelope:
         exchange = delivery.exchange
-        key = delivery.values.get("routing_key", self._options.routing_key)
-        shown = self._own_headers(delivery, attributes)
+        routing_key = delivery.values.get("routing_key", self._options.routing_key)
+        shown_headers = self._own_headers(delivery, attributes)
         if self._options.pass_headers:
-            passed = self._passing.select(delivery, [*shown, *packing, "content-type"])
-            headers = {header.name: encode_field(header) for header in passed.headers} | shown
-            properties = self._properties(delivery, headers, {**passed.properties, **packing})
-            shown = passed.texts | shown | passed.remark
+            passed = self._header_filter.select(delivery, [*shown_headers, *packing, "content-type"])
+            headers = {header.name: encode_field(header) for header in passed.headers} | shown_headers
+            properties = self._make_properties(delivery, headers, {**passed.properties, **packing})
+            shown_headers = passed.texts | shown_headers | passed.remark
         else:
-            properties = self._properties(delivery, shown, packing)
-        named = {"content_type": properties.content_type, "correlation_id": properties.correlation_id}
+            properties = self._make_properties(delivery, shown_headers, packing)
+        shown_properties = {"content_type": properties.content_type, "correlation_id": properties.correlation_id}
         exchange.request(
-            f'{self._options.url} exchange "{self._options.exchange}" routing key "{key}"',
-            {**{name: text for name, text in named.items() if text}, **shown},
+            f'{self._options.url} exchange "{self._options.exchange}" routing key "{routing_key}"',
+            {**{name: text for name, text in shown_properties.items() if text}, **shown_headers},
         )
-        where = f'exchange "{self._options.exchange}" with routing key "{key}"'
+        where = f'exchange "{self._options.exchange}" with routing key "{routing_key}"'
         header = HeaderPattern(properties)
-        method = publish_frame(self._exchange, encode_short_string("the routing key", key))
+        method = publish_frame(self._exchange, encode_short_string("the routing key", routing_key))
         receipt = Receipt(note=f"confirmed by {where}")
-        is_temporary = not self._options.exchange and key.startswith(_TEMPORARY_QUEUE_PREFIX)
+        is_temporary = not self._options.exchange and routing_key.startswith(_TEMPORARY_QUEUE_PREFIX)
         is_reply = is_temporary or self._options.is_for_replies
         return Envelope(
-            made_of,
-            header,
-            method,
-            exchange.address,
-            exchange.headers,
-            where,
-            receipt,
-            is_reply,
-            not self._options.exchange,
-            passed_time_ms(passed.properties) // 1000 if self._options.pass_headers else 0,
+            made_of=made_of,
+            header=header,
+            method=method,
+            address=exchange.address,
+            shown_headers=exchange.headers,
+            where=where,
+            receipt=receipt,
+            is_reply=is_reply,
+            has_one_queue=not self._options.exchange,
+            timestamp=passed_time_ms(passed.properties) // 1000 if self._options.pass_headers else 0,
         )
 
     def _own_headers(self, delivery: Delivery, attributes: Mapping[str, str]) -> dict[str, str]:
@@ -305,14 +306,16 @@ class AmqpPublisher:
             headers[self._context.id_header] = delivery.id
         return headers
 
-    def _properties(self, delivery: Delivery, headers: Mapping[str, object], passed: Mapping[str, str]) -> Properties:
+    def _make_properties(
+        self, delivery: Delivery, headers: Mapping[str, object], passed: Mapping[str, str]
+    ) -> Properties:
         """An option wins over a passed property. Raises Rejected."""
-        values = {**self._given, **delivery.values} if self._given else _NO_ATTRIBUTES
+        values = {**self._configured_properties, **delivery.values} if self._configured_properties else _NO_ATTRIBUTES
         if passed:
             values = {name.replace("-", "_"): text for name, text in passed.items()} | dict(values)
         try:
-            priority = _priority(values.get("priority", ""))
-            expiration = _expiration(values.get("expiration", ""))
+            priority = _parse_priority(values.get("priority", ""))
+            expiration = _parse_expiration(values.get("expiration", ""))
         except OptionError as error:
             raise Rejected(f"{error.option} {error.problems[0].message}", code="D486") from error
         return Properties(
@@ -350,7 +353,7 @@ def _publish_error(error: BaseException, envelope: Envelope) -> DeliveryError:
 
 
 @lru_cache(256)
-def _priority(text: str) -> int | None:
+def _parse_priority(text: str) -> int | None:
     """None for an empty text. Raises OptionError."""
     if text and not (text.isdecimal() and len(text) <= 3 and int(text) <= 255):
         raise OptionError("priority", f"is {quoted(text)}", "it is 0 to 255", code="E242")
@@ -358,7 +361,7 @@ def _priority(text: str) -> int | None:
 
 
 @lru_cache(256)
-def _expiration(text: str) -> str:
+def _parse_expiration(text: str) -> str:
     """The milliseconds of a duration; "" for an empty text. Raises OptionError."""
     try:
         seconds = Duration.parse(text or "0s")
@@ -373,9 +376,9 @@ def check_options(options: AmqpTarget) -> None:
     """Raises OptionError for invalid options, without connecting."""
     check_address(options)
     if options.priority is not None and "{" not in options.priority:
-        _priority(options.priority)
+        _parse_priority(options.priority)
     if options.expiration is not None and "{" not in options.expiration:
-        _expiration(options.expiration)
+        _parse_expiration(options.expiration)
     given = {"reply_to": options.reply_to, "type": options.type, "content_type": options.content_type}
     texts = [(name, text) for name, text in given.items() if not (isinstance(text, Template) and "{" in text)]
     check_short_strings([("exchange", options.exchange), *texts, *(("headers", name) for name in options.headers)])
@@ -392,7 +395,7 @@ def _locations(options: AmqpTarget) -> list[Location]:
     return [] if options.is_for_replies else [Location(options.url, f"{options.exchange}.{options.routing_key}", ".")]
 
 
-def _open(options: AmqpTarget, context: Context) -> AbstractAsyncContextManager[AmqpPublisher]:
+def _open_target(options: AmqpTarget, context: Context) -> AbstractAsyncContextManager[AmqpPublisher]:
     return aclosing(AmqpPublisher(options, context))
 
 
@@ -414,7 +417,7 @@ TARGET = Component(
     texts_in_format_1=("reply_to", "type"),
     responds=lambda options: "no",
     builds_request=lambda options: data_builder if options.cloudevents else None,
-    open=_open,
+    open=_open_target,
     trusted=True,
     traits=lambda options: ["confirms", "broker"],
     check=check_options,

@@ -34,7 +34,7 @@ class NotAStream(Exception):
 
 async def start_consumer(client: Client, queue: str, prefetch: int, offset: StreamOffset | None) -> str:
     """Returns the tag of the consumer. Raises ConnectionEnded, and NotAStream."""
-    await client.call(commands.Basic.Qos(0, prefetch, False), commands.Basic.QosOk)
+    await client.call(commands.Basic.Qos(prefetch_size=0, prefetch_count=prefetch, global_=False), commands.Basic.QosOk)
     consume = Consume(queue=queue, arguments=None if offset is None else {OFFSET_HEADER: offset})
     try:
         return (await client.call(consume, commands.Basic.ConsumeOk)).consumer_tag or ""
@@ -63,8 +63,8 @@ class RecentSizes:
         """So many of these messages fill WINDOW_BYTES. A few small messages say too little."""
         if self._count < FIRST_PREFETCH and self._bytes < WINDOW_BYTES:
             return FIRST_PREFETCH
-        most = FIRST_PREFETCH if self.is_narrow else MAX_PREFETCH
-        return max(MIN_PREFETCH, min(most, int(WINDOW_BYTES * self._count / max(self._bytes, 1))))
+        upper_limit = FIRST_PREFETCH if self.is_narrow else MAX_PREFETCH
+        return max(MIN_PREFETCH, min(upper_limit, int(WINDOW_BYTES * self._count / max(self._bytes, 1))))
 
 
 def choose_prefetch(current: int, fitting: int, *, ready: int, consumers: int) -> int:
@@ -79,12 +79,12 @@ def choose_prefetch(current: int, fitting: int, *, ready: int, consumers: int) -
 
 def acknowledge(client: Client, stored: Sequence[int], others: Collection[int]) -> None:
     """Acknowledges the stored tags: with one `multiple` up to the first tag that is not stored, then one by one."""
-    first = min(others, default=sys.maxsize)
+    first_open = min(others, default=sys.maxsize)
     stored = sorted(stored)  # a message that had to wait for room is stored after later ones
-    whole = [tag for tag in stored if tag < first]
-    if whole:
-        client.acknowledge(whole[-1], multiple=True)
-    for tag in stored[len(whole) :]:
+    leading = [tag for tag in stored if tag < first_open]
+    if leading:
+        client.acknowledge(leading[-1], multiple=True)
+    for tag in stored[len(leading) :]:
         client.acknowledge(tag)
 
 
@@ -111,10 +111,10 @@ class Window:
     async def consume(self, offset: StreamOffset | None = None) -> None:
         """Starts a consumer, and then cancels the one before: a queue may be deleted with its last consumer. Raises
         ConnectionEnded, and NotAStream."""
-        started = await start_consumer(self._client, self._queue, self.prefetch, offset)
+        new_tag = await start_consumer(self._client, self._queue, self.prefetch, offset)
         if self._consumer_tag:
             self._client.send(commands.Basic.Cancel(self._consumer_tag, nowait=True))
-        self._consumer_tag = started
+        self._consumer_tag = new_tag
 
     @property
     def is_too_wide(self) -> bool:
@@ -126,18 +126,18 @@ class Window:
         self._stored_tags += tags
         self._has_stored.set()
         if not self._is_holding:
-            self._release()
+            self._send_acknowledgements()
         is_fitting = self.prefetch / 2 < self._sizes.fitting_prefetch < self.prefetch * 2
         if not (self.is_fixed or is_fitting) and (self._resizing is None or self._resizing.done()):
             self._resizing = asyncio.create_task(self._resize())
 
     async def close(self) -> None:
-        self._release()
+        self._send_acknowledgements()
         if self._resizing is not None:
             self._resizing.cancel()
             await asyncio.wait([self._resizing])
 
-    def _release(self) -> None:
+    def _send_acknowledgements(self) -> None:
         acknowledge(self._client, self._stored_tags, self.open_tags)
         self._stored_tags = []
         self._is_holding = False
@@ -164,4 +164,4 @@ class Window:
                 self.prefetch = prefetch
                 await self.consume()
         finally:
-            self._release()
+            self._send_acknowledgements()

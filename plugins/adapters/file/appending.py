@@ -71,9 +71,9 @@ class AppendingTarget:
         self._waiting += items
         await asyncio.shield(self._write_waiting(items[0]))
 
-    async def _write_waiting(self, own: Waiting) -> None:
+    async def _write_waiting(self, first_item: Waiting) -> None:
         async with self._lock:
-            if own.result is not None:
+            if first_item.result is not None:
                 return
             by_name: defaultdict[str, list[Waiting]] = defaultdict(list)
             for item in self._waiting:
@@ -100,30 +100,30 @@ class AppendingTarget:
         """Gives each item its result, in order. Raises the error of all remaining ones."""
         self._require_share(name)
         durable_files.make_parents(self._folder, name, self._mode)
-        journal = self._journal(name)
+        journal = self._open_journal(name)
         now = self._context.clock.now()
         with journal.lock():
             written = journal.written({item.delivery.id: item.delivery.created for item in items})
-            left = deque(items)
-            while left:
-                if left[0].delivery.id in written:
-                    self._succeed(left.popleft(), name, ", written before")
+            remaining = deque(items)
+            while remaining:
+                if remaining[0].delivery.id in written:
+                    self._succeed(remaining.popleft(), name, ", written before")
                     continue
                 try:
                     entries = journal.append_all(
-                        (BodyLines.of(item.delivery, item.body) for item in left), skip=written, now=now
+                        (BodyLines.of(item.delivery, item.body) for item in remaining), skip=written, now=now
                     )
                 except HeadMismatch as error:
                     reason = f"{error.file} begins with another header than this message"
-                    self._fail(name, [left.popleft()], Rejected(reason, code="D473"))
+                    self._fail(name, [remaining.popleft()], Rejected(reason, code="D473"))
                     continue
                 except Rejected as refusal:
-                    self._fail(name, [left.popleft()], refusal)
+                    self._fail(name, [remaining.popleft()], refusal)
                     continue
                 self._require_share(name)  # if the lines have reached the share, its journal prevents a repeat
                 for entry in entries:
                     written.add(entry.delivery_id)
-                    self._succeed(left.popleft(), join(dirname(name), entry.file), f" at {entry.start}")
+                    self._succeed(remaining.popleft(), join(dirname(name), entry.file), f" at {entry.start}")
 
     def _require_share(self, name: str) -> None:
         """Raises Unavailable. The state of the journal is then read again when the share is back."""
@@ -138,12 +138,12 @@ class AppendingTarget:
         item.delivery.exchange.request(f"{self._folder}/{file}")
         item.result = Receipt(note=file + remark)
 
-    def _journal(self, path: str) -> Journal:
+    def _open_journal(self, path: str) -> Journal:
         journal = self._journals.pop(path, None)
         if journal is None:
             name = basename(path)
-            room = MAX_NAME_BYTES - (0 if self._roll is None else _MAX_ROLL_SUFFIX_BYTES)
-            if len(os.fsencode(journal_name(name))) > room:
+            max_name_bytes = MAX_NAME_BYTES - (0 if self._roll is None else _MAX_ROLL_SUFFIX_BYTES)
+            if len(os.fsencode(journal_name(name))) > max_name_bytes:
                 raise Rejected(f"the name {name!r:.40}... is too long for its journal beside it", code="D472")
             names = None if self._roll is None else RolledNames(name, self._roll, ZoneInfo(self._context.time_zone))
             journal = Journal(self._folder / dirname(path), name, names, self._mode)

@@ -37,7 +37,7 @@ def scan_folder(
     """Returns the regular files that match and that this process accepts, sorted by name. `on_special` gets the name of
     each such link, FIFO or device, and the reason why it is not read. Raises OSError when the folder is not
     available."""
-    found: list[FileState] = []
+    files: list[FileState] = []
     with os.scandir(folder) as entries:
         for entry in entries:
             name = entry.name
@@ -48,10 +48,10 @@ def scan_folder(
             except FileNotFoundError:
                 continue
             if stat.S_ISREG(state.st_mode):
-                found.append(FileState(name, state.st_size, state.st_mtime_ns, state.st_ino))
+                files.append(FileState(name, state.st_size, state.st_mtime_ns, state.st_ino))
             elif not _leads_to_folder(entry):
                 on_special(name, IS_LINK if stat.S_ISLNK(state.st_mode) else NOT_A_FILE)
-    return sorted(found, key=lambda seen: os.fsencode(seen.name))
+    return sorted(files, key=lambda file: os.fsencode(file.name))
 
 
 def _leads_to_folder(entry: os.DirEntry[str]) -> bool:
@@ -84,9 +84,10 @@ def claim_files(
         except OSError as error:
             on_error(item.name, error)
         else:
-            claimed += [] if path is None else [path]
-    for place in {path.parent for path in claimed} - {work}:
-        sync_folder(place)
+            if path is not None:
+                claimed.append(path)
+    for claim_folder in {path.parent for path in claimed} - {work}:
+        sync_folder(claim_folder)
     if claimed:
         sync_folder(work)
     return claimed
@@ -97,11 +98,11 @@ def _claim_file(folder: Path, work: Path, item: FileState, new_id: Callable[[], 
     id."""
     if read_state(folder, item.name) != item:
         return None
-    name = new_id()
-    claimed = work / f"{name}.{item.name}"
+    claim_id = new_id()
+    claimed = work / f"{claim_id}.{item.name}"
     if len(os.fsencode(claimed.name)) > MAX_NAME_BYTES:
-        (work / name).mkdir()
-        claimed = work / name / item.name
+        (work / claim_id).mkdir()
+        claimed = work / claim_id / item.name
     try:
         (folder / item.name).rename(claimed)
     except FileNotFoundError:
@@ -116,13 +117,13 @@ def list_claimed(work: Path) -> list[Path]:
     """Returns the claimed files that an earlier run did not finish."""
     if not work.is_dir():
         return []
-    found: list[Path] = []
+    claimed: list[Path] = []
     for path in work.iterdir():
         if _CLAIM_ID.fullmatch(path.name) and path.is_dir():
-            found += _list_long_name_folder(path)
+            claimed += _list_long_name_folder(path)
         elif _CLAIMED_NAME.fullmatch(path.name) and not path.is_symlink():
-            found.append(path)
-    return sorted(found, key=lambda path: os.fsencode(split_claimed(path)[1]))
+            claimed.append(path)
+    return sorted(claimed, key=lambda path: os.fsencode(split_claimed(path)[1]))
 
 
 def has_claimed(work: Path) -> bool:
@@ -155,20 +156,22 @@ def remove_claim_folder(path: Path) -> None:
 
 def move_files(moves: Sequence[tuple[Path, Path, str]]) -> list[Path | OSError]:
     """Moves several claimed files, with one fsync per folder. Returns the new path or the error of each."""
-    folders = {folder: [move for move in moves if move[1] == folder] for _, folder, _ in moves}
-    places = {path: place for folder, group in folders.items() for path, place in _move_group(folder, group)}
-    return [places[path] for path, _, _ in moves]
+    moves_by_folder = {folder: [move for move in moves if move[1] == folder] for _, folder, _ in moves}
+    outcomes = {
+        path: outcome for folder, group in moves_by_folder.items() for path, outcome in _move_group(folder, group)
+    }
+    return [outcomes[path] for path, _, _ in moves]
 
 
 def _move_group(folder: Path, moves: Sequence[tuple[Path, Path, str]]) -> Iterator[tuple[Path, Path | OSError]]:
     for path, _, name in moves:
         try:
-            place = move_unsynced(path, folder, name)
+            new_path = move_unsynced(path, folder, name)
             remove_claim_folder(path)
         except OSError as error:
             yield path, error
         else:
-            yield path, place
+            yield path, new_path
     try:
         sync_folder(folder)
     except OSError as error:

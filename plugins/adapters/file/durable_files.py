@@ -54,9 +54,9 @@ def read_file(path: Path, limit: int) -> tuple[str, bytes | None]:
     """Returns the SHA-256 of a file in hex, and its content if that has at most `limit` bytes."""
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
     with os.fdopen(descriptor, "rb") as file:
-        data = file.read(limit + 1)
-        if len(data) <= limit:
-            return hashlib.sha256(data).hexdigest(), data
+        content = file.read(limit + 1)
+        if len(content) <= limit:
+            return hashlib.sha256(content).hexdigest(), content
         file.seek(0)
         return hashlib.file_digest(file, "sha256").hexdigest(), None
 
@@ -69,9 +69,9 @@ def link_file(path: Path, folder: Path, name: str, *, number: bool = True) -> Pa
     """Moves a file to a free name in a folder on the same device, and returns when that is on disk. It uses a hard
     link, which fails where a rename would overwrite. Raises FileExistsError when the name is in use and `number` is
     false."""
-    place = _link_free_name(path, folder, name, number=number)
-    sync_folder(place.parent)
-    return place
+    new_path = _link_free_name(path, folder, name, number=number)
+    sync_folder(new_path.parent)
+    return new_path
 
 
 def names_in(folder: Path, name: str, earlier: Earlier = "recent") -> Iterator[str]:
@@ -80,26 +80,28 @@ def names_in(folder: Path, name: str, earlier: Earlier = "recent") -> Iterator[s
 
 
 def _link_free_name(path: Path, folder: Path, name: str, *, number: bool = True) -> Path:
-    for fresh in names_in(folder, name) if number else (name,):
-        if _try_link(path, folder / fresh):
-            return folder / fresh
+    candidates = names_in(folder, name) if number else (name,)
+    for candidate in candidates:
+        is_moved = _try_link(path, folder / candidate)
+        if is_moved:
+            return folder / candidate
     raise FileExistsError(name)
 
 
-def _try_link(path: Path, wanted: Path) -> bool:
+def _try_link(path: Path, new_path: Path) -> bool:
     """Moves the file to `wanted`. Returns false if another file has that name."""
     try:
-        os.link(path, wanted, follow_symlinks=False)
+        os.link(path, new_path, follow_symlinks=False)
     except FileExistsError:
         # After a crash between the link and the unlink below, both names belong to the same file.
-        if not _is_same_file(path, wanted):
+        if not _is_same_file(path, new_path):
             return False
     except OSError as error:
         if error.errno not in NO_HARD_LINK_ERRORS:
             raise
-        if read_state(wanted.parent, wanted.name) is not None:
+        if read_state(new_path.parent, new_path.name) is not None:
             return False
-        path.rename(wanted)
+        path.rename(new_path)
         return True
     path.unlink()
     return True
@@ -107,7 +109,8 @@ def _try_link(path: Path, wanted: Path) -> bool:
 
 def find_copy(path: Path, folder: Path, name: str, *, number: bool = True, earlier: Earlier = "recent") -> str | None:
     """Returns the name, numbered or not, of a file in the folder with the same content, or None."""
-    for candidate in names_in(folder, name, earlier) if number else (name,):
+    candidates = names_in(folder, name, earlier) if number else (name,)
+    for candidate in candidates:
         if read_state(folder, candidate) is None:
             return None
         if filecmp.cmp(folder / candidate, path, shallow=False):
@@ -118,9 +121,9 @@ def find_copy(path: Path, folder: Path, name: str, *, number: bool = True, earli
 def find_free_name(path: Path, folder: Path, name: str) -> str:
     """Returns a free name for the file in a folder: numbered if another file has the name."""
     return next(
-        fresh
-        for fresh in names_in(folder, name)
-        if read_state(folder, fresh) is None or _is_same_file(path, folder / fresh)
+        candidate
+        for candidate in names_in(folder, name)
+        if read_state(folder, candidate) is None or _is_same_file(path, folder / candidate)
     )
 
 
@@ -131,9 +134,9 @@ def _is_same_file(path: Path, other: Path) -> bool:
 def move_file(path: Path, folder: Path, name: str) -> Path:
     """Moves a file into a folder, numbered if the name is in use, and returns when that is on disk. Creates the
     folder."""
-    place = move_unsynced(path, folder, name)
+    new_path = move_unsynced(path, folder, name)
     sync_folder(folder)
-    return place
+    return new_path
 
 
 def move_unsynced(path: Path, folder: Path, name: str) -> Path:
@@ -148,11 +151,11 @@ def move_unsynced(path: Path, folder: Path, name: str) -> Path:
     try:
         shutil.copy2(path, part, follow_symlinks=False)
         sync_file(part)
-        place = link_file(part, folder, name)
+        new_path = link_file(part, folder, name)
     finally:
         part.unlink(missing_ok=True)
     path.unlink()
-    return place
+    return new_path
 
 
 def make_folder(folder: Path, file_mode: int | None = None) -> None:

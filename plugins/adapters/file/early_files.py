@@ -61,7 +61,9 @@ class EarlyFiles:
         if bad in self._read_folders:
             return
         self._read_folders.add(bad)
-        for path in islice(bad.glob(f"*{REASON_ENDING}"), MAX_REASONS) if bad.is_dir() else ():
+        if not bad.is_dir():
+            return
+        for path in islice(bad.glob(f"*{REASON_ENDING}"), MAX_REASONS):
             file = path.with_name(path.name.removesuffix(REASON_ENDING))
             reason = path.read_text("utf-8", "replace")
             if reason.startswith(_REASON_BEGIN) and file.exists():
@@ -71,7 +73,7 @@ class EarlyFiles:
 def find_grown(files: Sequence[AcceptedFile]) -> list[tuple[AcceptedFile, int]]:
     """Returns the files whose size has changed, with the new size. Files that were removed are skipped."""
     states = [(file, read_state(file.path.parent, file.path.name)) for file in files]
-    return [(file, now.size) for file, now in states if now and now.size != file.size]
+    return [(file, state.size) for file, state in states if state and state.size != file.size]
 
 
 def describe_grown(file: AcceptedFile, size: int) -> str:

@@ -49,14 +49,14 @@ class SharedChecks:
             batch = self._waiting
             self._waiting = {}
             results: dict[Check, bool] = {}
-            limit = asyncio.get_running_loop().call_later(MAX_SHARED_S, self._give_up, batch, results)
+            overdue_timer = asyncio.get_running_loop().call_later(MAX_SHARED_S, self._give_up, batch, results)
             try:
                 await asyncio.to_thread(self._run_batch, list(batch), results)
             except BaseException:
                 self._give_up(batch, results)
                 raise
             finally:
-                limit.cancel()
+                overdue_timer.cancel()
                 self._is_overdue = False
             _release(batch, results)
 
@@ -88,14 +88,14 @@ class EmptyFolder:
         self._context = context
         self._checks = checks
         self._interval_s = context.every or POLL_INTERVAL_S
-        self._period_s = FULL_POLL_EVERY * min(self._interval_s, 1.0)
+        self._full_poll_interval_s = FULL_POLL_EVERY * min(self._interval_s, 1.0)
         self._may_share = self._interval_s >= MIN_SHARING_INTERVAL_S
         self._is_slow = False
         self._full_poll_at = 0.0
 
     def note_empty(self) -> None:
         """Records that a full poll has found no file."""
-        self._full_poll_at = self._context.clock.now() + self._period_s
+        self._full_poll_at = self._context.clock.now() + self._full_poll_interval_s
 
     def next_pause_s(self) -> float:
         """The interval. Empty folders shorten it to a common grid, so that their checks are due together."""
@@ -108,14 +108,14 @@ class EmptyFolder:
         if self._context.clock.now() >= self._full_poll_at:
             self._full_poll_at = 0.0
             return False
-        is_empty = await self._checks.run(self._check) if self._may_share and not self._is_slow else None
+        is_empty = await self._checks.run(self._check_empty) if self._may_share and not self._is_slow else None
         if is_empty is None:
-            is_empty = await self._context.thread(self._check)
+            is_empty = await self._context.thread(self._check_empty)
         if not is_empty:
             self._full_poll_at = 0.0
         return bool(is_empty)
 
-    def _check(self) -> bool:
+    def _check_empty(self) -> bool:
         begun = time.monotonic()
         try:
             return not self._has_files()

@@ -40,7 +40,9 @@ class FolderLock:
             yield False
             return
         with ExitStack() as stack:
-            is_held = not share.is_contested or await self._acquire(stack)
+            is_held = True
+            if share.is_contested:
+                is_held = await self._acquire(stack)
             yield is_held
         if is_held:
             self._held_at = self._context.clock.now()

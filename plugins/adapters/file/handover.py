@@ -10,18 +10,13 @@ import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 from itertools import groupby, takewhile
 from pathlib import Path
 from typing import Any
 
 from esb_plugins.adapters.file import claimed_files, durable_files
-from esb_plugins.adapters.file.early_files import (
-    REASON_ENDING,
-    AcceptedFile,
-    EarlyFiles,
-    describe_grown,
-    find_grown,
-)
+from esb_plugins.adapters.file.early_files import REASON_ENDING, AcceptedFile, EarlyFiles, describe_grown, find_grown
 from esb_plugins.adapters.file.outcome_folders import FileMover, OutcomeFolder
 from esb_plugins.adapters.file.pending_deletes import PendingDelete, delete_files, is_pending, pending_name
 from esb_plugins.adapters.file.trace_context import read_context
@@ -75,7 +70,7 @@ class Handover:
         self._bad = bad
         self._unpack = unpack
         self._file_mover = FileMover(context)
-        self._return_lock = asyncio.Lock()
+        self._bad_folder_lock = asyncio.Lock()
         self._recheck_delay_s = recheck_delay_s
         self._bad_files = BadFiles(context)
         self.early_files = EarlyFiles()
@@ -90,30 +85,29 @@ class Handover:
                     await self._submit_archive(path, folder, accept)
             else:
                 for batch in split_batches(list(group)):
-                    await self._submit(await self._describe_items(batch, folder), accept)
+                    await self._submit(await self._read_items(batch, folder), accept)
 
     def _is_archive(self, path: Path) -> bool:
         return self._unpack is not None and archives.archive_kind(claimed_files.split_claimed(path)[1]) is not None
 
-    async def _describe_items(self, paths: Sequence[Path], folder: Path) -> list[FileItem]:
+    async def _read_items(self, paths: Sequence[Path], folder: Path) -> list[FileItem]:
         """Reads files and returns their items. A file that cannot be read now stays in `work` and is retried."""
         items = []
-        contexts = await self._read_contexts(paths)
+        contexts = await self._read_trace_contexts(paths)
         descriptions = await self._context.thread(_describe_files, paths, folder, self._root)
         for path, description in zip(paths, descriptions, strict=True):
             if isinstance(description, OSError):
                 self._report_stuck(path, description)
                 continue
-            about, data = description
+            about, content = description
             claim_id, name = claimed_files.split_claimed(path)
             headers = {"x-file-name": display_name(name), "x-file-sha256": about["sha256"], **contexts.get(path, {})}
-            body = path if data is None else data
-            items.append(
-                FileItem(path, name, folder, Incoming(body=body, about=about, headers=headers, source_id=claim_id))
-            )
+            body = path if content is None else content
+            incoming = Incoming(body=body, about=about, headers=headers, source_id=claim_id)
+            items.append(FileItem(path, name, folder, incoming))
         return items
 
-    async def _read_contexts(self, paths: Sequence[Path]) -> dict[Path, dict[str, str]]:
+    async def _read_trace_contexts(self, paths: Sequence[Path]) -> dict[Path, dict[str, str]]:
         """The trace context of each file; none is read without tracing."""
         if not self._context.is_traced:
             return {}
@@ -135,17 +129,18 @@ class Handover:
             await self._context.thread(_remove_scratch, scratch)
             self._report_stuck(path, error)
             return
-        settled = True
-        trace = (await self._read_contexts([path])).get(path, {})
+        is_settled = True
+        trace = (await self._read_trace_contexts([path])).get(path, {})
         archive = Incoming(body=path, about=about, headers=trace, source_id=claim_id)
         items = [_member_item(archive, member, number, folder) for number, member in enumerate(members, 1)]
         for batch in split_batches(items):
-            settled = await self._submit(batch, accept) and settled
+            is_batch_settled = await self._submit(batch, accept)
+            is_settled = is_settled and is_batch_settled
         await self._context.thread(_remove_scratch, scratch)
-        if settled:
-            place = await self._move_to_done(path, name, folder, about["size"])
-            if place is not None and self._done is None:
-                self._recheck_later(place, name, folder, about["size"])
+        if is_settled:
+            new_path = await self._move_to_done(path, name, folder, about["size"])
+            if new_path is not None and self._done is None:
+                self._recheck_later(new_path, name, folder, about["size"])
 
     async def _submit(self, items: Sequence[FileItem], accept: Accept) -> bool:
         """Submits items in one commit. Returns whether all of them are settled."""
@@ -192,14 +187,16 @@ class Handover:
             await self._bad_files.note_accepted(self._short_path(item.folder, item.name))
             return True
         size = item.incoming.about["size"]
-        place = await self._move_to_done(item.path, item.name, item.folder, size)
-        if place is not None:
-            self._recheck_later(place, item.name, item.folder, size, accepted.id)
-        return place is not None
+        new_path = await self._move_to_done(item.path, item.name, item.folder, size)
+        if new_path is not None:
+            self._recheck_later(new_path, item.name, item.folder, size, message_id=accepted.id)
+        return new_path is not None
 
-    def _recheck_later(self, path: Path, name: str, folder: Path, size: int, message: str = "") -> None:
+    def _recheck_later(self, path: Path, name: str, folder: Path, size: int, message_id: str = "") -> None:
         recheck_at = self._context.clock.now() + self._recheck_delay_s
-        self.early_files.add(AcceptedFile(path, name, folder, message, size, recheck_at))
+        self.early_files.add(
+            AcceptedFile(path=path, name=name, folder=folder, message=message_id, size=size, recheck_at=recheck_at)
+        )
 
     def resume_deletes(self, pending: Mapping[Path, Sequence[PendingDelete]]) -> None:
         """Takes over the files of each folder that an earlier run has not deleted."""
@@ -215,48 +212,56 @@ class Handover:
         try:
             async for file in self._context.refused_rows():
                 folder = self._root / file.folder
-                await self._context.thread(self._write_rejected, folder, file.name, file, True)
+                await self._context.thread(partial(self._write_rejected, folder, file.name, file, extends=True))
         except (OSError, StoreError, Unavailable) as error:
             self.return_problem = f"refused rows cannot be returned: {describe(error)}"
 
-    def _write_rejected(self, folder: Path, name: str, parts: Rejections, extends: bool = False) -> None:
+    def _write_rejected(self, folder: Path, name: str, parts: Rejections, *, extends: bool = False) -> None:
         """Writes the rejected rows to the bad folder, numbered if the name is in use. A repeat after a crash writes
         nothing. With `extends` they replace the newest file of that name, if they include its rows."""
-        place = self._bad.path_at(folder, self._context.clock.now())
-        self._context.mounts.require(place)
-        durable_files.make_folder(place)
-        for bad_name, content in rejected_files(name, parts.rejected, parts.format).items() if parts.rejected else ():
-            names = durable_files.names_in(place, bad_name, "last")
-            used = list(takewhile(Path.is_file, map(place.joinpath, names))) if extends else []
-            if used and used[-1].stat().st_size <= len(content) and has_rows_of(content, used[-1].read_bytes()):
-                durable_files.replace_file(used[-1], content)
+        bad_folder = self._bad.path_at(folder, self._context.clock.now())
+        self._context.mounts.require(bad_folder)
+        durable_files.make_folder(bad_folder)
+        if not parts.rejected:
+            return
+        for bad_name, content in rejected_files(name, parts.rejected, parts.format).items():
+            names = durable_files.names_in(bad_folder, bad_name, "last")
+            existing = list(takewhile(Path.is_file, map(bad_folder.joinpath, names))) if extends else []
+            if (
+                existing
+                and existing[-1].stat().st_size <= len(content)
+                and has_rows_of(content, existing[-1].read_bytes())
+            ):
+                durable_files.replace_file(existing[-1], content)
             else:
-                durable_files.write_new_file(place, bad_name, content)
+                durable_files.write_new_file(bad_folder, bad_name, content)
 
-    async def _on_refused(self, item: FileItem, reason: str, message: str = "") -> bool:
-        text = f"{reason}\n" + (f"message {message}: esb held show {message}" if message else "")
-        place = await self._move_to_bad(
-            item.path, item.name, item.folder, text.rstrip("\n"), member=item.member, is_held=bool(message)
+    async def _on_refused(self, item: FileItem, reason: str, message_id: str = "") -> bool:
+        text = f"{reason}\n" + (f"message {message_id}: esb held show {message_id}" if message_id else "")
+        new_path = await self._move_to_bad(
+            item.path, item.name, item.folder, text.rstrip("\n"), member=item.member, is_held=bool(message_id)
         )
-        return place is not None
+        return new_path is not None
 
     async def _move_to_bad(
         self, path: Path, name: str, folder: Path, reason: str, *, member: bool = False, is_held: bool = False
     ) -> Path | None:
         """Moves a file to the bad folder, with the reason beside it. Returns its new path, or None if that failed."""
-        place = self._bad.path_at(folder, self._context.clock.now())
+        bad_folder = self._bad.path_at(folder, self._context.clock.now())
         try:
-            async with self._return_lock:  # one at a time, so that a file and its reason get the same number
-                await self._context.thread(self._context.mounts.require, place)
-                moved: Path = await self._context.thread(_write_reason, path, place, name, reason, member)
+            async with self._bad_folder_lock:  # one at a time, so that a file and its reason get the same number
+                await self._context.thread(self._context.mounts.require, bad_folder)
+                new_path: Path = await self._context.thread(_write_reason, path, bad_folder, name, reason, member)
                 if not is_held:
-                    await self._bad_files.add(self._short_path(folder, name), self._short_path(place, moved.name))
-                await self._context.thread(_move_beside_reason, path, moved, member)
+                    await self._bad_files.add(
+                        self._short_path(folder, name), self._short_path(bad_folder, new_path.name)
+                    )
+                await self._context.thread(_move_beside_reason, path, new_path, member)
         except (OSError, StoreError, Unavailable) as error:
             self._report_stuck(path, error, name)
             return None
-        self._context.logger("file").warning(REFUSAL_LOG_TEXT, display_name(str(moved)))
-        return moved
+        self._context.logger("file").warning(REFUSAL_LOG_TEXT, display_name(str(new_path)))
+        return new_path
 
     async def _move_to_done(self, path: Path, name: str, folder: Path, size: int) -> Path | None:
         """Moves a file to the done folder, or marks it for deletion. Returns its new path, or None if that failed."""
@@ -309,9 +314,9 @@ class Handover:
         for file, size in grown.items():
             reason = describe_grown(file, size)
             self._context.logger("file").warning("%s: %s", display_name(file.name), reason)
-            place = await self._move_to_bad(file.path, file.name, file.folder, reason)
-            if place is not None:
-                self.early_files.in_bad[place] = reason
+            new_path = await self._move_to_bad(file.path, file.name, file.folder, reason)
+            if new_path is not None:
+                self.early_files.in_bad[new_path] = reason
 
     def _report_stuck(self, path: Path, error: Exception, name: str = "") -> None:
         """Records why a file stays in `work`. The other files are not affected."""
@@ -346,9 +351,9 @@ def _describe_files(
 def _describe_file(path: Path, folder: Path, root: Path) -> tuple[dict[str, Any], bytes | None]:
     """Returns the metadata of a claimed file, and its content if it is small."""
     state = path.stat(follow_symlinks=False)
-    digest, data = durable_files.read_file(path, MAX_INLINE_BYTES)
-    if data is not None and len(data) < state.st_size:
-        raise OSError(errno.EIO, f"only {len(data)} of its {state.st_size} bytes can be read")
+    digest, content = durable_files.read_file(path, MAX_INLINE_BYTES)
+    if content is not None and len(content) < state.st_size:
+        raise OSError(errno.EIO, f"only {len(content)} of its {state.st_size} bytes can be read")
     name = claimed_files.split_claimed(path)[1]
     about = {
         "name": display_name(name),
@@ -358,25 +363,25 @@ def _describe_file(path: Path, folder: Path, root: Path) -> tuple[dict[str, Any]
         "sha256": digest,
         "mtime": datetime.fromtimestamp(state.st_mtime, UTC),
     }
-    return about, data
+    return about, content
 
 
 def _remove_scratch(scratch: Path) -> None:
     shutil.rmtree(scratch, ignore_errors=True)
 
 
-def _write_reason(path: Path, place: Path, name: str, reason: str, member: bool) -> Path:
+def _write_reason(path: Path, bad_folder: Path, name: str, reason: str, is_member: bool) -> Path:
     """Writes the reason for a file into a folder, and returns the path that the file gets there."""
     name = fit_name(name, "")
-    durable_files.make_folder(place)
-    existing = durable_files.find_copy(path, place, name) if member else None
-    name = existing or durable_files.find_free_name(path, place, name)
-    durable_files.replace_file(place / fit_name(name, REASON_ENDING), f"{reason}\n".encode())
-    return place / name
+    durable_files.make_folder(bad_folder)
+    existing = durable_files.find_copy(path, bad_folder, name) if is_member else None
+    name = existing or durable_files.find_free_name(path, bad_folder, name)
+    durable_files.replace_file(bad_folder / fit_name(name, REASON_ENDING), f"{reason}\n".encode())
+    return bad_folder / name
 
 
-def _move_beside_reason(path: Path, new_path: Path, member: bool) -> None:
+def _move_beside_reason(path: Path, new_path: Path, is_member: bool) -> None:
     """An archive member is written once, although its archive is extracted again after a crash."""
-    if not member or durable_files.find_copy(path, new_path.parent, new_path.name) is None:
+    if not is_member or durable_files.find_copy(path, new_path.parent, new_path.name) is None:
         durable_files.move_file(path, new_path.parent, new_path.name)
         claimed_files.remove_claim_folder(path)

@@ -13,10 +13,7 @@ from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 from esb_plugins.adapters.file import durable_files
 from esb_plugins.adapters.file.rolling import RolledNames
-from esb_plugins.adapters.file.written_ids import (
-    WrittenIds,
-    index_name,
-)
+from esb_plugins.adapters.file.written_ids import WrittenIds, index_name
 from msgspec import Struct
 
 from esb import BodyLines, Rejected
@@ -65,48 +62,49 @@ class Journal:
         self._folder = folder
         self._name = name
         self._names = names
-        self._journal = folder / journal_name(name)
-        self._older = WrittenIds(folder / index_name(name))
+        self._journal_path = folder / journal_name(name)
+        self._older_ids = WrittenIds(folder / index_name(name))
         self._entries: dict[str, JournalEntry] = {}
         self._last_entry: JournalEntry | None = None
-        self._unfinished: tuple[Path, int, int, int] | None = None
+        self._unfinished_write: tuple[Path, int, int, int] | None = None
         self._owes_confirmation = False
-        self._known_stamp = _file_stamp(self._journal)
+        self._known_stamp = _file_stamp(self._journal_path)
         with durable_files.lock_file(self._lock_path):
             self._load()
             self._compact()
-            self._known_stamp = _file_stamp(self._journal)
+            self._known_stamp = _file_stamp(self._journal_path)
 
     @property
     def _lock_path(self) -> Path:
-        return self._journal.with_suffix(".lock")
+        return self._journal_path.with_suffix(".lock")
 
     @contextmanager
     def lock(self) -> Iterator[None]:
         """Locks the files against other processes and reads what those have written. `contains` and `append` must be
         called within this block."""
         with durable_files.lock_file(self._lock_path):
-            if _file_stamp(self._journal) != self._known_stamp:
+            if _file_stamp(self._journal_path) != self._known_stamp:
                 self._read_changes()
             try:
                 yield
             finally:
-                self._known_stamp = _file_stamp(self._journal)
+                self._known_stamp = _file_stamp(self._journal_path)
 
     def _read_changes(self) -> None:
         """Reads the entries that other processes have added. Reads the whole journal if it was replaced or is
         incomplete."""
-        inode, size = _inode_and_size(self._journal)
-        grown = self._unfinished is None and inode == self._known_stamp[0] and size > self._known_stamp[1]
-        text = self._journal.read_bytes()[self._known_stamp[1] if grown else 0 :].decode() if inode else ""
+        inode, size = _inode_and_size(self._journal_path)
+        has_grown = self._unfinished_write is None and inode == self._known_stamp[0] and size > self._known_stamp[1]
+        text = self._journal_path.read_bytes()[self._known_stamp[1] if has_grown else 0 :].decode() if inode else ""
         is_confirmed = bool(text) and not _split_confirmed(text)[1]
-        if grown and is_confirmed:
+        if has_grown and is_confirmed:
             for entry in _parse_entries(text):
-                self._entries[entry.delivery_id] = self._last_entry = entry
+                self._entries[entry.delivery_id] = entry
+                self._last_entry = entry
             return
         self._entries = {}
         self._last_entry = None
-        self._unfinished = None
+        self._unfinished_write = None
         self.close_index()  # a network file system shows the writes of other nodes only after a new open
         self._load()
         if not is_confirmed:
@@ -114,12 +112,13 @@ class Journal:
 
     def _load(self) -> None:
         """Reads the entries of earlier runs."""
-        text = self._journal.read_text() if self._journal.exists() else ""
+        text = self._journal_path.read_text() if self._journal_path.exists() else ""
         confirmed, unconfirmed = map(_parse_entries, _split_confirmed(text))
         entries = confirmed + unconfirmed
         states = {file: _inode_and_size(self._folder / file) for file in {entry.file for entry in entries}}
-        for at, (entry, following) in enumerate(zip(entries, [*entries[1:], None], strict=False)):
-            if _is_whole(entry, following, *states[entry.file], at < len(confirmed)):
+        for index, (entry, following) in enumerate(zip(entries, [*entries[1:], None], strict=False)):
+            inode, size = states[entry.file]
+            if _is_whole(entry, following, inode, size, is_confirmed=index < len(confirmed)):
                 self._entries[entry.delivery_id] = entry
             else:
                 self._entries.pop(entry.delivery_id, None)
@@ -134,10 +133,12 @@ class Journal:
 
     def _compact(self) -> None:
         if older := list(self._entries)[: -MAX_ENTRIES // 2]:
-            self._older.add(older, self._journal.stat().st_mtime)
+            self._older_ids.add(older, self._journal_path.stat().st_mtime)
         entries = list(self._entries.values())[-MAX_ENTRIES // 2 :]
         self._entries = {entry.delivery_id: entry for entry in entries}
-        durable_files.replace_file(self._journal, "".join([*(entry.encode() for entry in entries), CONFIRMED]).encode())
+        durable_files.replace_file(
+            self._journal_path, "".join([*(entry.encode() for entry in entries), CONFIRMED]).encode()
+        )
 
     def contains(self, delivery_id: str, created: float = 0.0) -> bool:
         """Whether the lines of this delivery, whose message was accepted at `created`, are written."""
@@ -145,12 +146,12 @@ class Journal:
 
     def written(self, created: Mapping[str, float]) -> set[str]:
         """The ids whose lines are written, among these. Each has the time at which its message was accepted."""
-        others = {name: at for name, at in created.items() if name not in self._entries}
-        return (created.keys() - others.keys()) | self._older.written(others)
+        unlisted = {delivery_id: at for delivery_id, at in created.items() if delivery_id not in self._entries}
+        return (created.keys() - unlisted.keys()) | self._older_ids.written(unlisted)
 
     def close_index(self) -> None:
         """Frees the file descriptor of the index until its next use."""
-        self._older.close()
+        self._older_ids.close()
 
     def append(self, delivery_id: str, data: bytes, *, head: int = 0, now: float = 0.0) -> JournalEntry:
         """`append_all` for one delivery."""
@@ -173,27 +174,32 @@ class Journal:
         path = self._folder / file
         _create_file(path, self._mode)
         inode, start = _inode_and_size(path)
-        before = JournalEntry(file, inode, start, start, self._count_lines(file, inode), "")
+        end_of_file = JournalEntry(
+            file=file, inode=inode, start=start, end=start, lines=self._count_lines(file, inode), delivery_id=""
+        )
         begin = _read_begin(path)
         first.behind(begin)  # lines that `strict` holds must not mark the file as mixed
         following = takewhile(lambda item: item.delivery_id not in skip, waiting)
-        entries, data = _lay_out(before, first, following, self._names, begin, self._is_mixed(first, begin))
-        journal_size = _inode_and_size(self._journal)[1]
+        is_mixed = self._update_header_marker(first, begin)
+        entries, data = _lay_out(
+            last=end_of_file, first=first, following=following, names=self._names, begin=begin, is_mixed=is_mixed
+        )
+        journal_size = _inode_and_size(self._journal_path)[1]
         # Set before the first byte is written, so that the next call or the next start truncates an incomplete write.
-        self._unfinished = (path, inode, start, journal_size)
+        self._unfinished_write = (path, inode, start, journal_size)
         text = "".join([CONFIRMED if self._owes_confirmation else "", *(entry.encode() for entry in entries)])
-        write_at(self._journal, text.encode(), journal_size)
+        write_at(self._journal_path, text.encode(), journal_size)
         write_at(path, data, start)
-        self._unfinished = None
+        self._unfinished_write = None
         self._entries.update((entry.delivery_id, entry) for entry in entries)
         self._last_entry = entries[-1]
         self._confirm()
         return entries
 
-    def _is_mixed(self, lines: BodyLines, begin: bytes) -> bool:
+    def _update_header_marker(self, lines: BodyLines, begin: bytes) -> bool:
         """Whether the file with this beginning may have several headers, once it has these lines. An empty file beside
         the journal vouches for one header, so a file that an earlier release has filled counts as mixed."""
-        marker = self._journal.with_suffix(".header")
+        marker = self._journal_path.with_suffix(".header")
         if lines.fits(begin):
             if not begin or self._last_entry is None:
                 _create_file(marker)
@@ -207,7 +213,7 @@ class Journal:
         needed: if the record is lost, a delivery may be repeated but never omitted."""
         self._owes_confirmation = True
         with suppress(OSError):
-            with self._journal.open("a") as file:
+            with self._journal_path.open("a") as file:
                 file.write(CONFIRMED)
             self._owes_confirmation = False
 
@@ -225,8 +231,10 @@ class Journal:
             return self._last_entry.file
         else:
             number += 1
-        while _inode_and_size(self._folder / (file := self._names.name(period, number)))[1]:
+        file = self._names.name(period, number)
+        while _inode_and_size(self._folder / file)[1]:
             number += 1
+            file = self._names.name(period, number)
         return file
 
     def _can_continue(self, last: JournalEntry, names: RolledNames, head: bytes, line_count: int) -> bool:
@@ -242,13 +250,13 @@ class Journal:
 
     def _repair(self) -> None:
         """Truncates the rest of a failed write. Raises OSError when that fails too; then nothing may be written."""
-        if self._unfinished is None:
+        if self._unfinished_write is None:
             return
-        path, inode, start, journal_size = self._unfinished
+        path, inode, start, journal_size = self._unfinished_write
         if _inode_and_size(path)[0] == inode:
             _truncate(path, start)
-        _truncate(self._journal, journal_size)
-        self._unfinished = None
+        _truncate(self._journal_path, journal_size)
+        self._unfinished_write = None
 
 
 def _lay_out(
@@ -263,13 +271,13 @@ def _lay_out(
     another header, a repeated id, and lines for which the file is too full."""
     entries: dict[str, JournalEntry] = {}
     pieces = []
-    limit = last.end + MAX_WRITE_BYTES
-    heads = (b"", codecs.BOM_UTF8, first.data[: first.head])
+    max_end = last.end + MAX_WRITE_BYTES
+    fitting_heads = (b"", codecs.BOM_UTF8, first.data[: first.head])
     for item in chain([first], following):
-        count = item.count
-        is_full = last.end > limit or (names is not None and names.is_full(last.lines, count))
-        is_other = item.data[: item.head] not in heads or (not is_mixed and not item.fits(begin))
-        if entries and (is_full or item.delivery_id in entries or is_other):
+        line_count = item.count
+        is_full = last.end > max_end or (names is not None and names.is_full(last.lines, line_count))
+        has_other_header = item.data[: item.head] not in fitting_heads or (not is_mixed and not item.fits(begin))
+        if entries and (is_full or item.delivery_id in entries or has_other_header):
             break
         try:
             piece = item.behind(begin, is_mixed=is_mixed)
@@ -280,7 +288,12 @@ def _lay_out(
         pieces.append(piece)
         begin = begin or piece
         last = JournalEntry(
-            last.file, last.inode, last.end, last.end + len(piece), last.lines + count, item.delivery_id
+            file=last.file,
+            inode=last.inode,
+            start=last.end,
+            end=last.end + len(piece),
+            lines=last.lines + line_count,
+            delivery_id=item.delivery_id,
         )
         entries[item.delivery_id] = last
     return list(entries.values()), b"".join(pieces)
@@ -302,16 +315,16 @@ def _split_confirmed(text: str) -> tuple[str, str]:
     return ("", text) if at < 0 else (text[: at + len(CONFIRMED)], text[at + len(CONFIRMED) :])
 
 
-def _is_whole(entry: JournalEntry, following: JournalEntry | None, inode: int, size: int, confirmed: bool) -> bool:
+def _is_whole(entry: JournalEntry, following: JournalEntry | None, inode: int, size: int, is_confirmed: bool) -> bool:
     """Whether all lines of an entry were written.
 
     If the next entry is in the same file, it begins behind complete lines. The file must reach the end of its last
     entry, and of each that is not confirmed. If the file was moved away, only the confirmation shows that.
     """
     is_continued = following is not None and (following.file, following.inode) == (entry.file, entry.inode)
-    if following is not None and is_continued and (confirmed or following.start < entry.end):
+    if following is not None and is_continued and (is_confirmed or following.start < entry.end):
         return following.start >= entry.end
-    return entry.end <= size if entry.inode == inode else confirmed
+    return entry.end <= size if entry.inode == inode else is_confirmed
 
 
 def _parse_entries(text: str) -> list[JournalEntry]:
@@ -323,7 +336,14 @@ def _parse_entry(line: str) -> JournalEntry | None:
     if len(words) != 6 or not all(word.isdigit() for word in words[:4]) or not words[5]:
         return None
     inode, start, end, lines = (int(word) for word in words[:4])
-    return JournalEntry(os.fsdecode(unquote_to_bytes(words[4])), inode, start, end, lines, words[5])
+    return JournalEntry(
+        file=os.fsdecode(unquote_to_bytes(words[4])),
+        inode=inode,
+        start=start,
+        end=end,
+        lines=lines,
+        delivery_id=words[5],
+    )
 
 
 def _begins_with(path: Path, head: bytes) -> bool:
@@ -352,11 +372,11 @@ def _file_stamp(path: Path) -> tuple[int, int, int]:
 
 def _create_file(path: Path, mode: int | None = None) -> None:
     """Creates the file if it does not exist. Raises OSError for a link."""
-    fresh = not path.exists()
-    if fresh and mode is not None:
+    is_new = not path.exists()
+    if is_new and mode is not None:
         durable_files.create_empty(path, mode)
     os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o644))
-    if fresh:
+    if is_new:
         durable_files.sync_folder(path.parent)
 
 

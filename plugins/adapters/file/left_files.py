@@ -38,14 +38,14 @@ class ReadOnlyFolder:
     async def entries(self, folder: str, is_dated: Callable[[str], bool], /) -> list[Entry]:
         path = self._context.folder / folder
         try:
-            entries: list[Entry] = await self._context.thread(self._list, path)
+            entries: list[Entry] = await self._context.thread(self._list_folder, path)
         except (OSError, Unavailable) as error:
             if folder == self.home:
                 raise
             raise Refused(describe(error)) from error
         return entries
 
-    def _list(self, folder: Path) -> list[Entry]:
+    def _list_folder(self, folder: Path) -> list[Entry]:
         self._context.mounts.require(folder)
         entries = []
         for path in folder.iterdir():
@@ -82,13 +82,13 @@ class ReadOnlyFolder:
 
     async def download(self, path: str, sink: Sink, /) -> None:
         """Raises InUse for a file that has changed since the listing, so that it settles again."""
-        place = self._context.folder / path
+        local_path = self._context.folder / path
         thread = self._context.thread
-        with await thread(_open, place) as file:
+        with await thread(_open_for_reading, local_path) as file:
             while chunk := await thread(file.read, CHUNK_BYTES):
                 await sink(chunk)
             state = await thread(os.fstat, file.fileno())
-        if _entry_of(place.name, state) != self._listed.get(place):
+        if _entry_of(local_path.name, state) != self._listed.get(local_path):
             raise InUse("it changes while it is read")
 
     async def _refuse_change(self, *arguments: object) -> NoReturn:
@@ -105,7 +105,7 @@ def _entry_of(name: str, state: os.stat_result) -> Entry:
     return Entry(name, problem=IS_LINK if stat.S_ISLNK(state.st_mode) else NOT_A_FILE)
 
 
-def _open(path: Path) -> BinaryIO:
+def _open_for_reading(path: Path) -> BinaryIO:
     try:
         return os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb")
     except OSError as error:
@@ -119,16 +119,16 @@ async def open_source(
     async def begin_poll() -> Session:
         return ReadOnlyFolder(folder, is_own_folder, context)
 
-    rules = ObjectSourceOptions(
+    remote_options = ObjectSourceOptions(
         url=folder,
         address=Address(scheme="file", user="", host=str(context.folder / folder), port=0, folder="~"),
         base=str(context.folder),
         max_size=Size(sys.maxsize),
         **{name: getattr(options, name) for name in _SHARED_OPTIONS},
     )
-    polling = replace(context, every=context.every or POLL_INTERVAL_S)
+    polling_context = replace(context, every=context.every or POLL_INTERVAL_S)
     async with (
         context.mounts.watch(context.folder / folder),
-        remote_source.open_source(rules, begin_poll, polling) as source,
+        remote_source.open_source(remote_options, begin_poll, polling_context) as source,
     ):
         yield source

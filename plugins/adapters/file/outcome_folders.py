@@ -44,9 +44,9 @@ class OutcomeFolder:
     def matches(self, folder: Path, parent: Path) -> bool:
         """Whether `folder`, which is in `parent`, is this folder, of any day. Both paths are resolved, because
         otherwise a differently written path would let processed files be read again."""
-        first = Path(self._name).parts[0]
-        whole = self._base / self._name if self._is_below_base else parent / first
-        pattern = re.escape(str(whole.resolve())).replace(re.escape(TODAY_PLACEHOLDER), r"\d{4}-\d\d-\d\d")
+        first_level = Path(self._name).parts[0]
+        own_path = self._base / self._name if self._is_below_base else parent / first_level
+        pattern = re.escape(str(own_path.resolve())).replace(re.escape(TODAY_PLACEHOLDER), r"\d{4}-\d\d-\d\d")
         return re.fullmatch(pattern, str(folder.resolve())) is not None
 
 
@@ -56,13 +56,13 @@ class FileMover:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._waiting: list[tuple[tuple[Path, Path, str], asyncio.Future[Path | OSError]]] = []
-        self._busy = asyncio.Lock()
+        self._move_lock = asyncio.Lock()
 
     async def move(self, path: Path, folder: Path, name: str) -> Path:
         """Moves a file and returns its new path when that is on disk. Raises OSError."""
         future: asyncio.Future[Path | OSError] = asyncio.get_running_loop().create_future()
         self._waiting.append(((path, folder, name), future))
-        async with self._busy:
+        async with self._move_lock:
             if not future.done():
                 await asyncio.sleep(0)  # lets other ready tasks add their files
                 await self._move_waiting()

@@ -43,7 +43,7 @@ async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
     async def send(message: bytes) -> Verdict:
         name = f"order-{next(numbers)}"
         (drop / f"{name}.json").write_bytes(message)
-        while not (moved := [place for place in ("done", "bad") if any((drop / place).rglob(f"*{name}*"))]):  # noqa: ASYNC110
+        while not (moved := [outcome for outcome in ("done", "bad") if any((drop / outcome).rglob(f"*{name}*"))]):  # noqa: ASYNC110
             await asyncio.sleep(INTERVAL_S)
         return "yes" if moved == ["done"] else "no"
 

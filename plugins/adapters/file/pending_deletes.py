@@ -37,9 +37,9 @@ def list_pending(folder: Path) -> list[PendingDelete]:
     """The waiting files of a watched folder."""
     matches = {path: _PENDING_NAME.fullmatch(path.name) for path in folder.glob("work/*")}
     return [
-        PendingDelete(path, claim_id=found[1], size=int(found[2]), name=found[3])
-        for path, found in matches.items()
-        if found
+        PendingDelete(path, claim_id=match[1], size=int(match[2]), name=match[3])
+        for path, match in matches.items()
+        if match
     ]
 
 

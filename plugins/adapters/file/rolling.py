@@ -41,20 +41,20 @@ class RolledNames:
         if self._roll.every is None:
             return ""
         moment = datetime.fromtimestamp(now, self._zone)
-        every = int(self._roll.every)
-        if every >= _DAY_S:
-            days = every // _DAY_S
+        every_s = int(self._roll.every)
+        if every_s >= _DAY_S:
+            days = every_s // _DAY_S
             return f"{date.fromordinal((moment.toordinal() - 1) // days * days + 1):%Y%m%d}"
-        since = (moment.hour * 3600 + moment.minute * 60 + moment.second) // every * every
-        return f"{datetime(moment.year, moment.month, moment.day) + timedelta(seconds=since):%Y%m%dT%H%M}"
+        start_s = (moment.hour * 3600 + moment.minute * 60 + moment.second) // every_s * every_s
+        return f"{datetime(moment.year, moment.month, moment.day) + timedelta(seconds=start_s):%Y%m%dT%H%M}"
 
     def name(self, period: str, number: int) -> str:
         return "-".join(filter(None, (self._stem, period, f"{number:04}"))) + self._ending
 
     def number(self, name: str, period: str) -> int | None:
         """Returns the number in a rolled name, or None if the name is from another period or not a rolled one."""
-        found = self._pattern.fullmatch(name)
-        return int(found[2]) if found is not None and (found[1] or "") == period else None
+        match = self._pattern.fullmatch(name)
+        return int(match[2]) if match is not None and (match[1] or "") == period else None
 
     def is_full(self, lines: int, added: int) -> bool:
         """Whether `added` more lines would exceed the row limit."""

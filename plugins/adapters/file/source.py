@@ -24,13 +24,7 @@ from esb_plugins.adapters.file.triggers import claim_release, find_releases, fin
 from esb_plugins.adapters.file.unread_files import Unread, find_unread
 from esb_plugins.file_kit import file_names, source_rules
 from esb_plugins.file_kit.file_names import display_name
-from esb_plugins.file_kit.file_order import (
-    HELD_AFTER_S,
-    HOLDS_UP,
-    latest_readable,
-    order_warnings,
-    runs_in_order,
-)
+from esb_plugins.file_kit.file_order import HELD_AFTER_S, HOLDS_UP, latest_readable, order_warnings, runs_in_order
 from esb_plugins.file_kit.markers import Trigger
 from esb_plugins.file_kit.open_lines import OpenLineWait, ends_within_line
 from esb_plugins.file_kit.source_rules import RECHECK_FACTOR
@@ -79,9 +73,9 @@ class FileSource:
         self._unchanged_since: dict[tuple[Path, FileState], float] = {}
         self._blocked: dict[str, str] = {}
         self._has_lost_share = False
-        self._special: dict[str, str] = {}
+        self._passed_over: dict[str, str] = {}
         self._unread: dict[str, str] = {}
-        self._next_search = 0.0
+        self._next_search_at = 0.0
         self._siblings: Sequence[FileOptions] = ()
         self._trigger = None if options.trigger is None else Trigger(options.trigger)
         zone = ZoneInfo(context.time_zone)
@@ -91,14 +85,16 @@ class FileSource:
         deletes = options.after == "delete"
         recheck_delay_s = 0.0 if deletes and self._trigger else RECHECK_FACTOR * float(options.settled)
         done = None if deletes else self._done
-        self._handover = Handover(context, self._folder, done, self._bad, unpack, recheck_delay_s)
+        self._handover = Handover(
+            context=context, root=self._folder, done=done, bad=self._bad, unpack=unpack, recheck_delay_s=recheck_delay_s
+        )
 
     async def run(self, accept: Accept) -> None:
         while True:
             self._handover.stuck_files.clear()
             self._blocked.clear()
             self._has_lost_share = False
-            self._special.clear()
+            self._passed_over.clear()
             self._siblings = self._context.siblings()
             try:
                 if self._share.is_contested or self._share.is_ending():  # the lock writes, and no poll may follow
@@ -111,17 +107,17 @@ class FileSource:
             except Unavailable as error:
                 self._context.health("down", f"folder missing: {self._folder}: {error}", code="D475")
             else:
-                self._report()
+                self._report_problems()
             await self._context.clock.sleep(self._empty.next_pause_s())
 
-    def _report(self) -> None:
+    def _report_problems(self) -> None:
         problems = [f"{name} cannot be moved into work: {reason}" for name, reason in self._blocked.items()]
         problems += [f"{name} waits in work: {reason}" for name, reason in self._handover.stuck_files.items()]
         problems += [
             f"{display_name(path.name)} in {path.parent.name}: {reason}. Move the file away after you have corrected it"
             for path, reason in self._handover.early_files.in_bad.items()
         ]
-        problems += [f"{name} is not read: {reason}" for name, reason in (self._unread | self._special).items()]
+        problems += [f"{name} is not read: {reason}" for name, reason in (self._unread | self._passed_over).items()]
         problems += filter(None, [self._handover.return_problem])
         if self._lock.is_overdue:
             problems.append(f"another node works in {self._folder} and holds its lock")
@@ -129,17 +125,19 @@ class FileSource:
 
     async def _poll(self, accept: Accept) -> None:
         self._line_wait.begin_poll()
-        survey = None if await self._empty.is_still_empty() else await self._context.thread(self._survey)
+        is_empty = await self._empty.is_still_empty()
+        survey = None if is_empty else await self._context.thread(self._survey)
         await self._handover.recheck_bad()
         if survey is not None:
             await self._submit_found(survey, accept)
         await self._handover.return_refused()
         await self._handover.recheck_accepted(self._folder)
-        if self._context.clock.now() >= self._next_search:
-            self._next_search = self._context.clock.now() + SEARCH_INTERVAL_S
+        if self._context.clock.now() >= self._next_search_at:
+            self._next_search_at = self._context.clock.now() + SEARCH_INTERVAL_S
             folders = [self._folder] if survey is None else survey.folders
             self._unread = await self._context.thread(self._find_unread, folders)
-            self._handover.resume_deletes(await self._context.thread(self._for_each, folders, self._list_pending))
+            pending = await self._context.thread(self._list_each, folders, self._list_pending)
+            self._handover.resume_deletes(pending)
 
     def _list_pending(self, folder: Path) -> list[PendingDelete]:
         """The files of this source that wait to be deleted."""
@@ -153,82 +151,84 @@ class FileSource:
         waiting = [str((folder / item.name).relative_to(self._folder)) for folder, item in self._open_ended]
         await self._line_wait.report(waiting)
         if self._trigger is not None:
-            await self._submit_claimed(await self._claim_released(self._trigger, present, ready), accept)
+            released = await self._claim_released(self._trigger, present, ready)
+            await self._submit_claimed(released, accept)
         else:
             for folder, files in runs_in_order(ready, self._options.order):
-                with self._skipping(folder):
+                with self._skip_on_error(folder):
                     async with aclosing(self._claim_batches(folder, files)) as batches:
                         async for batch in batches:
                             await self._submit(batch, folder, accept)
-        if not (self._options.recursive or self._share.is_contested or self._special or any(present.values())):
+        if not (self._options.recursive or self._share.is_contested or self._passed_over or any(present.values())):
             self._empty.note_empty()
 
     def _survey(self) -> Survey:
         """All that a poll lists, with one change of threads."""
         folders = self._watched_folders()
-        leftover = self._for_each(folders, self._list_leftover)
+        leftover = self._list_each(folders, self._list_leftover)
         return Survey(folders, leftover, scan=None if any(leftover.values()) else self._scan(folders))
 
     @contextmanager
-    def _skipping(self, folder: Path) -> Iterator[None]:
+    def _skip_on_error(self, folder: Path) -> Iterator[None]:
         """A subfolder that cannot be used does not affect the others."""
         try:
             yield
         except OSError as error:
             if folder == self._folder:
                 raise
-            self._block(folder.parent, folder.name, error)
+            self._record_blocked(folder.parent, folder.name, error)
 
-    def _for_each(self, folders: Sequence[Path], list_files: Callable[[Path], list[T]]) -> dict[Path, list[T]]:
-        found = {}
+    def _list_each(self, folders: Sequence[Path], list_files: Callable[[Path], list[T]]) -> dict[Path, list[T]]:
+        listings = {}
         for folder in folders:
-            with self._skipping(folder):
-                found[folder] = list_files(folder)
-        return found
+            with self._skip_on_error(folder):
+                listings[folder] = list_files(folder)
+        return listings
 
     async def _claim_released(self, trigger: Trigger, present: Listing, ready: Listing) -> dict[Path, list[Path]]:
         claimed: dict[Path, list[Path]] = {folder: [] for folder in ready if ready[folder]}
         for folder, paths in claimed.items():
-            with self._skipping(folder):
-                on_error = partial(self._block, folder)
-                listed = (present[folder], ready[folder])
-                for release in await self._context.thread(find_releases, trigger, folder, *listed):
+            with self._skip_on_error(folder):
+                on_error = partial(self._record_blocked, folder)
+                releases = await self._context.thread(find_releases, trigger, folder, present[folder], ready[folder])
+                for release in releases:
                     paths += await self._context.thread(claim_release, folder, folder / "work", release, on_error)
         return claimed
 
     async def _submit_claimed(self, claimed: Mapping[Path, Sequence[Path]], accept: Accept) -> None:
         if not any(claimed.values()):
             return
-        for folder, paths in await self._context.thread(runs_in_order, claimed, self._options.order, _name_and_time):
-            with self._skipping(folder):
+        runs = await self._context.thread(runs_in_order, claimed, self._options.order, _name_and_time)
+        for folder, paths in runs:
+            with self._skip_on_error(folder):
                 await self._submit(paths, folder, accept)
 
-    def _block(self, folder: Path, name: str, error: OSError) -> None:
+    def _record_blocked(self, folder: Path, name: str, error: OSError) -> None:
         """Records a file or a subfolder that cannot be used now. The others are processed."""
-        place = (folder / name).relative_to(self._folder)
-        self._blocked[display_name(str(place))] = error.strerror or str(error)
+        path = (folder / name).relative_to(self._folder)
+        self._blocked[display_name(str(path))] = error.strerror or str(error)
 
     def _pass_over(self, folder: Path, name: str, reason: str) -> None:
         """Records an entry that would be read if it were a file or a folder."""
-        self._special[display_name(str((folder / name).relative_to(self._folder)))] = reason
+        self._passed_over[display_name(str((folder / name).relative_to(self._folder)))] = reason
 
     async def _submit(self, paths: Sequence[Path], folder: Path, accept: Accept) -> None:
         """Submits claimed files, without the files that another source of the same folder is submitting."""
         in_progress = self._active.in_progress
-        own = [path for path in paths if path not in in_progress]
-        in_progress.update(own)
+        free_paths = [path for path in paths if path not in in_progress]
+        in_progress.update(free_paths)
         try:
-            await self._handover.submit_files(own, folder, accept)
+            await self._handover.submit_files(free_paths, folder, accept)
         finally:
-            in_progress.difference_update(own)
+            in_progress.difference_update(free_paths)
 
     async def _claim_batches(self, folder: Path, ready: Sequence[FileState]) -> AsyncGenerator[list[Path], None]:
         """Claims and yields files in batches of one commit. The next batch is claimed while the current one is
         submitted; if the loop ends early, its files are leftovers for the next poll."""
 
         def claim(files: Sequence[FileState]) -> asyncio.Future[list[Path]]:
-            claims = (folder, folder / "work", files, self._share.new_work_id, partial(self._block, folder))
-            return asyncio.ensure_future(self._context.thread(claimed_files.claim_files, *claims))
+            arguments = (folder, folder / "work", files, self._share.new_work_id, partial(self._record_blocked, folder))
+            return asyncio.ensure_future(self._context.thread(claimed_files.claim_files, *arguments))
 
         next_claim: asyncio.Future[list[Path]] | None = None
         try:
@@ -246,18 +246,18 @@ class FileSource:
     def _list_leftover(self, folder: Path) -> list[Path]:
         """Returns the files of this source that an earlier run claimed or was about to claim. Files that no source
         matches any more, after a change of the configuration, are reported as stuck."""
-        finish_releases(folder, folder / "work", partial(self._block, folder))
-        own = []
+        finish_releases(folder, folder / "work", partial(self._record_blocked, folder))
+        leftover = []
         for path in claimed_files.list_claimed(folder / "work"):
             claim_id, name = claimed_files.split_claimed(path)
             if not self._share.owns(claim_id) or self._belongs_to_sibling(folder, name):
                 continue
             if self.accepts(folder, name):
-                own.append(path)
+                leftover.append(path)
             elif not any(source.accepts(folder, name) for source in self._active.sources):
                 reason = f"no route takes this name any more; move it to {folder.name} under one that is taken"
                 self._handover.stuck_files[display_name(name)] = reason
-        return own
+        return leftover
 
     def watches(self, folder: Path) -> bool:
         """Whether this source reads files of this folder."""
@@ -269,7 +269,7 @@ class FileSource:
 
     def accepts(self, folder: Path, name: str) -> bool:
         """Whether this source reads a file of this name in this folder."""
-        return _fits(self._options, name, capitals=False) and self.watches(folder)
+        return _fits_match(self._options, name, capitals=False) and self.watches(folder)
 
     def _takes(self, folder: Path, name: str) -> bool:
         """Whether this source reads this file now."""
@@ -277,23 +277,23 @@ class FileSource:
 
     def _belongs_to_sibling(self, folder: Path, name: str) -> bool:
         """Whether only the pattern of another source has the capitals of this name. That source may be paused."""
-        return not _fits(self._options, name, capitals=True) and any(
-            _fits(other, name, capitals=True) and self._watches(other, folder) for other in self._siblings
+        return not _fits_match(self._options, name, capitals=True) and any(
+            _fits_match(other, name, capitals=True) and self._watches(other, folder) for other in self._siblings
         )
 
     def _find_unread(self, folders: Sequence[Path]) -> dict[str, str]:
         """The old files that no source reads. The first source of each folder reports them."""
-        found: dict[str, str] = {}
+        unread: dict[str, str] = {}
         for folder in folders:
             watching = [source for source in self._active.sources if source.watches(folder)]
             if watching[:1] == [self]:
                 with suppress(OSError):
                     explain = partial(explain_unread, folder, watching)
-                    names = find_unread(folder, self._context.clock.now(), explain)
-                    found |= {
-                        display_name(str((folder / name).relative_to(self._folder))): names[name] for name in names
+                    reasons = find_unread(folder, self._context.clock.now(), explain)
+                    unread |= {
+                        display_name(str((folder / name).relative_to(self._folder))): reasons[name] for name in reasons
                     }
-        return found
+        return unread
 
     def unread_reason(self, folder: Path, name: str) -> Unread | None:
         """Why this source does not read a file now; None when it will, or when the file is meant to stay."""
@@ -318,21 +318,23 @@ class FileSource:
         self._require_folder()
         if not self._options.recursive:
             return [self._folder]
-        folders_found = [self._folder]
-        for place, names, _ in os.walk(self._folder, onerror=self._block_unreadable, followlinks=False):
-            parent = Path(place)
+        folders = [self._folder]
+        for parent_name, names, _ in os.walk(self._folder, onerror=self._record_unreadable, followlinks=False):
+            parent = Path(parent_name)
             names[:] = sorted(name for name in names if not self._is_own_folder(parent / name, parent))
-            folders_found += [parent / name for name in names]
-        for link in folders_found[1:]:
+            folders += [parent / name for name in names]
+        for subfolder in folders[1:]:
             with suppress(OSError):  # the poll of that folder reports it
-                for path in link.iterdir() if link.is_symlink() else ():
-                    if path.is_dir() and not self._is_own_folder(path, link):
-                        self._pass_over(link, path.name, "it is a subfolder behind a link")
-        return self._without_unmounted(folders_found)
+                if not subfolder.is_symlink():
+                    continue
+                for path in subfolder.iterdir():
+                    if path.is_dir() and not self._is_own_folder(path, subfolder):
+                        self._pass_over(subfolder, path.name, "it is a subfolder behind a link")
+        return self._without_unmounted(folders)
 
-    def _block_unreadable(self, error: OSError) -> None:
+    def _record_unreadable(self, error: OSError) -> None:
         if error.filename != str(self._folder):
-            self._block(self._folder, os.path.relpath(error.filename, self._folder), error)
+            self._record_blocked(self._folder, os.path.relpath(error.filename, self._folder), error)
 
     def _require_folder(self) -> None:
         now = self._context.clock.now()
@@ -375,10 +377,11 @@ class FileSource:
         """Returns all files, and those that can be read: their size and time did not change for `settled`, measured by
         the clock of the bus, and they overtake no other file."""
         begun = self._context.clock.now()
-        present = self._for_each(folders, self._list_files)
+        present = self._list_each(folders, self._list_files)
         now = self._context.clock.now()  # a listing may be slow: only the time between two of them is certain
         keys = ((folder, item) for folder, items in present.items() for item in items)
-        since = self._unchanged_since = {key: self._unchanged_since.get(key, now) for key in keys}
+        since = {key: self._unchanged_since.get(key, now) for key in keys}
+        self._unchanged_since = since
         unsettled = {key for key, time in since.items() if max(begun - time, 0) < self._options.settled}
         recent = {key for key, time in since.items() if max(begun - time, 0) < self._line_wait.seconds}
         self._open_ended = {key for key in recent - unsettled if key in self._open_ended or self._may_be_cut(*key)}
@@ -386,8 +389,8 @@ class FileSource:
         latest = latest_readable((item.mtime for _, item in unsettled), self._options.order)
         overdue = begun - max(self._options.settled, self._line_wait.seconds) - HELD_AFTER_S
         if any(item.mtime > latest and time <= overdue for (_, item), time in since.items()):
-            place, oldest = min(unsettled, key=lambda key: key[1].mtime)
-            self._pass_over(place, oldest.name, HOLDS_UP)
+            oldest_folder, oldest = min(unsettled, key=lambda key: key[1].mtime)
+            self._pass_over(oldest_folder, oldest.name, HOLDS_UP)
         return present, {
             folder: [item for item in items if item.mtime <= latest and (folder, item) not in unsettled]
             for folder, items in present.items()
@@ -406,7 +409,7 @@ def _name_and_time(claimed: Path) -> tuple[str, float]:
     return "", 0
 
 
-def _fits(options: FileOptions, name: str, *, capitals: bool) -> bool:
+def _fits_match(options: FileOptions, name: str, *, capitals: bool) -> bool:
     return any(file_names.fits(name, pattern, capitals=capitals) for pattern in file_names.as_patterns(options.match))
 
 
@@ -435,7 +438,9 @@ def explain_unread(folder: Path, sources: Sequence[FileSource], name: str) -> Un
     """Why none of these sources reads a file; None when one of them will."""
     reasons = [source.unread_reason(folder, name) for source in sources]
     known = [reason for reason in reasons if reason is not None]
-    return None if len(known) < len(reasons) else next((item for item in known if item.is_about_marker), known[0])
+    if len(known) < len(reasons):
+        return None
+    return next((item for item in known if item.is_about_marker), known[0])
 
 
 def open_source(options: FileOptions, context: Context) -> AbstractAsyncContextManager[Source]:

@@ -8,9 +8,7 @@ from pathlib import Path
 from esb_plugins.file_kit import file_names, source_rules
 from esb_plugins.file_kit.archives import Unpack
 from esb_plugins.file_kit.file_names import check_match
-from esb_plugins.file_kit.file_order import (
-    Order,
-)
+from esb_plugins.file_kit.file_order import Order
 from esb_plugins.file_kit.markers import check_trigger
 from esb_plugins.file_kit.source_rules import TODAY_PLACEHOLDER, After
 from esb_plugins.file_kit.target_rules import way_up
@@ -45,12 +43,12 @@ def check_options(options: FileOptions) -> None:
         hint = f'write file = "{folder or "."}", match = "{pattern}"'
         raise OptionError("folder", f'"{options.folder}" is a pattern, but file must be a folder', hint)
     check_match(options.match)
-    up = way_up(options.folder)
+    leading_dots = way_up(options.folder)
     for name in ("done", "bad"):
         text = getattr(options, name).replace(TODAY_PLACEHOLDER, "")
-        place = Path(text)
-        levels = (place.relative_to(up) if place.is_relative_to(up) else place).parts
-        if not levels or ".." in levels or "{" in text or place == Path(options.folder):
+        path = Path(text)
+        levels = (path.relative_to(leading_dots) if path.is_relative_to(leading_dots) else path).parts
+        if not levels or ".." in levels or "{" in text or path == Path(options.folder):
             raise OptionError(
                 name,
                 f"{name} must be another folder than the watched one, without ..",
@@ -67,6 +65,6 @@ def exclusive_names(options: FileOptions) -> list[str]:
     if options.after == "leave":
         return []
     folder = os.path.normpath(options.folder)
-    place = f"in folder {folder if Path(folder).is_absolute() else f'{{here}}{folder}'}"
-    claimed = [f"{pattern} {place}" for pattern in file_names.as_patterns(options.match)]
+    in_folder = f"in folder {folder if Path(folder).is_absolute() else f'{{here}}{folder}'}"
+    claimed = [f"{pattern} {in_folder}" for pattern in file_names.as_patterns(options.match)]
     return [*claimed, *(f"{files}/*" for files in claimed)] if options.recursive else claimed

@@ -101,7 +101,7 @@ class FileTarget:
                 await self._context.thread(self._require_free, name, delivery)
             if delivery.size > _MAX_INLINE_BYTES:
                 return await self._write_streamed(name, delivery)
-            return await self._run_in_thread(self._write, name, await delivery.body(), delivery)
+            return await self._run_in_thread(self._write_whole, name, await delivery.body(), delivery)
         except FileExistsError as error:
             raise name_in_use(name, self._options.exists) from error
         except OSError as error:
@@ -124,7 +124,7 @@ class FileTarget:
             return False
         return not _read_writer(self._folder / name) and not os.path.lexists(self._folder / marker)
 
-    def _link_in_turn(self, part: Path, name: str, delivery: Delivery) -> Receipt:
+    def _link_if_free(self, part: Path, name: str, delivery: Delivery) -> Receipt:
         """An equal file may be that of the message before, so only its attribute proves the delivery. Raises
         FileExistsError."""
         if durable_files.find_copy(part, self._folder, name, number=False) is not None:
@@ -137,10 +137,9 @@ class FileTarget:
         durable_files.link_file(part, self._folder, name, number=False)
         return Receipt(note=f"{name}; the receiver may have taken an earlier copy" if delivery.maybe_sent else name)
 
-    def _record_file(self, delivery: Delivery, name: str) -> str:
-        """Records the file as the address of the delivery, and returns its name."""
+    def _record_file(self, delivery: Delivery, name: str) -> None:
+        """Records the file as the address of the delivery."""
         delivery.exchange.request(f"{self._folder}/{name}")
-        return name
 
     async def _run_in_thread(self, call: Callable[..., Receipt], *arguments: Any) -> Receipt:
         receipt: Receipt = await self._context.thread(call, *arguments)
@@ -159,7 +158,7 @@ class FileTarget:
             file.close()
             Path(file.name).unlink(missing_ok=True)
 
-    def _write(self, name: str, body: bytes, delivery: Delivery) -> Receipt:
+    def _write_whole(self, name: str, body: bytes, delivery: Delivery) -> Receipt:
         part = self._write_part(name, body)
         try:
             return self._rename_part(part, name, delivery)
@@ -188,20 +187,23 @@ class FileTarget:
         self._context.mounts.require(part.parent)  # if the share goes after this, the rename fails
         self._set_attributes(part, delivery)
         if self._options.exists == "wait":
-            return self._link_in_turn(part, name, delivery)
-        number = self._options.exists == "number"
+            return self._link_if_free(part, name, delivery)
+        may_number = self._options.exists == "number"
         # A crash between the rename and the commit repeats the delivery; then its own file exists already.
         if self._options.exists == "error" or delivery.maybe_sent:
-            written = durable_files.find_copy(part, self._folder, name, number=number, earlier="all")
-            if written is not None:
+            earlier_copy = durable_files.find_copy(part, self._folder, name, number=may_number, earlier="all")
+            if earlier_copy is not None:
                 durable_files.sync_folder(part.parent)  # the earlier attempt may have ended before this
-                return Receipt(note=self._record_file(delivery, written))
+                self._record_file(delivery, earlier_copy)
+                return Receipt(note=earlier_copy)
         if self._options.exists == "replace":
             part.rename(self._folder / name)
             durable_files.sync_folder(part.parent)
             return Receipt(note=name)
-        linked = durable_files.link_file(part, self._folder, name, number=number)
-        return Receipt(note=self._record_file(delivery, str(linked.relative_to(self._folder))))
+        linked = durable_files.link_file(part, self._folder, name, number=may_number)
+        final_name = str(linked.relative_to(self._folder))
+        self._record_file(delivery, final_name)
+        return Receipt(note=final_name)
 
 
 def _writer_of(delivery: Delivery) -> bytes:
@@ -221,7 +223,8 @@ def _read_writer(path: Path) -> bytes:
 async def open_target(options: FileTargetOptions, context: Context) -> AsyncIterator[FileTarget | AppendingTarget]:
     check_options(options)
     folder = context.folder / fixed_folder(options.folder)
-    if (up := way_up(options.folder)).parts:  # only this part is resolved, because a link below it may change
+    up = way_up(options.folder)
+    if up.parts:  # only this part is resolved, because a link below it may change
         folder = await context.thread((context.folder / up).resolve) / folder.relative_to(context.folder / up)
     pattern = path_pattern(options.folder, options.name)
     subfolders = "**/" if "**" in pattern else "*/" * pattern.count("/")
@@ -229,7 +232,7 @@ async def open_target(options: FileTargetOptions, context: Context) -> AsyncIter
     async with context.mounts.watch(folder):
         if options.append:
             paths = FilePaths("folder", options.folder)
-            yield AppendingTarget(folder, paths, options.roll, context, parse_mode(options.mode))
+            yield AppendingTarget(folder, paths, options.roll, context, mode=parse_mode(options.mode))
         else:
             yield FileTarget(options, folder, context)
 

@@ -35,13 +35,13 @@ def find_releases(
 ) -> list[Release]:
     """Returns the releases of a folder. A marker for several files releases them only when all of them that are present
     are settled."""
-    expected = Counter(trigger.key(item.name) for item in present)
+    present_counts = Counter(trigger.key(item.name) for item in present)
     groups: dict[str, list[FileState]] = {}
     for item in ready:
         groups.setdefault(trigger.key(item.name), []).append(item)
-    settled = {key: files for key, files in groups.items() if len(files) >= expected[key]}
-    found = ((_find_marker(folder, trigger.marker_spellings(key)), files) for key, files in settled.items())
-    return [Release(marker, tuple(files)) for marker, files in found if marker is not None]
+    settled = {key: files for key, files in groups.items() if len(files) >= present_counts[key]}
+    candidates = ((_find_marker(folder, trigger.marker_spellings(key)), files) for key, files in settled.items())
+    return [Release(marker, tuple(files)) for marker, files in candidates if marker is not None]
 
 
 def _find_marker(folder: Path, names: Sequence[str]) -> FileState | None:
@@ -70,14 +70,14 @@ def finish_releases(folder: Path, work: Path, on_error: OnError = claimed_files.
         return
     for record in sorted(path for path in work.iterdir() if _RECORD_NAME.fullmatch(path.name)):
         marker, *files = (_parse_state(line) for line in record.read_text().splitlines())
-        _claim_recorded(folder, work, Release(marker, tuple(files)), record, on_error)
+        _claim_recorded(folder, work, release=Release(marker, tuple(files)), record=record, on_error=on_error)
 
 
 def _claim_recorded(folder: Path, work: Path, release: Release, record: Path, on_error: OnError) -> list[Path]:
     """Claims the files of a recorded release. The record stays while one of them cannot be moved."""
     remaining: list[str] = []
 
-    def keep(name: str, error: OSError) -> None:
+    def note_remaining(name: str, error: OSError) -> None:
         remaining.append(name)
         on_error(name, error)
 
@@ -89,7 +89,9 @@ def _claim_recorded(folder: Path, work: Path, release: Release, record: Path, on
             record.unlink(missing_ok=True)
             return []
         durable_files.sync_folder(folder)
-    claimed = claimed_files.claim_files(folder, work, release.files, lambda: uuid4().hex, keep)
+    claimed = claimed_files.claim_files(
+        folder, work, release.files, new_id=lambda: uuid4().hex, on_error=note_remaining
+    )
     if not remaining:
         record.unlink(missing_ok=True)
     durable_files.sync_folder(work)

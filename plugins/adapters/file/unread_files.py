@@ -24,18 +24,18 @@ class Unread(Struct, frozen=True):
 def find_unread(folder: Path, now: float, explain: Callable[[str], Unread | None]) -> dict[str, str]:
     """Returns the names of old files with the reason why no source reads them. `explain` returns None for a file that
     will be read. Raises OSError."""
-    found: dict[str, str] = {}
+    reasons: dict[str, str] = {}
     with scandir(folder) as entries:
         for entry in entries:
-            if entry.name.startswith(".") or len(found) >= MAX_NAMES:
+            if entry.name.startswith(".") or len(reasons) >= MAX_NAMES:
                 continue
             unread = explain(entry.name)
-            if unread is not None and _age(Path(entry.path), now) >= unread.after_s:
-                found[entry.name] = unread.reason
-    return dict(sorted(found.items()))
+            if unread is not None and _age_s(Path(entry.path), now) >= unread.after_s:
+                reasons[entry.name] = unread.reason
+    return dict(sorted(reasons.items()))
 
 
-def _age(path: Path, now: float) -> float:
+def _age_s(path: Path, now: float) -> float:
     """The seconds since a file was written or moved here; less than 0 for anything else."""
     try:
         state = path.stat(follow_symlinks=False)

@@ -50,13 +50,17 @@ class WrittenIds:
         if stamp != self._stamp:
             self.close()
             self._stamp = stamp
-        ids = {_digest(name): name for name in created}
-        found = []
+        ids_by_digest = {_digest(delivery_id): delivery_id for delivery_id in created}
+        rows = []
         with self._open() as db:
-            for digests in _in_chunks(list(ids)):
+            for digests in _in_chunks(list(ids_by_digest)):
                 marks = ", ".join("?" * len(digests))
-                found += db.execute(f"SELECT id, at FROM written WHERE id IN ({marks})", digests).fetchall()
-        return {ids[digest] for digest, at in found if at >= created[ids[digest]] - CLOCK_SKEW_S}
+                rows += db.execute(f"SELECT id, at FROM written WHERE id IN ({marks})", digests).fetchall()
+        return {
+            ids_by_digest[digest]
+            for digest, written_at in rows
+            if written_at >= created[ids_by_digest[digest]] - CLOCK_SKEW_S
+        }
 
     def close(self) -> None:
         """Closes the index, which stays open between lookups. The next call opens it again."""
@@ -76,7 +80,8 @@ class WrittenIds:
         if self._path.is_symlink():
             raise OSError(errno.ELOOP, f"{self._path.name} is a link")
         # The locks of SQLite fail on some network file systems.
-        db = self._db = sqlite3.connect(f"{self._path.absolute().as_uri()}?nolock=1", uri=True, check_same_thread=False)
+        db = sqlite3.connect(f"{self._path.absolute().as_uri()}?nolock=1", uri=True, check_same_thread=False)
+        self._db = db
         # A write may continue in its thread after the target has ended, so the target cannot close it.
         self._close_db = weakref.finalize(self, db.close)
         db.executescript(_SCHEMA)
@@ -85,7 +90,7 @@ class WrittenIds:
 
 def _in_chunks(digests: list[bytes]) -> Iterator[list[bytes]]:
     """One statement takes many ids, because the thread waits for the interpreter's lock after each statement."""
-    return (digests[at : at + _MAX_PARAMETERS] for at in range(0, len(digests), _MAX_PARAMETERS))
+    return (digests[start : start + _MAX_PARAMETERS] for start in range(0, len(digests), _MAX_PARAMETERS))
 
 
 def _digest(delivery_id: str) -> bytes:

@@ -12,17 +12,7 @@ import msgspec
 from esb_plugins.formats.form.writer import URLENCODED
 from msgspec.structs import replace
 
-from esb import (
-    ContentType,
-    Context,
-    DecodeError,
-    EsbError,
-    OptionError,
-    Rejected,
-    Secret,
-    SentSecrets,
-    Unauthorized,
-)
+from esb import ContentType, Context, DecodeError, EsbError, OptionError, Rejected, Secret, SentSecrets, Unauthorized
 
 if TYPE_CHECKING:  # the options of `poll` import this module, also in a bus without a client
     from esb_plugins.adapters.http.connection import Response
@@ -72,12 +62,12 @@ def write_secrets(body: bytes, media_type: str, values: Mapping[str, str]) -> tu
 
 
 def _write_form(body: bytes, values: Mapping[str, str], charset: str) -> bytes:
-    others = [
+    kept_pairs = [
         pair
         for pair in body.split(b"&")
         if pair and not any(name in values for name, _ in parse_qsl(pair.decode("latin-1"), keep_blank_values=True))
     ]
-    return b"&".join([*others, urlencode(values, encoding=charset).encode()])
+    return b"&".join([*kept_pairs, urlencode(values, encoding=charset).encode()])
 
 
 def _write_json(text: bytes, path: Sequence[str], value: str) -> bytes:
@@ -86,10 +76,10 @@ def _write_json(text: bytes, path: Sequence[str], value: str) -> bytes:
         return msgspec.json.encode(value)
     if text.startswith(b"[") and path[0].isdecimal():
         items = _JSON_LIST.decode(text)
-        at = int(path[0])
-        if at >= len(items):
-            raise ValueError(f"a list has no item {at}")
-        items[at] = msgspec.Raw(_write_json(bytes(items[at]), path[1:], value))
+        index = int(path[0])
+        if index >= len(items):
+            raise ValueError(f"a list has no item {index}")
+        items[index] = msgspec.Raw(_write_json(bytes(items[index]), path[1:], value))
         return msgspec.json.encode(items)
     fields = _JSON_OBJECT.decode(text) or {}
     fields[path[0]] = msgspec.Raw(_write_json(bytes(fields.get(path[0], b"{}")), path[1:], value))
@@ -103,8 +93,8 @@ def _write_xml(body: bytes, values: Mapping[str, str]) -> bytes:
 
     root = Parser().parse_whole(body)
     for path, value in values.items():
-        first, *names = (name.rpartition(":")[2] for name in path.split("."))
-        if first != etree.QName(root).localname or not names:
+        root_name, *names = (name.rpartition(":")[2] for name in path.split("."))
+        if root_name != etree.QName(root).localname or not names:
             raise ValueError(f'"{path}" is no field within its root "{etree.QName(root).localname:.60}"')
         element = root
         attribute = names.pop()[1:] if names[-1].startswith("@") else ""

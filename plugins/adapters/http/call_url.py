@@ -9,14 +9,7 @@ from typing import Final
 from esb_plugins.adapters.http.address import parse_origin
 from esb_plugins.adapters.http.client import parse_url
 
-from esb import (
-    Context,
-    OptionError,
-    Rejected,
-    SentSecrets,
-    Unavailable,
-    check_egress,
-)
+from esb import Context, OptionError, Rejected, SentSecrets, Unavailable, check_egress
 
 ROOT: Final = re.compile(r"https?://[^/?#]*", re.IGNORECASE)
 _VALUE: Final = re.compile(r"\{(?!secret:)")
@@ -64,7 +57,8 @@ def is_listed(host: str, hosts: Iterable[str]) -> bool:
 
 def check_secret_place(url: str, option: str) -> None:
     """Raises OptionError for a secret in the host, which is looked up and shown."""
-    if (root := ROOT.match(url)) and "{secret:" in root[0]:
+    root = ROOT.match(url)
+    if root and "{secret:" in root[0]:
         raise OptionError(option, "a secret can be in the path or the query of a URL, but not in its host")
 
 

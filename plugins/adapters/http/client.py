@@ -46,7 +46,8 @@ def unpack(response: Response, limit: int, method: str = "", *, keeps_content: b
     than `limit`. A body that is not packed stays as it is. Only the 200 of a GET must have packed bytes.
     With `keeps_content` only a Transfer-Encoding is unpacked."""
     has_content = bool(response.body) or (method, response.status) == ("GET", 200)
-    for header in ("transfer-encoding",) if keeps_content else ("transfer-encoding", "content-encoding"):
+    coding_headers = ("transfer-encoding",) if keeps_content else ("transfer-encoding", "content-encoding")
+    for header in coding_headers:
         if header in response.headers and has_content:
             coding = response.headers[header].lower().removesuffix("chunked").strip(", \t")
             if coding in Decompressor.CODINGS:
@@ -68,7 +69,9 @@ def _inflate(data: bytes, coding: str, limit: int) -> tuple[bytes, bool]:
             if len(body) > limit:
                 return bytes(body[:limit]), False
     except ValueError:
-        return (bytes(body), False) if body or not data or data.startswith(_PACKED_BEGINS) else (data, True)
+        if body or not data or data.startswith(_PACKED_BEGINS):
+            return bytes(body), False
+        return data, True  # the header was wrong: the body is not packed
     return bytes(body), True
 
 
@@ -103,8 +106,8 @@ async def open_tunnel(
     address = f"[{origin.host}]:{origin.port}" if ":" in origin.host else f"{origin.host}:{origin.port}"
     try:
         transport.write(f"CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{login}\r\n".encode())
-        found = _STATUS.match(await reader.reply)
-        status = "no HTTP" if found is None else found[1].decode()
+        status_line = _STATUS.match(await reader.reply)
+        status = "no HTTP" if status_line is None else status_line[1].decode()
         if not status.startswith("2"):
             raise Unavailable(f"the proxy {proxy.authority} answered {status} to CONNECT", code="D415")
         tls_transport = await loop.start_tls(transport, protocol, context, server_hostname=origin.host)
@@ -249,7 +252,7 @@ class Client:
         loop = asyncio.get_running_loop()
         now = loop.time()
         for origin, connections in list(self._idle.items()):
-            usable = deque(c for c in connections if c.is_usable and now - c.idle_since < c.keep_alive_s)
+            usable = deque(idle for idle in connections if idle.is_usable and now - idle.idle_since < idle.keep_alive_s)
             for connection in connections:
                 if connection not in usable:
                     connection.close()
@@ -266,25 +269,27 @@ class Client:
         seconds = min(seconds, self._settings.connect)
         connection = ClientConnection(origin.authority, needs_close_notify=self._settings.close_notify)
         proxy = None if self._settings.proxy is None else parse_origin(self._settings.proxy)
-        peer, name = (origin, origin.authority) if proxy is None else (proxy, f"the proxy {proxy.authority}")
+        peer, peer_name = (origin, origin.authority) if proxy is None else (proxy, f"the proxy {proxy.authority}")
         check_egress(origin.host, origin.port)
         check_egress(peer.host, peer.port)
         try:
             async with asyncio.timeout(seconds):
                 if proxy is None or origin.scheme == "http":
-                    await self._open(peer, connection)
+                    await self._open_socket(peer, connection)
                     return connection
                 login = "".join(f"{key}: {value}\r\n" for key, value in self._proxy_login().items())
                 reader = ConnectReply()
                 context = self._tls_context()
-                await self._open(proxy, reader)
-                name = origin.authority
-                await open_tunnel(reader, proxy, origin, login, connection, context)
+                await self._open_socket(proxy, reader)
+                peer_name = origin.authority
+                await open_tunnel(
+                    reader=reader, proxy=proxy, origin=origin, login=login, protocol=connection, context=context
+                )
                 return connection
         except OSError as error:
-            raise unreachable(error, name, seconds, host=peer.host) from error
+            raise unreachable(error, peer_name, seconds, host=peer.host) from error
 
-    async def _open(self, peer: Origin, protocol: asyncio.Protocol) -> None:
+    async def _open_socket(self, peer: Origin, protocol: asyncio.Protocol) -> None:
         """Connects to the proxy if there is one, else to the server."""
         context = self._tls_context(for_proxy=self._settings.proxy is not None) if peer.scheme == "https" else None
         await asyncio.get_running_loop().create_connection(
@@ -330,8 +335,8 @@ def _default_headers(names: tuple[str, ...]) -> tuple[str, ...]:
 def _check_headers(headers: Mapping[str, str]) -> None:
     """Raises Rejected for a control character. A tab and other characters that are not printable are allowed."""
     for name, value in headers.items():
-        if found := CONTROL_CHARACTER.search(name + value):
-            reason = f"holds a line break or another control character: {found[0]!r}"
+        if control := CONTROL_CHARACTER.search(name + value):
+            reason = f"holds a line break or another control character: {control[0]!r}"
             raise Rejected(f'the header "{name}" {reason}', code="D442")
 
 
@@ -354,15 +359,15 @@ async def post_form(
             response = await client.send("POST", url, all_headers, urlencode(form).encode(), seconds=seconds)
             return response.status, response.body
 
-    plain = replace(settings, cert=None, key=None, proxy=None, proxy_login=None)
+    direct_settings = replace(settings, cert=None, key=None, proxy=None, proxy_login=None)
     try:
         status, body = await post(settings)
     except Unavailable:
-        if settings != plain:
+        if settings != direct_settings:
             with suppress(Unavailable):
-                return await post(plain)
+                return await post(direct_settings)
         raise
     if settings.proxy is not None and url.startswith("http:") and status in _PROXY_REFUSALS:
         with suppress(Unavailable):
-            return await post(plain)
+            return await post(direct_settings)
     return status, body

@@ -66,8 +66,9 @@ def shows_its_end(body: bytes) -> bool:
         return False
     if _EMPTY_ROOT.fullmatch(text, root.end()):
         return True
-    opened = len(re.findall(rb"<%b[\s>]" % re.escape(root[1]), text))
-    return text.endswith(end := b"</%b>" % root[1]) and text.count(end) == opened
+    start_tag_count = len(re.findall(rb"<%b[\s>]" % re.escape(root[1]), text))
+    end_tag = b"</%b>" % root[1]
+    return text.endswith(end_tag) and text.count(end_tag) == start_tag_count
 
 
 class Response(Struct, frozen=True):
@@ -108,17 +109,17 @@ class ClientConnection(asyncio.Protocol):
         self._response: asyncio.Future[Response] | None = None
         self._is_sent = False
         self._writable: asyncio.Future[None] | None = None
-        self._is_full = False
+        self._is_write_paused = False
         self._timer: asyncio.TimerHandle | None = None
-        self._timer_due = self._deadline = self._seconds = 0.0
-        self._reset(0, False)
+        self._timer_due = self._deadline = self._timeout_s = 0.0
+        self._reset(limit=0, bodyless=False)
 
     def _reset(self, limit: int, bodyless: bool) -> None:
         self._status = 0
         self._headers: dict[str, str] = {}
         self._cookies: tuple[str, ...] = ()
         self._body: list[bytes] = []
-        self._size = 0
+        self._body_size = 0
         self._head_size = 0
         self._received = b""
         self._is_irregular = False
@@ -147,7 +148,7 @@ class ClientConnection(asyncio.Protocol):
         self._response = future
         self._is_sent = False
         self._reset(limit, bodyless)
-        self._seconds = seconds
+        self._timeout_s = seconds
         self._deadline = self._loop.time() + seconds
         if self._timer is None or self._timer_due > self._deadline:
             self._set_timer()
@@ -156,18 +157,19 @@ class ClientConnection(asyncio.Protocol):
                 self._is_sent = True
                 self.transport.write(head + body)
             else:
-                await self._stream(head, body, future)
+                await self._stream_body(head, body, future)
             return await future
         except BaseException:  # also a cancellation just after the response: nobody would release the connection
             self.has_failed = True
             self.abort()
-            if not future.cancel() and not future.cancelled():
+            future.cancel()
+            if not future.cancelled():
                 future.exception()  # asyncio would log an error that nobody has read
             raise
         finally:
             self._response = None
 
-    async def _stream(self, head: bytes, body: AsyncIterator[bytes], future: asyncio.Future[Response]) -> None:
+    async def _stream_body(self, head: bytes, body: AsyncIterator[bytes], future: asyncio.Future[Response]) -> None:
         """Writes the body in chunks, with flow control. Stops when a response arrives early."""
         assert self.transport is not None
         self.transport.write(head)
@@ -176,7 +178,7 @@ class ClientConnection(asyncio.Protocol):
                 self.close()
                 return
             self.transport.write(chunk)
-            if self._is_full:
+            if self._is_write_paused:
                 self._writable = self._loop.create_future()
                 future.add_done_callback(self._resume_stream)
                 await self._writable
@@ -200,7 +202,7 @@ class ClientConnection(asyncio.Protocol):
         if self._deadline > self._timer_due:
             self._set_timer()
             return
-        self._give_up(f"{self.name} gave no response within {self._seconds:g}s", "D451")
+        self._give_up(f"{self.name} gave no response within {self._timeout_s:g}s", "D451")
 
     def _give_up(self, reason: str, code: str) -> None:
         self._fail(reason, code)
@@ -325,10 +327,10 @@ class ClientConnection(asyncio.Protocol):
         return "content-length" not in self._headers and "transfer-encoding" not in self._headers
 
     def pause_writing(self) -> None:
-        self._is_full = True
+        self._is_write_paused = True
 
     def resume_writing(self) -> None:
-        self._is_full = False
+        self._is_write_paused = False
         self._resume_stream()
 
     def _resume_stream(self, _: object = None) -> None:
@@ -366,12 +368,12 @@ class ClientConnection(asyncio.Protocol):
             self._parser = httptools.HttpResponseParser(self)  # the old one waits for a body
 
     def on_body(self, body: bytes) -> None:
-        if self._size + len(body) > self._max_body_bytes:
-            self._body.append(body[: self._max_body_bytes - self._size])
-            self._size = self._max_body_bytes
-            self._give_up("", "")
+        if self._body_size + len(body) > self._max_body_bytes:
+            self._body.append(body[: self._max_body_bytes - self._body_size])
+            self._body_size = self._max_body_bytes
+            self._give_up(reason="", code="")  # the status has come, so the result is an incomplete response
             return
-        self._size += len(body)
+        self._body_size += len(body)
         self._body.append(body)
 
     def on_message_complete(self) -> None:

@@ -23,18 +23,19 @@ class Cookies:
 
     def __init__(self) -> None:
         self._jar = CookieJar(DefaultCookiePolicy(strict_ns_domain=DefaultCookiePolicy.DomainStrictNonDomain))
-        self._names: dict[tuple[str, str, str], None] = {}
+        self._names_by_age: dict[tuple[str, str, str], None] = {}
 
     def values(self) -> list[str]:
         return [cookie.value for cookie in self._jar if cookie.value]
 
     def clear(self) -> None:
         self._jar.clear()
-        self._names.clear()
+        self._names_by_age.clear()
 
     def add_to(self, headers: Mapping[str, str], url: str) -> Mapping[str, str]:
         """The headers with the cookies for this URL, after those that they have already."""
-        self._jar.add_cookie_header(request := Request(url))
+        request = Request(url)
+        self._jar.add_cookie_header(request)
         if (cookies := request.get_header("Cookie")) is None:
             return headers
         name = next((name for name in headers if name.lower() == "cookie"), "Cookie")
@@ -45,15 +46,16 @@ class Cookies:
         if "set-cookie" not in response.headers:
             return
         host = urlsplit(url).hostname or ""
-        for line in _BETWEEN_COOKIES.split(response.headers["set-cookie"].encode("latin-1").decode("utf-8", "replace")):
+        joined_lines = response.headers["set-cookie"].encode("latin-1").decode("utf-8", "replace")
+        for line in _BETWEEN_COOKIES.split(joined_lines):
             if "." not in host:  # the jar refuses such a name as a domain, although it is that of the host
                 line = re.sub(rf"(?i);\s*domain=\.?{re.escape(host)}\s*(?=;|$)", "", line)
             self._jar.extract_cookies(cast("HTTPResponse", _SetCookie(line)), Request(url))
         present = {(cookie.domain, cookie.path, cookie.name): None for cookie in self._jar}
-        names = list({name: None for name in self._names if name in present} | present)
+        names = list({name: None for name in self._names_by_age if name in present} | present)
         for name in names[:-MAX_COOKIES]:
             self._jar.clear(*name)
-        self._names = dict.fromkeys(names[-MAX_COOKIES:])
+        self._names_by_age = dict.fromkeys(names[-MAX_COOKIES:])
 
 
 class _SetCookie:

@@ -97,10 +97,12 @@ class LoginSession:
         attempt = self.login.attempt(request.headers)
         if attempt is None:
             return await send(request)
-        if attempt.beside_headers()[1] and not isinstance(request.body, bytes):
+        _, body_fields, _ = attempt.beside_headers()
+        if body_fields and not isinstance(request.body, bytes):
             request = replace(request, body=b"".join([chunk async for chunk in request.body]))
         response = await self._send_with(attempt, send, request)
-        if not self._is_refused(attempt, response):
+        is_refused = self._note_response(attempt, response)
+        if not is_refused:
             return self._without_session(attempt, response)
         if isinstance(request.body, bytes):
             try:
@@ -109,7 +111,8 @@ class LoginSession:
             except TimeoutError:
                 raise Unavailable("the session has ended, and no time is left for a new one", code="D521") from None
             response = await self._send_with(attempt, send, replace(request, headers=headers))
-            if not self._is_refused(attempt, response):
+            is_refused = self._note_response(attempt, response)
+            if not is_refused:
                 return self._without_session(attempt, response)
         raise attempt.refusal(response.status, response.body)
 
@@ -137,7 +140,7 @@ class LoginSession:
                 sent.add(value)
         return self._echoes.compare(response, without_echo(response, sent)) if sent else response
 
-    def _is_refused(self, attempt: Attempt, response: Response) -> bool:
+    def _note_response(self, attempt: Attempt, response: Response) -> bool:
         return attempt.is_refused(response.status, response.headers, partial(self._tree_of, response))
 
     async def _send_login_call(

@@ -22,8 +22,8 @@ _OFFER: Final = re.compile(r"(?:^|,)\s*(NTLM|Negotiate)(?: +([A-Za-z0-9+/]+=*))?
 
 def offers(response: Response) -> dict[str, str]:
     """The schemes `NTLM` and `Negotiate` as far as a response offers them, each with its token or ""."""
-    found = _OFFER.findall(response.headers.get("www-authenticate", ""))
-    return {"NTLM" if name.upper() == "NTLM" else "Negotiate": token for name, token in found}
+    challenges = _OFFER.findall(response.headers.get("www-authenticate", ""))
+    return {"NTLM" if name.upper() == "NTLM" else "Negotiate": token for name, token in challenges}
 
 
 class Handshake:
@@ -36,7 +36,7 @@ class Handshake:
             password,
             hostname=host,
             service="HTTP",
-            channel_bindings=None if certificate is None else _bindings(certificate),
+            channel_bindings=None if certificate is None else _channel_bindings(certificate),
             protocol="ntlm",
             options=spnego.NegotiateOptions.use_ntlm,
         )
@@ -54,7 +54,7 @@ class Handshake:
             raise Unauthorized(reason) from error
 
 
-def _bindings(certificate: bytes) -> GssChannelBindings:
+def _channel_bindings(certificate: bytes) -> GssChannelBindings:
     """Binds the login to the server's certificate (RFC 5929, 4.1), for the Extended Protection of IIS."""
     try:
         algorithm = x509.load_der_x509_certificate(certificate).signature_hash_algorithm

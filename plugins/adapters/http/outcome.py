@@ -101,8 +101,8 @@ def to_utf_8(response: Response) -> bytes:
 
 def is_part(response: Response) -> bool:
     """Whether a 206 has less than the whole, as far as its Content-Range tells."""
-    found = _RANGE.search(response.headers.get("content-range", ""))
-    return response.status == 206 and (found is None or int(found[1]) > 0 or int(found[2]) + 1 < int(found[3]))
+    bounds = _RANGE.search(response.headers.get("content-range", ""))
+    return response.status == 206 and (bounds is None or int(bounds[1]) > 0 or int(bounds[2]) + 1 < int(bounds[3]))
 
 
 def without_part(response: Response) -> Response:
@@ -147,7 +147,9 @@ def delivery_error(response: Response, outcome: OutcomeClass, now: float) -> Del
             return Unauthorized(reason, evidence=evidence)
         case "permanent" if 300 <= response.status < 400:
             location = response.headers.get("location", "nowhere")[:200]
-            hint = "redirects are not followed" + " without redirects = true" * (location != "nowhere")
+            hint = "redirects are not followed"
+            if location != "nowhere":
+                hint += " without redirects = true"
             return Rejected(f"{reason} and points to {location}; {hint}", evidence=evidence, code="D441")
         case "permanent" if response.status == 415:
             hint = 'it does not take this Content-Type; set headers = { Content-Type = "..." } in the target'
@@ -271,7 +273,10 @@ class OutcomeClassifier:
         if outcome is None:
             outcome = classify_response(response, self._auth_status)
             if response.status == 409 and outcome == "permanent":
-                outcome = "unknown" if repeats_key else "throttled" if "retry-after" in response.headers else outcome
+                if repeats_key:
+                    outcome = "unknown"
+                elif "retry-after" in response.headers:
+                    outcome = "throttled"
             if self._later is not None and outcome in ("delivered", "permanent"):
                 self._check_later(response, self._later, outcome)
             if self._ok is not None and (outcome == "delivered" or self._ok_reads_status):
@@ -327,11 +332,11 @@ class OutcomeClassifier:
             )
         return outcome
 
-    def _parse_reply(self, response: Response, ok: Program) -> Any:
+    def _parse_reply(self, response: Response, program: Program) -> Any:
         """Returns the response body for `ok`: the tree of valid JSON or XML, or else text. JSON that is called text is
         a tree only if `ok` reads its fields."""
         declared = response.headers.get("content-type", "")
-        media = media_type_of(response) if _READS_FIELDS.search(ok.text) else declared
+        media = media_type_of(response) if _READS_FIELDS.search(program.text) else declared
         try:
             return parse_body(response, media, self._codecs)
         except MessageError:

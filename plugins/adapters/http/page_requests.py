@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from esb import Delivery, Receipt, Reply
 
-_decode = msgspec.json.Decoder(PageRequest).decode
+_decode_page = msgspec.json.Decoder(PageRequest).decode
 _HIDDEN = "***"
 _UNSTORED_HEADERS = ("set-cookie", "authorization", "www-authenticate", NUMBER_HEADER)
 
@@ -24,7 +24,7 @@ def for_page(delivery: Delivery, own_call: str) -> Delivery:
     """The delivery with the method and the URL of its page. Raises Rejected for a page on another host."""
     if not delivery.page:
         return delivery
-    page = _decode(delivery.page)
+    page = _decode_page(delivery.page)
     method, url = split_call(delivery.values.get("http", own_call))
     if page.address:
         method, url = page.method, _with_own_secrets(next_address(url, page.address), url)
@@ -33,17 +33,17 @@ def for_page(delivery: Delivery, own_call: str) -> Delivery:
     return replace(delivery, values={**delivery.values, "http": f"{method} {url}"})
 
 
-def _with_own_secrets(address: str, own: str) -> str:
+def _with_own_secrets(address: str, own_url: str) -> str:
     """A stored response has `***` for each secret of its request. The target's own URL has them at the same places."""
     if _HIDDEN not in address:
         return address
     path, mark, query = address.partition("?")
-    own_path, _, own_query = own.partition("?")
+    own_path, _, own_query = own_url.partition("?")
     own_segments = own_path.split("/")
     own_fields = {field.partition("=")[0]: field for field in own_query.split("&")}
     segments = [
-        own_segments[at] if _HIDDEN in segment and at < len(own_segments) else segment
-        for at, segment in enumerate(path.split("/"))
+        own_segments[index] if _HIDDEN in segment and index < len(own_segments) else segment
+        for index, segment in enumerate(path.split("/"))
     ]
     fields = [own_fields.get(item.partition("=")[0], item) if _HIDDEN in item else item for item in query.split("&")]
     return f"{'/'.join(segments)}{mark}{'&'.join(fields)}"
@@ -54,7 +54,7 @@ def page_receipt(
 ) -> Receipt:
     """The receipt for a step or a route that uses the response. `check` raises the error of a failure. With
     `takes_part` a further page is not reported."""
-    page = _decode(delivery.page) if delivery.page else None
+    page = _decode_page(delivery.page) if delivery.page else None
     if page is not None and response.status in page.end and not is_limited(response):
         return Receipt(note=f"{response.status} behind the last page", reply=Reply(status=response.status))
     receipt = check(response)
@@ -64,6 +64,7 @@ def page_receipt(
     if page is None:
         return replace(receipt, reply=replace(reply, further=further)) if further else receipt
     headers = {name: value for name, value in response.headers.items() if name not in _UNSTORED_HEADERS}
-    if page.parameter and (number := page_number(delivery.values.get("http", ""), page.parameter)) is not None:
+    number = page_number(delivery.values.get("http", ""), page.parameter) if page.parameter else None
+    if number is not None:
         headers[NUMBER_HEADER] = str(number)
     return replace(receipt, reply=replace(reply, headers=headers, further=further))

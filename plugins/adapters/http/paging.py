@@ -94,8 +94,8 @@ def next_address(url: str, address: Any) -> str:
     except ValueError as error:
         raise Rejected(f"the next page cannot be called: {error}", code="D445") from error
     if current.host != next_origin.host:
-        named, own = (f"{origin.scheme}://{origin.authority}" for origin in (next_origin, current))
-        raise Rejected(f"the next page is at {named}, another host than {own}", code="D445")
+        next_root, own_root = (f"{origin.scheme}://{origin.authority}" for origin in (next_origin, current))
+        raise Rejected(f"the next page is at {next_root}, another host than {own_root}", code="D445")
     if (current.scheme, current.port) == (next_origin.scheme, next_origin.port):
         return joined
     return f"{current.scheme}://{current.authority}{path}"

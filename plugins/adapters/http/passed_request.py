@@ -48,12 +48,12 @@ def write_request(method: str, path_and_query: str, prefix_segments: int) -> str
 def read_request(line: str) -> tuple[str, str, str, str]:
     """Returns the method, the prefix, the rest of the path, and the query with its `?`. Raises Rejected. The path is
     checked again, because the source may be that of a plugin."""
-    found = _REQUEST.fullmatch(line)
-    if found is None or leaves_prefix(found[3]):
+    match = _REQUEST.fullmatch(line)
+    if match is None or leaves_prefix(match[3]):
         raise Rejected(
             "the message did not come as an HTTP request below a prefix, so it cannot be passed on", code="D442"
         )
-    return found[1], found[2], found[3], found[4]
+    return match[1], match[2], match[3], match[4]
 
 
 def hop_by_hop(headers: Mapping[str, str]) -> frozenset[str]:

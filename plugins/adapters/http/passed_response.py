@@ -21,7 +21,7 @@ _NOT_COPIED: Final = frozenset({"content-type", "set-cookie", "proxy-authenticat
 """Headers that have a field of `Reply`, and those about the way to the backend, which is not the caller's."""
 _OF_SERVER: Final = frozenset({"content-length", "content-type", "date", "server"})
 """Headers that esb writes for its own response."""
-_USUAL: Final = re.compile(
+_USUAL_HEADERS: Final = re.compile(
     r"vary|via|age|pragma|expires|cache-control|accept-ranges|nel|report-to|server-timing|x-powered-by|x-aspnet.*"
     r"|x-(?:content-type|frame|download)-options|x-xss-protection|x-cache|strict-transport-security"
     r"|(?:access-control|cross-origin|cf)-.*|.*-policy|.*(?:request|trace|correlation)-?id"
@@ -36,23 +36,32 @@ class ResponseHeaders:
     def __init__(self, patterns: Sequence[str] | None, context: Context) -> None:
         self._patterns = patterns
         self._log = context.logger("http")
-        self._logged: set[str] = set()
+        self._logged_names: set[str] = set()
 
     def add(self, receipt: Receipt, response: Response, delivery: Delivery) -> Receipt:
         """The receipt with the listed headers in its reply. The record of the attempt names the others."""
         if (reply := receipt.reply) is None:
             return receipt
         others = response.headers.keys() - reply.headers.keys() - hop_by_hop(response.headers) - _OF_SERVER
-        listed = {name for name in others - _NOT_COPIED for it in self._patterns or () if fnmatchcase(name, it.lower())}
+        listed = {
+            name
+            for name in others - _NOT_COPIED
+            for pattern in self._patterns or ()
+            if fnmatchcase(name, pattern.lower())
+        }
         passed = {
             name: _as_text(text)
             for name, text in response.headers.items()
             if name in listed and not CONTROL_CHARACTER.search(text)
         }
         delivery.exchange.note_left_out(others - passed.keys())
-        left_out = sorted(name for name in others - _NOT_COPIED if not _USUAL.fullmatch(name))
-        if self._patterns is None and not self._logged.issuperset(left_out) and len(self._logged) < _MAX_LOGGED_NAMES:
-            self._logged.update(left_out)
+        left_out = sorted(name for name in others - _NOT_COPIED if not _USUAL_HEADERS.fullmatch(name))
+        if (
+            self._patterns is None
+            and not self._logged_names.issuperset(left_out)
+            and len(self._logged_names) < _MAX_LOGGED_NAMES
+        ):
+            self._logged_names.update(left_out)
             self._log.info(
                 "D550 headers of the response are left out: %.500s; see response_headers", ", ".join(left_out)
             )
@@ -92,10 +101,10 @@ def _as_text(value: str) -> str:
 def _for_caller(address: str, base: str, prefix: str) -> str:
     """Replaces the target's URL, or its path, at the beginning of an address. Any other address stays."""
     path = urlsplit(base).path.rstrip("/")
-    own = re.match(rf"(?:{re.escape(base.rstrip('/'))}|(?=/){re.escape(path)})(?=[/?#]|$)", address)
-    if own is None or address.startswith(("//", "/\\"), own.end()):
+    base_match = re.match(rf"(?:{re.escape(base.rstrip('/'))}|(?=/){re.escape(path)})(?=[/?#]|$)", address)
+    if base_match is None or address.startswith(("//", "/\\"), base_match.end()):
         return address
-    return prefix + address[own.end() :] if prefix else "/" + address[own.end() :].removeprefix("/")
+    return prefix + address[base_match.end() :] if prefix else "/" + address[base_match.end() :].removeprefix("/")
 
 
 def _bad_gateway(reason: str) -> Receipt:

@@ -13,7 +13,7 @@ from esb import Context, HeaderFilter, PassedHeader, is_login_header
 NEVER_PASSED: Final = FRAMING_HEADERS | {"host", "expect", "content-type", "accept-encoding", "proxy-authorization"}
 """Headers about one connection, and those that the client writes for its own request."""
 _ABOUT_BYTES: Final = frozenset({"content-encoding", "content-md5", "content-digest", "repr-digest", "digest"})
-_BEGINS: Final = {
+_MAGIC_BYTES: Final = {
     "gzip": (b"\x1f\x8b",),
     "x-gzip": (b"\x1f\x8b",),
     "deflate": (b"x\x01", b"x\x9c", b"x\xda"),
@@ -45,18 +45,18 @@ def logs_connection_in(passed: Mapping[str, str]) -> bool:
 
 def coding_of(declared: str, begin: bytes) -> str:
     """The Content-Encoding of a message, if its body is still packed so; else ""."""
-    return declared.strip() if begin.startswith(_BEGINS.get(declared.strip().lower(), ())) else ""
+    return declared.strip() if begin.startswith(_MAGIC_BYTES.get(declared.strip().lower(), ())) else ""
 
 
 def header_filter(patterns: Sequence[str], context: Context, *, passes_requests: bool = False) -> HeaderFilter:
     """Some headers pass only where the option has their whole name."""
-    named = {pattern.lower() for pattern in patterns}
+    listed_names = {pattern.lower() for pattern in patterns}
 
     def refusal(header: PassedHeader) -> str:
         name = header.name.lower()
         if not HEADER_NAME.fullmatch(name) or CONTROL_CHARACTER.search(header.text):
             return "HTTP does not allow one of its characters"
-        if name in named:
+        if name in listed_names:
             return ""
         if is_login_header(name):
             return "a login passes only by its name"

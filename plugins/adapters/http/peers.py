@@ -17,7 +17,7 @@ from esb import Script, SourcePeer, Verdict, serve_streams
 _STATUS_OF_MOVE: Final = {"yes": 200, "no": 422, "later": 503}
 
 
-async def _read(reader: asyncio.StreamReader) -> tuple[bytes, bytes]:
+async def _read_http_message(reader: asyncio.StreamReader) -> tuple[bytes, bytes]:
     """The head and the body of a request or a response."""
     head = await reader.readuntil(b"\r\n\r\n")
     length = re.search(rb"(?i)content-length: *(\d+)", head)
@@ -34,7 +34,11 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
     """A server that answers each move with a status."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        while (move := await next_move(script, (await _read(reader))[1])) != "close":
+        while True:
+            _, body = await _read_http_message(reader)
+            move = await next_move(script, body)
+            if move == "close":
+                return
             if move != "silence":
                 writer.write(_http_message(b"HTTP/1.1 %d Status" % _STATUS_OF_MOVE[move]))
 
@@ -59,11 +63,13 @@ async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
         with closing(writer):
             writer.write(_http_message(b"POST /orders/north HTTP/1.1", message))
             try:
-                answers.append(b"".join(await _read(reader)))
+                answers.append(b"".join(await _read_http_message(reader)))
             except (OSError, EOFError):
                 return "none"
         status = int(answers[-1].split()[1])
-        return "yes" if status < 300 else "later" if status == 429 or status >= 500 else "no"
+        if status < 300:
+            return "yes"
+        return "later" if status == 429 or status >= 500 else "no"
 
     yield SourcePeer({}, send, sections={"bus": {"http": f"{host}:{port}"}}, answers=answers)
 
@@ -74,10 +80,14 @@ async def poll_peer(folder: Path) -> AsyncIterator[SourcePeer]:
     items: list[tuple[bytes, asyncio.Event]] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        while found := re.search(rb"since=(\d+)", (await _read(reader))[0]):
-            since = int(found[1])
-            for _, passed in items[:since]:
-                passed.set()
+        while True:
+            head, _ = await _read_http_message(reader)
+            match = re.search(rb"since=(\d+)", head)
+            if match is None:
+                return
+            since = int(match[1])
+            for _, acknowledged in items[:since]:
+                acknowledged.set()
             writer.write(
                 _http_message(b"HTTP/1.1 200 OK", b'{"data":[%b]}' % b",".join(item for item, _ in items[since:]))
             )

@@ -31,7 +31,10 @@ def seconds_to_wait(response: Response, now: float) -> float | None:
     if (after := retry_after(response.headers.get("retry-after", ""), now)) is not None:
         return after
     prefix = _used_up_prefix(response)
-    if not prefix or not _SECONDS.fullmatch(reset := response.headers.get(f"{prefix}-reset", "").strip()):
+    if not prefix:
+        return None
+    reset = response.headers.get(f"{prefix}-reset", "").strip()
+    if not _SECONDS.fullmatch(reset):
         return None
     return next((wait for wait in (float(reset) - now, float(reset)) if 0 < wait <= MAX_RESET_S), None)
 

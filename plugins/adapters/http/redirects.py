@@ -25,7 +25,7 @@ REDIRECT_STATUSES: Final = frozenset({301, 302, 303, 307, 308})
 _TO_RESULT: Final = (302, 303)
 """The server may have done the work, and then names its result. The other statuses ask for the same request at another
 address: a GET after 301, which browsers send, would lose the message."""
-_READING: Final = ("GET", "HEAD")
+_READING_METHODS: Final = ("GET", "HEAD")
 _PAGE_TYPES: Final = ("text/html", "application/xhtml+xml")
 _PASSWORD_FIELD: Final = re.compile(rb"""<input\b[^<>]{0,500}?\btype\s*=\s*["']?password""", re.IGNORECASE)
 
@@ -54,15 +54,20 @@ def next_call(call: Call, response: Response, hosts: Collection[str]) -> Call:
     """The request that a redirect asks for. Raises ValueError with the reason for not sending it."""
     url = _resolve(call.url, response.headers["location"])
     origin = split_url(call.url)[0]
-    new = split_url(url)[0]
-    if origin.scheme == "https" and new.scheme == "http":
+    new_origin = split_url(url)[0]
+    if origin.scheme == "https" and new_origin.scheme == "http":
         raise ValueError("it leads from https to http")
-    if new.host != origin.host and not is_listed(new.host, hosts):
+    if new_origin.host != origin.host and not is_listed(new_origin.host, hosts):
         raise ValueError("its host is not in `hosts`")
     if _may_be_done(call, response) and (response.status == 303 or not _has_moved(call, url)):
         headers = {name: text for name, text in call.headers.items() if not _is_about_body(name.lower())}
         call = replace(call, method="GET", headers=headers, body=None, has_secret_body=False)
-    if _is_same(origin, new) or (new.host, origin.port, new.port, new.scheme) == (origin.host, 80, 443, "https"):
+    if _is_same_origin(origin, new_origin) or (new_origin.host, origin.port, new_origin.port, new_origin.scheme) == (
+        origin.host,
+        80,
+        443,
+        "https",
+    ):
         return replace(call, url=url)
     if call.has_secret_body or call.secrets.are_in(url):
         raise ValueError("another server would get a secret")
@@ -75,26 +80,26 @@ def next_call(call: Call, response: Response, hosts: Collection[str]) -> Call:
 
 
 def _may_be_done(call: Call, response: Response) -> bool:
-    return response.status in _TO_RESULT and call.method not in _READING
+    return response.status in _TO_RESULT and call.method not in _READING_METHODS
 
 
 def _has_moved(call: Call, url: str) -> bool:
     """Whether a 302 asks for the same request at `url`, and does not name its result. Servers use it for both, although
     only a POST may become a GET (RFC 9110, 15.4.3). Raises ValueError where a guess could lose a write, repeat it, or
     apply it to something else."""
-    old = _segments(call.url)
-    new = _segments(url)
+    old_path = _segments(call.url)
+    new_path = _segments(url)
     if _gains_slash(call.url, url):
         return True
-    if call.method != "POST" or (old[-1:] == new[-1:] and not call.only_reads):
+    if call.method != "POST" or (old_path[-1:] == new_path[-1:] and not call.only_reads):
         remedy = 'write the new address, or classes = { 302 = "delivered" } if the server has done the work'
         note_guess("a 302 does not count as the result of a write", remedy, is_information=True)
     if call.method == "POST":
-        if old[-1:] == new[-1:] and not call.only_reads:
+        if old_path[-1:] == new_path[-1:] and not call.only_reads:
             raise ValueError("the address seems to have moved, and a GET would lose the POST")
-        return old[-1:] == new[-1:]
-    is_back = new == old[: len(new)] and _is_same(split_url(call.url)[0], split_url(url)[0])
-    if is_back or (call.method == "DELETE" and not set(old[-1:]) <= set(new)):
+        return old_path[-1:] == new_path[-1:]
+    is_back = new_path == old_path[: len(new_path)] and _is_same_origin(split_url(call.url)[0], split_url(url)[0])
+    if is_back or (call.method == "DELETE" and not set(old_path[-1:]) <= set(new_path)):
         raise ValueError(f"it seems to name a result, which must not get the {call.method}")
     return True
 
@@ -132,7 +137,7 @@ def _resolve(base: str, location: str) -> str:
     return urljoin(base, quote(location.strip().encode("latin-1"), safe=punctuation)).partition("#")[0]
 
 
-def _is_same(one: Origin, other: Origin) -> bool:
+def _is_same_origin(one: Origin, other: Origin) -> bool:
     return (one.scheme, one.host, one.port) == (other.scheme, other.host, other.port)
 
 
@@ -141,7 +146,7 @@ def _is_about_body(name: str) -> bool:
     return name.startswith(("content-", "ce-", "if-")) or name.endswith(("idempotency-key", "soapaction", "digest"))
 
 
-def _describe(call: Call, response: Response) -> str:
+def _describe_redirect(call: Call, response: Response) -> str:
     """A redirect for people. Its query is left out, since that of a download is often a key."""
     address = call.secrets.hide(response.headers["location"]).partition("?")[0]
     return f"{response.status} to {one_line(address, 200)}"
@@ -154,8 +159,8 @@ class Redirects:
     def __init__(
         self, own: Client | Session, plain: Client, hosts: Collection[str], classified: Collection[str] = ()
     ) -> None:
-        self._own = own
-        self._plain = plain
+        self._own_client = own
+        self._plain_client = plain
         self._hosts = hosts
         self._statuses = REDIRECT_STATUSES - set(map(int, classified))
 
@@ -169,7 +174,7 @@ class Redirects:
         is_result = False
         method = call.method
         while self.applies_to(response):
-            steps.append(_describe(call, response))
+            steps.append(_describe_redirect(call, response))
             with without_repeat(steps, is_result or _may_be_done(call, response)):
                 try:
                     call = next_call(call, response, hosts)
@@ -189,7 +194,7 @@ class Redirects:
         check_chosen_host(call.url)
         body, size = (b"", 0) if call.body is None else await call.body()
         seconds = max(call.deadline - asyncio.get_running_loop().time(), 0.001)
-        client = self._plain if call.has_left else self._own
+        client = self._plain_client if call.has_left else self._own_client
         return await client.send(
             call.method, call.url, call.headers, body, size=size, seconds=seconds, limit=call.limit
         )

@@ -50,17 +50,17 @@ class Session:
         self._passed_logins = {name.lower() for name in passed if takes_cookies and is_login_header(name)}
         self._jar_of_login = lru_cache(MAX_JARS)(lambda login: None if cookies is None else type(cookies)())
         self._takes_cookies = takes_cookies
-        self._calls = calls
+        self._login_session = calls
         self._context = context
         self._last_status: int | None = None
         self._client = client
         self._cookies = cookies
-        self._login = login
+        self._ntlm_login = login
         self._logged_in: WeakSet[ClientConnection] = WeakSet()
         self._scheme = "NTLM"
 
     def cookie_values(self) -> list[str]:
-        fetched = [] if self._calls is None else self._calls.login.hidden_values()
+        fetched = [] if self._login_session is None else self._login_session.login.hidden_values()
         return [*fetched, *([] if self._cookies is None else self._cookies.values())]
 
     async def send(
@@ -75,11 +75,12 @@ class Session:
         limit: int = 1_000_000,
     ) -> Response:
         """As `Client.send`. A refused login ends the session: only the cookies of that response stay."""
-        if self._login is not None and not isinstance(body, bytes):
+        if self._ntlm_login is not None and not isinstance(body, bytes):
             body = b"".join([chunk async for chunk in body])
-        request = Request(method, url, headers, body, size, asyncio.get_running_loop().time() + seconds, limit)
-        if self._calls is not None:
-            return await self._calls.send(self._send, request)
+        deadline = asyncio.get_running_loop().time() + seconds
+        request = Request(method=method, url=url, headers=headers, body=body, size=size, deadline=deadline, limit=limit)
+        if self._login_session is not None:
+            return await self._login_session.send(self._send, request)
         if self._logs_in_for_cookie(request):
             return await self._send_as_login(partial(self._send, request))
         return await self._send(request)
@@ -114,17 +115,17 @@ class Session:
             for _ in range(2):
                 if not connection.is_usable:
                     connection = await self._acquire(request)
-                response, is_over = await self._log_in(login, connection, request)
+                response, is_over = await self._log_in_by_ntlm(login, connection, request)
                 if is_over:
                     break
-            return self._last(response, request)
+            return self._note_final_response(response, request)
 
         try:
-            if self._login is None or connection in self._logged_in:
+            if self._ntlm_login is None or connection in self._logged_in:
                 response = await self._exchange(connection, request)
-                if self._login is None or response.status != 401:
-                    return self._last(response, request)
-            return await self._send_as_login(partial(log_in, self._login))
+                if self._ntlm_login is None or response.status != 401:
+                    return self._note_final_response(response, request)
+            return await self._send_as_login(partial(log_in, self._ntlm_login))
         finally:
             self._client.release(parse_url(request.url)[0], connection)
 
@@ -135,23 +136,25 @@ class Session:
         login = frozenset(item for item in request.headers.items() if item[0].lower() in self._passed_logins)
         return self._jar_of_login(login) if login else self._cookies
 
-    def _last(self, response: Response, request: Request) -> Response:
+    def _note_final_response(self, response: Response, request: Request) -> Response:
         self._last_status = response.status
-        if response.status == 401 and (jar := self._jar_of(request)) is not None and self._takes_cookies:
+        jar = self._jar_of(request) if response.status == 401 else None
+        if jar is not None and self._takes_cookies:
             jar.clear()
             jar.store(response, request.url)
         return response
 
-    async def _exchange(self, connection: ClientConnection, request: Request, login: str = "") -> Response:
+    async def _exchange(self, connection: ClientConnection, request: Request, authorization: str = "") -> Response:
         headers = request.headers
         jar = self._jar_of(request)
-        if login:
+        if authorization:
             headers = {name: value for name, value in headers.items() if name.lower() != "authorization"}
-            headers["Authorization"] = login
+            headers["Authorization"] = authorization
         if jar is not None:
             headers = jar.add_to(headers, request.url)
         length = len(request.body) if isinstance(request.body, bytes) else request.size
-        head = self._client.build_head(request.method, *parse_url(request.url), headers, length)
+        origin, path = parse_url(request.url)
+        head = self._client.build_head(request.method, origin, path, headers, length)
         response = await connection.exchange(
             head, request.body, seconds=request.seconds_left, limit=request.limit, bodyless=request.method == "HEAD"
         )
@@ -163,7 +166,9 @@ class Session:
         connection.keep_alive_s = keep_alive_of(response)
         return unpack(response, request.limit, request.method)
 
-    async def _log_in(self, login: NtlmAuth, connection: ClientConnection, request: Request) -> tuple[Response, bool]:
+    async def _log_in_by_ntlm(
+        self, login: NtlmAuth, connection: ClientConnection, request: Request
+    ) -> tuple[Response, bool]:
         """The response, and False when the server wants the other scheme. The first message has the whole request too:
         a server that needs no login carries it out."""
         from esb_plugins.adapters.http.ntlm import Handshake, offers
@@ -196,11 +201,9 @@ async def open_session(
     login = context.auth if isinstance(context.auth, NtlmAuth) else None
     calls = open_login_session(client, context.auth, context)
     if not cookies or (calls is not None and calls.login.keeps_cookies):
-        return (
-            None
-            if login is None and calls is None
-            else Session(client, None, login, calls, context=context, takes_cookies=takes_cookies)
-        )
+        if login is None and calls is None:
+            return None
+        return Session(client, cookies=None, login=login, calls=calls, context=context, takes_cookies=takes_cookies)
     from esb_plugins.adapters.http.cookies import Cookies
 
     jar = Cookies() if cookies is True else await context.shared(("cookies", cookies), lambda: nullcontext(Cookies()))

@@ -53,13 +53,13 @@ class SourceClient:
         *,
         fields: Mapping[str, Secret] = {},
     ) -> None:
-        self._own = own
+        self._own_client = own
         self._context = context
-        self._fields = fields
+        self._secret_fields = fields
         self._echoes = EchoNotice(context)
         self._redirects = Redirects(own, plain, options.hosts) if options.redirects else None
         texts = [(address, "url"), *((text, "header") for text in options.headers.values())]
-        self._templates = [(context.template(text), quote) for text, quote in texts if "secret:" in text]
+        self._secret_templates = [(context.template(text), quote) for text, quote in texts if "secret:" in text]
         self._wants_part = "range" in map(str.lower, options.headers)
 
     async def send(
@@ -68,17 +68,17 @@ class SourceClient:
         """As `Client.send`. Also raises Rejected for a success that is not the whole, or cannot be unpacked."""
         sent = SentSecrets()
         deadline = asyncio.get_running_loop().time() + seconds
-        for template, quote in self._templates:
+        for template, quote in self._secret_templates:
             template.with_secrets(sent, quote)
         if sent.in_url:
             references = "|".join(map(re.escape, sorted(sent.in_url, key=len, reverse=True)))
             url = re.sub(references, lambda found: sent.in_url[found[0]], url)
-        if self._fields and method == "POST":
+        if self._secret_fields and method == "POST":
             name = next((name for name in headers if name.lower() == "content-type"), "Content-Type")
-            values = read_secrets(self._fields, self._context, sent)
+            values = read_secrets(self._secret_fields, self._context, sent)
             body, media_type = write_secrets(body, headers.get(name, "application/json"), values)
             headers = {**headers, name: media_type}
-        response = await self._own.send(method, url, headers, body, seconds=seconds, limit=limit)
+        response = await self._own_client.send(method, url, headers, body, seconds=seconds, limit=limit)
         if self._redirects is not None and self._redirects.applies_to(response):
 
             async def same_body() -> tuple[Body, int]:
@@ -93,7 +93,7 @@ class SourceClient:
                 limit=limit,
                 secrets=sent,
                 logins=await self._login_names(),
-                has_secret_body=bool(self._fields),
+                has_secret_body=bool(self._secret_fields),
                 only_reads=True,
             )
             response = await self._redirects.follow(call, response, [])
@@ -101,13 +101,13 @@ class SourceClient:
                 response = replace(response, url="")  # the next page would take the login there
         if sent:
             response = self._echoes.compare(response, without_echo(_with_references(response, sent, url), sent))
-        return self._whole(response)
+        return self._require_whole(response)
 
     async def _login_names(self) -> tuple[str, ...]:
         auth = self._context.auth
         return () if auth is None or isinstance(auth, NtlmAuth) else tuple(await auth.headers())
 
-    def _whole(self, response: Response) -> Response:
+    def _require_whole(self, response: Response) -> Response:
         if response.body and response.status < 300 and _PACKED.search(response.headers.get("content-encoding", "")):
             coding = response.headers["content-encoding"]
             raise Rejected(f"the answer is packed with {coding:.40}, which esb cannot unpack", code="D533")
@@ -121,17 +121,17 @@ def _with_references(response: Response, sent: SentSecrets, url: str) -> Respons
     """The response with the reference in place of each secret of the URL, so that its link to the next page works. One
     that could be data counts only behind the same characters as in `url`, such as `key=`."""
     for reference, value in sent.in_url.items():
-        one = SentSecrets()
-        one.add(unquote(value))
+        secret = SentSecrets()
+        secret.add(unquote(value))
         if not sent.could_be_data(unquote(value)):
-            headers = {name: one.hide(text, mark=reference) for name, text in response.headers.items()}
-            body = one.hide_in_content(response.body, mark=reference)
-            response = replace(response, url=one.hide(response.url, mark=reference), headers=headers, body=body)
+            headers = {name: secret.hide(text, mark=reference) for name, text in response.headers.items()}
+            body = secret.hide_in_content(response.body, mark=reference)
+            response = replace(response, url=secret.hide(response.url, mark=reference), headers=headers, body=body)
             continue
-        places = {*re.findall(rf"([\w-]{{0,40}}=|/[\w-]{{0,40}}?){re.escape(value)}", url)} or {"="}
-        behind = "|".join(f"(?<={re.escape(place)})" for place in places)
-        spellings = "|".join(map(re.escape, one.spellings))
-        pattern = rf"""(?:{behind})(?:{spellings})(?![^&#/?"'<>\s\\])"""
+        prefixes = {*re.findall(rf"([\w-]{{0,40}}=|/[\w-]{{0,40}}?){re.escape(value)}", url)} or {"="}
+        lookbehind = "|".join(f"(?<={re.escape(prefix)})" for prefix in prefixes)
+        spellings = "|".join(map(re.escape, secret.spellings))
+        pattern = rf"""(?:{lookbehind})(?:{spellings})(?![^&#/?"'<>\s\\])"""
         response = replace(
             response,
             url=re.sub(pattern, reference, response.url),

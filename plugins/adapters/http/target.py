@@ -35,14 +35,7 @@ from esb_plugins.adapters.http.passing import (
     logs_connection_in,
 )
 from esb_plugins.adapters.http.peers import target_peer
-from esb_plugins.adapters.http.redirects import (
-    Body,
-    Call,
-    Redirects,
-    check_no_web_page,
-    with_redirects,
-    without_repeat,
-)
+from esb_plugins.adapters.http.redirects import Body, Call, Redirects, check_no_web_page, with_redirects, without_repeat
 from esb_plugins.adapters.http.serving.body import MAX_INLINE_BYTES, peek
 from esb_plugins.adapters.http.session import NtlmAuth, Session, open_session
 from esb_plugins.adapters.http.target_options import (
@@ -95,7 +88,7 @@ class HttpCaller:
     ) -> None:
         self._redirects = redirects
         passing = header_filter(options.pass_headers, context, passes_requests=options.passes_requests)
-        self._passing = passing if passing or options.passes_requests else None
+        self._header_filter = passing if passing or options.passes_requests else None
         fields = () if options.upload is None else options.upload.fields.values()
         self.has_secret_body = bool(options.secrets) or any("secret:" in text for text in fields)
         """Whether a redirect must not take the body to another server."""
@@ -112,11 +105,11 @@ class HttpCaller:
         self._echoes = EchoNotice(context)
         self.response_headers = ResponseHeaders(options.response_headers, context)
         self._has_host_from_message = not Remote.of_url(split_call(options.http)[1]).host
-        self._seconds = max(context.timeout * 0.95, context.timeout - 0.5)
-        self._limit = int(options.max_reply)
-        ours = (context.id_header or "").lower()
-        self._sends_key = ours.endswith("idempotency-key")
-        self._configured_names = {name.lower(): name for name in options.headers if name.lower() != ours}
+        self._timeout_s = max(context.timeout * 0.95, context.timeout - 0.5)
+        self._max_reply_bytes = int(options.max_reply)
+        id_header = (context.id_header or "").lower()
+        self._sends_key = id_header.endswith("idempotency-key")
+        self._configured_names = {name.lower(): name for name in options.headers if name.lower() != id_header}
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         """Returns when the response means "delivered". Raises the DeliveryError of any other outcome."""
@@ -125,9 +118,11 @@ class HttpCaller:
         delivery = for_page(delivery, self._options.http)
         response = await self.call(delivery)
         if delivery.wants_response:
-            receipt = page_receipt(delivery, response, partial(self._check, delivery), takes_part=self._options.partial)
+            receipt = page_receipt(
+                delivery, response, partial(self._to_receipt, delivery), takes_part=self._options.partial
+            )
             return self.response_headers.add(receipt, response, delivery)
-        return self._check(delivery, response)
+        return self._to_receipt(delivery, response)
 
     async def _pass_request(self, delivery: Delivery) -> Receipt:
         """Sends the request of a caller. Any response is its result, unless nobody waits who could act on an error."""
@@ -136,12 +131,12 @@ class HttpCaller:
         url = base.rstrip("/") + rest if rest else base
         response = await self.call(replace(delivery, values={**delivery.values, "http": f"{method} {url}{query}"}))
         if not delivery.wants_response:
-            return self._check(delivery, response)
+            return self._to_receipt(delivery, response)
         if response.status in self._options.auth_status and self._auth is not None:
             self._auth.invalidate_token()
         return passed_receipt(response, method, base, prefix)
 
-    def _check(self, delivery: Delivery, response: Response) -> Receipt:
+    def _to_receipt(self, delivery: Delivery, response: Response) -> Receipt:
         receipt = self._classify(delivery, response)
         if response.status < 300 and not self._options.passes_requests:
             reason = self._check_document(delivery, response)
@@ -164,9 +159,8 @@ class HttpCaller:
         if response.status < 300 and not self.recognises_result and not _only_reads(self._options):
             check_no_web_page(response)
         with without_repeat(response.redirects, response.is_result, is_verdict=response.status < 300):
-            return with_redirects(
-                self._classifier.check_response(response, self._auth, repeats_key=repeats_key), response
-            )
+            receipt = self._classifier.check_response(response, self._auth, repeats_key=repeats_key)
+            return with_redirects(receipt, response)
 
     async def call(self, delivery: Delivery) -> Response:
         """Sends the request, and returns its response whatever the status is. Raises DeliveryError if there is none."""
@@ -180,41 +174,41 @@ class HttpCaller:
         attributes: dict[str, str] = {}
         if self._options.cloudevents:
             delivery, attributes = to_binary(delivery, await delivery.body(), HTTP)
-        headers = self._headers(delivery, method) | attributes
+        headers = self._build_headers(delivery, method) | attributes
         exchange = delivery.exchange
-        seconds = self._seconds
+        seconds = self._timeout_s
         logins: tuple[str, ...] = ()
         if self._auth is not None:
-            logins, took = await self._log_in(self._auth, headers)
-            seconds -= took
+            logins, login_s = await self._log_in(self._auth, headers)
+            seconds -= login_s
         has_body = method not in BODILESS or (self._options.passes_requests and delivery.size > 0)
-        body, size = await self._body(delivery, headers) if has_body else (b"", 0)
-        passing = self._passing if exchange.is_recorded or self._options.pass_headers else None
-        remark = None if passing is None else self._pass_on(passing, delivery, headers)
+        body, size = await self._build_body(delivery, headers) if has_body else (b"", 0)
+        passing = self._header_filter if exchange.is_recorded or self._options.pass_headers else None
+        remark = None if passing is None else self._add_passed_headers(passing, delivery, headers)
         has_key = not exchange.is_recorded and "idempotency-key" in delivery.headers
         if has_key and self._options.passes_requests and "idempotency-key" not in map(str.lower, headers):
             headers["Idempotency-Key"] = delivery.id  # without the store only the backend can recognise a repeat
         exchange.request(f"{method} {url}", headers | remark if remark else headers, logins=logins, has_body=has_body)
         deadline = 0.0 if self._redirects is None else asyncio.get_running_loop().time() + seconds
-        response = await self._send(method, url, headers, body, size=size, seconds=seconds, limit=self._limit)
+        response = await self._send(method, url, headers, body, size=size, seconds=seconds, limit=self._max_reply_bytes)
         if self._redirects is not None and self._redirects.applies_to(response):
             call = Call(
                 method=method,
                 url=url,
                 headers=headers,
                 deadline=deadline,
-                limit=self._limit,
+                limit=self._max_reply_bytes,
                 logins=logins,
-                body=partial(self._body, delivery, dict(headers)) if has_body else None,
+                body=partial(self._build_body, delivery, dict(headers)) if has_body else None,
                 secrets=exchange.sent_secrets(),
                 has_secret_body=self.has_secret_body,
             )
-            response = await _follow(self._redirects, call, response, delivery)
+            response = await _follow_redirects(self._redirects, call, response, delivery)
         if response.status == 206 and "range" not in map(str.lower, headers):
             response = without_part(response)
-        return self._received(response, delivery)
+        return self._record_response(response, delivery)
 
-    def _pass_on(self, passing: HeaderFilter, delivery: Delivery, headers: dict[str, str]) -> dict[str, str]:
+    def _add_passed_headers(self, passing: HeaderFilter, delivery: Delivery, headers: dict[str, str]) -> dict[str, str]:
         """Adds the headers of `pass_headers`. Returns the remark about those that are left out."""
         hop_by_hop = map(str.strip, delivery.headers.get("connection", "").split(","))
         passed = passing.select(delivery, [*headers, *NEVER_PASSED, *hop_by_hop])
@@ -227,7 +221,7 @@ class HttpCaller:
             passed = replace(passed, left_out={**passed.left_out, **unlisted})
         return passed.remark
 
-    async def _body(self, delivery: Delivery, headers: dict[str, str]) -> tuple[Body, int]:
+    async def _build_body(self, delivery: Delivery, headers: dict[str, str]) -> tuple[Body, int]:
         """The body and its size. `headers` gets its type."""
         options = self._options
         if options.upload is not None:
@@ -254,19 +248,19 @@ class HttpCaller:
 
     def _declare_coding(self, coding: str, headers: dict[str, str]) -> None:
         """A body that has come packed, as from Kafka, cannot be read without this header."""
-        if coding and (self._passing or self._context.config_format.applies("packed_request")):
+        if coding and (self._header_filter or self._context.config_format.applies("packed_request")):
             headers["Content-Encoding"] = coding
         elif coding:
             self._context.config_format.note("packed_request", self._context.name)
 
-    def _received(self, response: Response, delivery: Delivery) -> Response:
+    def _record_response(self, response: Response, delivery: Delivery) -> Response:
         """Records the response, and returns it without the secrets of its request."""
         exchange = delivery.exchange
         if self._session is not None:  # a response may repeat the id of its session
             cookies = {f"Cookie {number}": value for number, value in enumerate(self._session.cookie_values())}
             exchange.headers, exchange.logins = {**exchange.headers, **cookies}, (*exchange.logins, *cookies)
         if exchange.secrets is not None:
-            response = unpack(response, self._limit) if self._options.passes_requests else response
+            response = unpack(response, self._max_reply_bytes) if self._options.passes_requests else response
             response = self._echoes.compare(response, without_echo(response, exchange.secrets))
         is_packed = self._options.passes_requests and "content-encoding" in response.headers
         exchange.response(response.status, b"" if is_packed else response.body)  # no mask works on packed bytes
@@ -279,7 +273,7 @@ class HttpCaller:
             )
         return response
 
-    def _headers(self, delivery: Delivery, method: str) -> dict[str, str]:
+    def _build_headers(self, delivery: Delivery, method: str) -> dict[str, str]:
         headers: dict[str, str] = {}
         has_type = method not in BODILESS
         if self._options.passes_requests:
@@ -316,7 +310,7 @@ class HttpCaller:
         root = ROOT.match(url)
         if root is None or "{" in root[0]:
             return "the host comes from the message; nothing was tried"
-        await self._client.check_connection(root[0], self._seconds)
+        await self._client.check_connection(root[0], self._timeout_s)
         if self._auth is not None:
             await self._auth.headers()
         return f"{root[0]} takes connections"
@@ -330,16 +324,16 @@ class HttpCaller:
             return False, await self.check_connection()
         sent = SentSecrets()
         context = self._context
-        url = with_secrets(fixed_part(url), "url", context, sent)
+        url = with_secrets(text=fixed_part(url), quote="url", context=context, sent=sent)
         method = "OPTIONS" if own_method in ("GET", "HEAD") else "HEAD"  # a server runs its GET for a HEAD
         headers = {
-            name: with_secrets(text, "header", context, sent)
+            name: with_secrets(text, quote="header", context=context, sent=sent)
             for name, text in self._options.headers.items()
             if not has_values(text)
         }
         if (auth := self._auth) is not None:
             await self._log_in(auth, headers)
-        response = await self._send(method, url, headers, seconds=min(self._seconds, PING_TIMEOUT_S))
+        response = await self._send(method, url, headers, seconds=min(self._timeout_s, PING_TIMEOUT_S))
         outcome = classify_response(response, self._options.auth_status)
         if outcome not in ("delivered", "permanent") and response.status != 501:
             if outcome == "auth" and auth is not None:
@@ -350,7 +344,7 @@ class HttpCaller:
         return is_proof, summary if is_proof else f"{summary}, which does not test the login"
 
 
-async def _follow(redirects: Redirects, call: Call, response: Response, delivery: Delivery) -> Response:
+async def _follow_redirects(redirects: Redirects, call: Call, response: Response, delivery: Delivery) -> Response:
     """Follows redirects, and names them in the record of the attempt, also when it fails."""
     steps: list[str] = []
     try:
@@ -386,7 +380,9 @@ async def open_target(options: HttpTarget, context: Context) -> AsyncIterator[Ht
             client, options.cookies, context, takes_cookies=not options.passes_requests, passed=options.pass_headers
         )
         redirects = Redirects(session or client, plain, options.hosts, options.classes) if options.redirects else None
-        yield HttpCaller(options, context, client, classifier, session, redirects)
+        yield HttpCaller(
+            options=options, context=context, client=client, classifier=classifier, session=session, redirects=redirects
+        )
 
 
 async def probe(options: HttpTarget, context: Context) -> str:

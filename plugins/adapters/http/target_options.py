@@ -14,17 +14,7 @@ from esb_plugins.adapters.http.outcome import OutcomeClass
 from esb_plugins.adapters.http.upload import Upload
 from msgspec import Struct
 
-from esb import (
-    Context,
-    Duration,
-    Expression,
-    HeaderTemplate,
-    OptionError,
-    Remote,
-    Secret,
-    Size,
-    UrlTemplate,
-)
+from esb import Context, Duration, Expression, HeaderTemplate, OptionError, Remote, Secret, Size, UrlTemplate
 
 BODILESS: Final = frozenset({"GET", "DELETE", "HEAD"})
 REPEATABLE: Final = BODILESS | {"PUT"}

@@ -12,13 +12,7 @@ from esb_plugins.adapters.http.serving.body import MAX_INLINE_BYTES
 from esb_plugins.formats.form.writer import MULTIPART, FormField, around_last
 from msgspec import Struct
 
-from esb import (
-    BuiltRequest,
-    Delivery,
-    EncodeError,
-    Rejected,
-    Template,
-)
+from esb import BuiltRequest, Delivery, EncodeError, Rejected, Template
 
 _BEGINS: Final = (
     (re.compile(rb'(?:\xef\xbb\xbf)?\s*(?:\{\s*["}]|\[\s*[\[{"\]])'), "application/json"),
@@ -42,7 +36,9 @@ async def as_form(upload: Upload, delivery: Delivery) -> tuple[bytes | AsyncIter
     if not name:
         raise Rejected("the name of the upload is empty", code="D442")
     fields = [FormField(key, values[f"upload.fields.{key}"].encode()) for key in upload.fields]
-    file = FormField(upload.field, b"", name, delivery.media_type or mimetypes.guess_type(name)[0] or "")
+    file = FormField(
+        name=upload.field, content=b"", file=name, media_type=delivery.media_type or mimetypes.guess_type(name)[0] or ""
+    )
     # The sender of a body cannot know the exact time of its acceptance, and so cannot put the boundary into it.
     boundary = hashlib.sha256(f"{delivery.id} {delivery.created}".encode()).hexdigest()[:40]
     try:

@@ -5,14 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from esb import (
-    Accept,
-    Busy,
-    Context,
-    Incoming,
-    MessageError,
-    StoreError,
-)
+from esb import Accept, Busy, Context, Incoming, MessageError, StoreError
 
 RETRY_DELAY_S: Final = 1.0
 """Wait before items that were refused temporarily are submitted again."""
@@ -27,28 +20,32 @@ async def accept_all(accept: Accept, messages: Sequence[Incoming], context: Cont
         waiting: Sequence[Incoming] = messages[begin : min(begin + MAX_BATCH_ITEMS, len(messages) - 1)]
         while waiting:
             outcomes = await accept.many(waiting)
-            waiting = [
-                message
-                for message, outcome in zip(waiting, outcomes, strict=True)
-                if isinstance(outcome, Exception) and _is_retryable(outcome, context)
-            ]
+            waiting = _sort_out(waiting, outcomes, context)
             if waiting:
                 await context.clock.sleep(RETRY_DELAY_S)
     while True:
         try:
             await accept(messages[-1])
             return
-        except (MessageError, Busy, StoreError) as error:
-            if not _is_retryable(error, context):
-                return
+        except MessageError as error:
+            _log_refusal(error, context)
+            return
+        except (Busy, StoreError):
             await context.clock.sleep(RETRY_DELAY_S)
 
 
-def _is_retryable(error: Exception, context: Context) -> bool:
-    """Whether an item is to be submitted again. Raises an error that is neither a temporary nor a final refusal."""
-    if isinstance(error, MessageError):
-        context.logger("http").warning("%s: its route refused an item: %s %s", context.name, error.code, error)
-        return False
-    if isinstance(error, (Busy, StoreError)):
-        return True
-    raise error
+def _sort_out(messages: Sequence[Incoming], outcomes: Sequence[object], context: Context) -> list[Incoming]:
+    """Returns the messages that must be submitted again, and logs the final refusals. Raises any other error."""
+    waiting = []
+    for message, outcome in zip(messages, outcomes, strict=True):
+        if isinstance(outcome, MessageError):
+            _log_refusal(outcome, context)
+        elif isinstance(outcome, (Busy, StoreError)):
+            waiting.append(message)
+        elif isinstance(outcome, Exception):
+            raise outcome
+    return waiting
+
+
+def _log_refusal(error: MessageError, context: Context) -> None:
+    context.logger("http").warning("%s: its route refused an item: %s %s", context.name, error.code, error)

@@ -8,29 +8,16 @@ from typing import Any
 
 from esb_plugins.adapters.http.call_url import check_filled
 from esb_plugins.adapters.http.connection import Response
-from esb_plugins.adapters.http.outcome import (
-    MAX_EVIDENCE_BYTES,
-    classify,
-    delivery_error,
-    describe_incomplete,
-)
-from esb_plugins.adapters.http.paging import (
-    Progress,
-)
+from esb_plugins.adapters.http.outcome import MAX_EVIDENCE_BYTES, classify, delivery_error, describe_incomplete
+from esb_plugins.adapters.http.paging import Progress
 from esb_plugins.adapters.http.polling.poll_options import HttpPoll
 from esb_plugins.adapters.http.polling.poll_request import PollRequests
 from esb_plugins.adapters.http.rate_limits import is_limited
 from esb_plugins.adapters.http.session import NtlmAuth
 from esb_plugins.adapters.http.source_client import SourceClient, fill_header
-from esb_plugins.steps.paging import (
-    END_STATUSES,
-    end_statuses,
-)
+from esb_plugins.steps.paging import END_STATUSES, end_statuses
 
-from esb import (
-    Context,
-    Rejected,
-)
+from esb import Context, Rejected
 
 
 class PageFetcher:
@@ -43,7 +30,7 @@ class PageFetcher:
         self._requests = requests
         self._url = context.template(options.poll)
         self._headers = {name: context.template(text) for name, text in options.headers.items()}
-        self._end = end_statuses(options)
+        self._end_statuses = end_statuses(options)
 
     def first_url(self, scope: Mapping[str, Any]) -> str:
         """Returns the address of the first page."""
@@ -94,12 +81,12 @@ class PageFetcher:
     def _is_behind_last_page(self, status: int, *, is_announced: bool) -> bool:
         """The default of `end` does not apply to a page that the one before has announced. Format 1 warns."""
         options = self._options
-        format = self._context.config_format
-        if status not in self._end or not is_announced or options.end is not None or options.partial:
-            return status in self._end
-        if format.applies("further pages") or options.is_post or options.period:
+        config_format = self._context.config_format
+        if status not in self._end_statuses or not is_announced or options.end is not None or options.partial:
+            return status in self._end_statuses
+        if config_format.applies("further pages") or options.is_post or options.period:
             return False
-        format.note("further pages", options.poll)
+        config_format.note("further pages", options.poll)
         return True
 
     def _method_and_body(self, url: str, scope: Mapping[str, Any], progress: Progress) -> tuple[str, bytes]:
@@ -114,11 +101,11 @@ class PageFetcher:
         """Requests a page twice when nothing shows that it is whole: a cut does not hit the same byte again."""
         seconds = self._context.timeout
         limit = int(self._options.max_reply)
-        get = partial(self._client.send, method, url, headers, body, seconds=seconds, limit=limit)
-        first = await get()
+        send = partial(self._client.send, method, url, headers, body, seconds=seconds, limit=limit)
+        first = await send()
         if not first.is_unconfirmed or first.status != 200:
             return first
-        second = await get()
+        second = await send()
         if second.is_unconfirmed and second.status == 200 and second.body != first.body:
             reason = "the answer has no length, TLS did not end properly, and a second answer differs"
             raise Rejected(f"{reason}; if the server always answers so, write close_notify = false", code="D446")

@@ -6,16 +6,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from esb_plugins.adapters.http.connection import Response
-from esb_plugins.adapters.http.outcome import (
-    MAX_EVIDENCE_BYTES,
-    format_of,
-    media_type_of,
-)
-from esb_plugins.adapters.http.paging import (
-    Progress,
-    next_address,
-    parse_response,
-)
+from esb_plugins.adapters.http.outcome import MAX_EVIDENCE_BYTES, format_of, media_type_of
+from esb_plugins.adapters.http.paging import Progress, next_address, parse_response
 from esb_plugins.adapters.http.polling.poll_documents import PollDocuments, UnexpectedPage
 from esb_plugins.adapters.http.polling.poll_options import HttpPoll
 from esb_plugins.adapters.http.polling.poll_request import PollRequests
@@ -33,14 +25,7 @@ from esb_plugins.steps.paging import (
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import (
-    CaselessHeaders,
-    Context,
-    ExpressionError,
-    MissingField,
-    Rejected,
-    note_guess,
-)
+from esb import CaselessHeaders, Context, ExpressionError, MissingField, Rejected, note_guess
 
 
 class Page(Struct, frozen=True):
@@ -69,7 +54,7 @@ class PageReader:
         self.counts_pages = options.page is not None and options.cursor is None
         self._numbers = page_numbers(options.page or "", options.first, options.step) if self.counts_pages else None
         self._codecs = {name: context.codec(name) for name in ("json", "xml")}
-        self._has_warned = False
+        self._has_warned_without_list = False
         self._has_seen_repeat = False
         self._longest_page = 0
         self.is_next_announced = False
@@ -82,7 +67,7 @@ class PageReader:
         scope["Link"] = next_link(response.headers.get("link", ""))
         items = self._extract_items(scope, response, progress)
         unexpected = self._documents.find_unexpected(response, scope["body"], has_items=bool(items))
-        page = self._build_page(url, response, scope, () if unexpected else items, progress)
+        page = self._build_page(url, response, scope, items=() if unexpected else items, progress=progress)
         is_confirmed = unexpected is not None and unexpected.form in progress.doubts.confirmed
         return page if is_confirmed else replace(page, unexpected=unexpected)
 
@@ -97,7 +82,7 @@ class PageReader:
                 is_new = True
                 next_url = self._next_url((self._next and response.url) or url, scope)
             except Rejected as problem:
-                return Page(items, bodies, digests, "", problem)
+                return Page(items, bodies, digests, next_url="", problem=problem)
         else:
             is_new, number = self._numbers.next_page(self._requests.number(url), digests, progress.last_page)
             next_url = "" if number is None else self._requests.address(url, number)
@@ -105,7 +90,9 @@ class PageReader:
             self._warn_of_repeat(digests, progress, is_last=number is None)
         if not next_url and (items or (self._next is None and self._options.page is None)):
             self._check_last_page(response)
-        return Page(items, bodies, digests, next_url) if is_new else Page((), (), digests, next_url)
+        if not is_new:
+            return Page(items=(), bodies=(), digests=digests, next_url=next_url)
+        return Page(items, bodies, digests, next_url)
 
     def _warn_of_repeat(self, digests: Sequence[str], progress: Progress, *, is_last: bool) -> None:
         """A full page that comes twice may be the last one, but the API may also ignore or limit the parameter."""
@@ -130,7 +117,7 @@ class PageReader:
         if self.items_program is None:
             return [scope["body"]]
         try:
-            items = evaluate_items(self.items_program, scope)
+            value = evaluate_items(self.items_program, scope)
         except MissingField as error:
             if response.is_result:  # the GET had no query, and an empty page would move the position past its items
                 reason = f"answered {', '.join(response.redirects)}, and a GET there gives no items: {error}"
@@ -145,19 +132,19 @@ class PageReader:
             media = response.headers.get("content-type", "none")[:80]
             reason = f"the answer is neither JSON nor XML, its Content-Type is {media}"
             raise Rejected(reason, evidence=response.body[:MAX_EVIDENCE_BYTES], code="D446") from error
-        found = list_of_items(items, scope["body"], is_xml=format_of(media_type_of(response)) == "xml")
-        if found is None:
+        items = list_of_items(value, scope["body"], is_xml=format_of(media_type_of(response)) == "xml")
+        if items is None:
             raise Rejected(
                 f"{self.items_program.text:.60} is no list in the answer",
                 evidence=response.body[:MAX_EVIDENCE_BYTES],
                 code="D446",
             )
-        return found
+        return items
 
     def _warn_without_list(self, error: MissingField, progress: Progress) -> None:
         """Logs once that a page has no list, if no page had one before: `items` may be misspelt."""
-        if not progress.count and not self._has_warned:
-            self._has_warned = True
+        if not progress.count and not self._has_warned_without_list:
+            self._has_warned_without_list = True
             self._context.logger("http").warning("%s: the answer has no items: %s", self._context.name, error)
 
     def _next_url(self, url: str, scope: Mapping[str, Any]) -> str:
@@ -174,14 +161,14 @@ class PageReader:
     def _check_last_page(self, response: Response) -> None:
         """Raises Rejected when the last page that the options find has a further one. Format 1 warns."""
         options = self._options
-        format = self._context.config_format
+        config_format = self._context.config_format
         is_paged = options.next is not None or options.page is not None
         state = " ".join(options.state.values())
         further = further_page(response.status, response.headers, response.body, is_paged=is_paged, state=state)
         if not further or options.partial:
             return
-        if format.applies("further pages") or options.is_post or options.cursor or options.period:
+        if config_format.applies("further pages") or options.is_post or options.cursor or options.period:
             advice = "write next, cursor or page so that they find it, or partial = true"
             note_guess("the response seems to have a further page, so it is not used", advice, is_information=True)
             raise Rejected(f"the answer has a further page ({further}); {advice}", code="D541")
-        format.note("further pages", options.poll)
+        config_format.note("further pages", options.poll)

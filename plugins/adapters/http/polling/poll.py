@@ -29,8 +29,11 @@ async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Sour
     async with Client(settings) as client, Client(settings.for_strangers()) as plain:
         if context.auth is not None:
             context.auth.set_token_client(partial(post_form, settings=settings))
-        own = await open_session(client, options.cookies, context) or client
-        source_client = SourceClient(options.poll, options, context, own, plain, fields=options.secrets)
+        session = await open_session(client, options.cookies, context)
+        own = session or client
+        source_client = SourceClient(
+            address=options.poll, options=options, context=context, own=own, plain=plain, fields=options.secrets
+        )
         yield PollRounds(options, context, source_client)
 
 

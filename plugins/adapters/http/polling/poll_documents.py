@@ -42,14 +42,14 @@ class PollDocuments:
         self._context = context
         self._request = (options.poll, options.body)
         self._items = options.items or ""
-        self._others = " ".join((options.next or "", options.cursor or "", *options.state.values()))
-        self._place = ".".join((*context.name.split(".")[:2], "from"))
-        self._partner = context.documents.partner(self._place, options.poll, self._items)
+        self._other_expressions = " ".join((options.next or "", options.cursor or "", *options.state.values()))
+        self._config_path = ".".join((*context.name.split(".")[:2], "from"))
+        self._partner = context.documents.partner(self._config_path, options.poll, self._items)
 
     @property
     def is_waived(self) -> bool:
         """Whether the configuration accepts every page."""
-        return self._context.documents.is_waived(self._place)
+        return self._context.documents.is_waived(self._config_path)
 
     def find_unexpected(self, response: Response, tree: Any, *, has_items: bool) -> UnexpectedPage | None:
         """Learns from an expected page, and describes any other."""
@@ -58,19 +58,20 @@ class PollDocuments:
         names = ""
         if reason:
             content = _without_numbers(response.body.decode(errors="replace"))
-        elif reason := self._partner.check_items(tree, self._items, self._others, has_items=has_items):
+        else:
+            reason = self._partner.check_items(tree, self._items, self._other_expressions, has_items=has_items)
+            if not reason:
+                return None
             fields = self._partner.list_new_fields(tree, self._items)
             content = ", ".join(sorted(_describe_fields(fields)))
             names = _quote_names(fields)
-        else:
-            return None
-        form = sha256(ascii((self._place, self._request, content)).encode()).hexdigest()[:8]
+        form = sha256(ascii((self._config_path, self._request, content)).encode()).hexdigest()[:8]
         return UnexpectedPage(
             form,
             f"answered {response.status}, but not with the expected document: {reason} ({len(response.body)} bytes); "
             f"check the API's answer, and if it only means that there are no items: esb resume notice {form}; "
             "to accept all pages, also errors such as an expired session, "
-            f'write a [[waive]] with code = "W481", at = "{self._place}", reason and until{names}',
+            f'write a [[waive]] with code = "W481", at = "{self._config_path}", reason and until{names}',
         )
 
     async def report(self, page: UnexpectedPage, response: Response) -> None:

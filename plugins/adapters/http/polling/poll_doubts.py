@@ -42,10 +42,10 @@ def is_due(poll: DoubtedPoll, now: float, every: float) -> bool:
     if poll.api == "is back":
         return True
     wait = min(every * 2.0**poll.repeats, MAX_WAIT_S)
-    return not _is_spent(poll) and not poll.asked_at <= now < poll.asked_at + wait
+    return not _has_no_repeats_left(poll) and not poll.asked_at <= now < poll.asked_at + wait
 
 
-def _is_spent(poll: DoubtedPoll) -> bool:
+def _has_no_repeats_left(poll: DoubtedPoll) -> bool:
     return poll.repeats >= MAX_REPEATS or poll.asked_at - poll.since >= MAX_AGE_S
 
 
@@ -58,11 +58,11 @@ def after_expected_page(doubts: Doubts) -> Doubts:
 def after_repeat(doubts: Doubts, poll: DoubtedPoll, rest: DoubtedPoll | None, now: float) -> Doubts:
     """Replaces a poll by the `rest` that is still unread. An outage of any length gives up none."""
     if rest is None:
-        return _without(doubts, poll)
+        return _without_poll(doubts, poll)
     api = "unknown" if poll.api == "unknown" else "was back"
     rest = replace(rest, since=poll.since, asked_at=now, repeats=poll.repeats + 1, api=api)
     doubts = replace(doubts, polls=tuple(rest if known == poll else known for known in doubts.polls))
-    return give_up(doubts, rest) if _is_spent(rest) and api == "was back" else doubts
+    return give_up(doubts, rest) if _has_no_repeats_left(rest) and api == "was back" else doubts
 
 
 def give_up(doubts: Doubts, poll: DoubtedPoll) -> Doubts:
@@ -73,10 +73,10 @@ def give_up(doubts: Doubts, poll: DoubtedPoll) -> Doubts:
         if poll.position.window is not None:
             values["period"] = f"{as_time(poll.position.window.start):%FT%TZ}"
         given_up.setdefault(poll.form, values)
-    return replace(_without(doubts, poll), given_up=given_up)
+    return replace(_without_poll(doubts, poll), given_up=given_up)
 
 
-def _without(doubts: Doubts, poll: DoubtedPoll) -> Doubts:
+def _without_poll(doubts: Doubts, poll: DoubtedPoll) -> Doubts:
     return replace(doubts, polls=tuple(known for known in doubts.polls if known != poll))
 
 

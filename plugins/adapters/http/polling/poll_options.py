@@ -122,6 +122,6 @@ def _check_window(options: HttpPoll) -> None:
     if window.longest is not None and window.longest < 1:
         raise OptionError("period", "longest must be 1s or more")
     try:
-        first_window(window.start, window, UTC, 0)
+        first_window(window.start, options=window, zone=UTC, now=0)
     except ValueError as error:
         raise OptionError("period", f"start: {error}") from error

@@ -11,10 +11,7 @@ import msgspec
 from esb_plugins.adapters.http.paging import Doubts, Progress
 from esb_plugins.adapters.http.polling.poll_options import HttpPoll
 from esb_plugins.adapters.http.polling.poll_state import kind_of
-from esb_plugins.adapters.http.polling.poll_window import (
-    as_time,
-    parse_time,
-)
+from esb_plugins.adapters.http.polling.poll_window import as_time, parse_time
 
 _decode: Final = msgspec.json.Decoder(float_hook=Decimal).decode
 
@@ -30,19 +27,20 @@ class Reset(msgspec.Struct, frozen=True):
 def read_progress(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> Progress:
     """Returns the position to continue from. Raises ValueError for a reset with a wrong name or value."""
     saved = Progress(state=options.start) if checkpoint is None else msgspec.convert(_decode(checkpoint), Progress)
-    wanted = None if reset is None else msgspec.json.decode(reset, type=Reset)
-    if wanted is None or wanted.id == saved.reset[0] or wanted.at < saved.reset[1]:
+    last_reset = None if reset is None else msgspec.json.decode(reset, type=Reset)
+    if last_reset is None or last_reset.id == saved.reset[0] or last_reset.at < saved.reset[1]:
         return saved
     known = {**dict.fromkeys(options.state), **options.start, **saved.state}
-    texts = dict(wanted.values)
-    if (start := None if options.period is None else texts.pop("period", None)) is not None:
+    texts = dict(last_reset.values)
+    start = None if options.period is None else texts.pop("period", None)
+    if start is not None:
         parse_time(start, UTC)
     values = {name: _parse_value(name, text, known) for name, text in texts.items()}
     # The count goes on, because it is a part of the source message ids.
     return Progress(
         count=saved.count,
         state={**options.start, **values},
-        reset=(wanted.id, wanted.at),
+        reset=(last_reset.id, last_reset.at),
         window_start=start,
         doubts=Doubts(confirmed=saved.doubts.confirmed),
     )
@@ -57,7 +55,8 @@ def _parse_value(name: str, text: str, known: dict[str, Any]) -> Any:
     if isinstance(current, (int, float, Decimal)):
         with suppress(msgspec.DecodeError):
             value = _decode(text)
-    if (kind := kind_of(current)) and kind_of(value) != kind:
+    kind = kind_of(current)
+    if kind and kind_of(value) != kind:
         raise ValueError(f'{name} is a {kind} such as {current}, not "{text:.40}"')
     return value
 

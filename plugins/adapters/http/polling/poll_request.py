@@ -28,14 +28,16 @@ _ESCAPES_BY_HAND: Final = {
 
 
 def _quoting_of(body: str) -> str:
-    return "html" if body.startswith("<") else "json" if _JSON_TEXT.match(body) else "url"
+    if body.startswith("<"):
+        return "html"
+    return "json" if _JSON_TEXT.match(body) else "url"
 
 
 def body_warnings(options: HttpPoll) -> Iterator[OptionError]:
     """The general rule for double escapes cannot know the quoting, which follows from the text of the body."""
     body = (options.body or "").strip()
-    if found := _ESCAPES_BY_HAND[_quoting_of(body)].search(body):
-        text = f"esb escapes this value itself, so {found[1]}() is escaped a second time"
+    if escape := _ESCAPES_BY_HAND[_quoting_of(body)].search(body):
+        text = f"esb escapes this value itself, so {escape[1]}() is escaped a second time"
         yield OptionError("body", text, "give the plain value", code="W951")
 
 
@@ -49,9 +51,9 @@ class PollRequests:
         text = (options.body or "").strip()
         self._template = context.template(text)
         self._quote = _quoting_of(text)
-        self._is_value = self._quote == "url" and text.startswith("{")
+        self._is_single_value = self._quote == "url" and text.startswith("{")
         self._codecs = {name: context.codec(name) for name in ("json", "xml")}
-        self.media_type = "application/json" if self._is_value else _MEDIA_TYPES[self._quote]
+        self.media_type = "application/json" if self._is_single_value else _MEDIA_TYPES[self._quote]
 
     def address(self, url: str, value: Any) -> str:
         """The address of the page with this number or cursor. Raises Rejected."""
@@ -63,16 +65,16 @@ class PollRequests:
 
     def number(self, url: str) -> int | None:
         """The number of the page with this address."""
-        found = page_number(url, self._parameter) if self._field is None else self._in_fragment(url)
-        return found if isinstance(found, int) else None
+        value = page_number(url, self._parameter) if self._field is None else self._read_fragment(url)
+        return value if isinstance(value, int) else None
 
     def body(self, url: str, scope: Mapping[str, Any]) -> bytes:
         """The body of the request for a page. Raises MessageError."""
         json = self._codecs["json"]
         field = self._field
-        value = self._in_fragment(url)
-        filled = self._template.fill(scope, None if self._is_value else self._quote)
-        body = json.encode(filled) if self._is_value else str(filled).encode()
+        value = self._read_fragment(url)
+        filled = self._template.fill(scope, None if self._is_single_value else self._quote)
+        body = json.encode(filled) if self._is_single_value else str(filled).encode()
         if field is None or value is None:
             return body
         if self.media_type == _MEDIA_TYPES["url"]:
@@ -81,6 +83,6 @@ class PollRequests:
         decoded = codec.decode(body)
         return codec.encode(field.put(decoded.tree, value), decoded.memory)
 
-    def _in_fragment(self, url: str) -> Any:
+    def _read_fragment(self, url: str) -> Any:
         fragment = "" if self._field is None else url.partition("#")[2]
         return self._codecs["json"].decode(unquote(fragment).encode()).tree if fragment else None

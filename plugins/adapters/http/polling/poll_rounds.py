@@ -20,15 +20,7 @@ from esb_plugins.adapters.http.polling.poller import HttpPoller
 from esb_plugins.adapters.http.source_client import SourceClient
 from msgspec.structs import replace
 
-from esb import (
-    Accept,
-    Context,
-    DeliveryError,
-    MessageError,
-    Rejected,
-    StoreError,
-    Throttled,
-)
+from esb import Accept, Context, DeliveryError, MessageError, Rejected, StoreError, Throttled
 
 MAX_CLOCK_DIFFERENCE_S: Final = 60
 """A clock that is further behind the last window is reported."""
@@ -51,21 +43,24 @@ class PollRounds:
         reset = await self._context.checkpoint("reset")
         self._poller.progress = read_progress(self._options, checkpoint, reset)
         while True:
-            pause = self._every
+            pause_s = self._every
             try:
                 await self._apply_confirmations()
                 if self._options.period is None:
                     await self._poller.poll(accept)
-                elif await self._poll_window(accept, self._options.period):
-                    pause = 0.0
-                pause = max(pause, await self._repeat_doubted(accept))
+                else:
+                    has_next_window = await self._poll_window(accept, self._options.period)
+                    if has_next_window:
+                        pause_s = 0.0
+                throttled_s = await self._repeat_doubted(accept)
+                pause_s = max(pause_s, throttled_s)
                 await self._documents.update_problems(self._poller.progress.doubts, self._poller.current_forms)
                 self._context.health("up")
             except (DeliveryError, MessageError, StoreError) as error:
                 self._context.health("down", f"{error.code} {error}", code=error.code)
                 if isinstance(error, Throttled) and error.after is not None:
-                    pause = max(pause, error.after)
-            await self._context.clock.sleep(pause)
+                    pause_s = max(pause_s, error.after)
+            await self._context.clock.sleep(pause_s)
 
     async def _apply_confirmations(self) -> None:
         """Saves the forms that an operator has confirmed, and forgets their polls."""
@@ -103,8 +98,8 @@ class PollRounds:
         if self._poller.progress.url or self._poller.begins_again:
             return False
         await self._poller.save(self._poller.with_closed_window(self._poller.progress))
-        after = self._poller.progress.window
-        return after is not None and after.start == window.end and window.end < int(now - options.delay)
+        next_window = self._poller.progress.window
+        return next_window is not None and next_window.start == window.end and window.end < int(now - options.delay)
 
     async def _open_window(self, options: WindowOptions, now: float) -> None:
         """Saves a new window before its first request, so that it is the same after a failure or a crash."""

@@ -31,7 +31,7 @@ def state_after(
     state = dict(scope["state"])
     for name, program in programs.items():
         if uses_item(program):
-            state[name] = _latest(_values(program, scope, items), state.get(name), begun.get(name))
+            state[name] = _latest_value(_values_of_items(program, scope, items), state.get(name), begun.get(name))
         else:
             state[name] = program.evaluate({**scope, "item": items[-1]})
     return state
@@ -78,7 +78,8 @@ def _reliable_variables(scope: Mapping[str, Any], items: Program | None, *, has_
 
 def went_back(state: Mapping[str, Any], begun: Mapping[str, Any]) -> list[str]:
     """Returns the names of the values that are lower than at the beginning of the poll."""
-    return [name for name, value in state.items() if (rank := _rank(value)) and _is_lower(rank, _rank(begun.get(name)))]
+    ranks = {name: _rank(value) for name, value in state.items()}
+    return [name for name, rank in ranks.items() if rank and _is_lower(rank, _rank(begun.get(name)))]
 
 
 def kind_of(value: Any) -> str:
@@ -87,7 +88,7 @@ def kind_of(value: Any) -> str:
     return "" if rank is None else rank[0]
 
 
-def _values(program: Program, scope: Mapping[str, Any], items: Sequence[Any]) -> list[Any]:
+def _values_of_items(program: Program, scope: Mapping[str, Any], items: Sequence[Any]) -> list[Any]:
     """Returns the value of each item that has the field. Raises MissingField if none has it."""
     values = []
     missing: MissingField | None = None
@@ -101,7 +102,7 @@ def _values(program: Program, scope: Mapping[str, Any], items: Sequence[Any]) ->
     return values
 
 
-def _latest(values: Sequence[Any], current: Any, begun: Any) -> Any:
+def _latest_value(values: Sequence[Any], current: Any, begun: Any) -> Any:
     """Returns the highest of the values and the current one. Returns the last value if they have no order, and if all
     are lower than at the beginning: then the API is read from new to old."""
     ranks = [rank for rank in map(_rank, values) if rank is not None]

@@ -7,12 +7,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from esb_plugins.adapters.http.connection import Response
-from esb_plugins.adapters.http.paging import (
-    DoubtedPoll,
-    Doubts,
-    Progress,
-    source_message_ids,
-)
+from esb_plugins.adapters.http.paging import DoubtedPoll, Doubts, Progress, source_message_ids
 from esb_plugins.adapters.http.polling import poll_doubts
 from esb_plugins.adapters.http.polling.handover import accept_all
 from esb_plugins.adapters.http.polling.page_fetcher import PageFetcher
@@ -21,26 +16,13 @@ from esb_plugins.adapters.http.polling.poll_documents import PollDocuments, Unex
 from esb_plugins.adapters.http.polling.poll_options import HttpPoll
 from esb_plugins.adapters.http.polling.poll_request import PollRequests
 from esb_plugins.adapters.http.polling.poll_state import state_after, state_after_empty_page, uses_item, went_back
-from esb_plugins.adapters.http.polling.poll_window import (
-    time_of_header,
-)
+from esb_plugins.adapters.http.polling.poll_window import time_of_header
 from esb_plugins.adapters.http.source_client import SourceClient
-from esb_plugins.steps.paging import (
-    digests_of,
-)
+from esb_plugins.steps.paging import digests_of
 from msgspec import to_builtins
 from msgspec.structs import replace
 
-from esb import (
-    Accept,
-    Context,
-    DeliveryError,
-    Incoming,
-    MessageError,
-    Rejected,
-    Throttled,
-    note_guess,
-)
+from esb import Accept, Context, DeliveryError, Incoming, MessageError, Rejected, Throttled, note_guess
 
 MAX_GROWTH_S: Final = 86400
 """Without `longest`, a window with an unexpected page grows up to this length."""
@@ -58,19 +40,20 @@ class HttpPoller:
         requests = PollRequests(options, context)
         self._fetcher = PageFetcher(options, context, client, requests)
         self._reader = PageReader(options, context, requests, documents)
-        self._items = self._reader.items_program
+        self._items_program = self._reader.items_program
         self._documents = documents
-        self._state = {name: context.expression(text) for name, text in options.state.items()}
-        self._has_positions = self._items is not None and any(uses_item(program) for program in self._state.values())
+        self._state_programs = {name: context.expression(text) for name, text in options.state.items()}
+        state_uses_items = any(map(uses_item, self._state_programs.values()))
+        self._has_positions = self._items_program is not None and state_uses_items
         self._json = context.codec("json")
         self.progress = Progress(state=options.start)
         self._has_gone_back = False
         # An item with its own position is the same item in every page and poll.
-        self._is_known_by_content = self._has_positions or (options.has_overlap and self._items is not None)
+        self._is_known_by_content = self._has_positions or (options.has_overlap and self._items_program is not None)
         self._offered_states: list[Mapping[str, Any]] = []
         self.every = context.every or 60.0
         self._restarts = 0
-        self._regular: Progress | None = None
+        self._regular_progress: Progress | None = None
         """The position of the source, while `progress` is that of a repeat."""
         self.current_forms: set[str] = set()
         """The forms of the unexpected pages since the latest regular poll began."""
@@ -86,11 +69,11 @@ class HttpPoller:
 
     async def save(self, progress: Progress) -> None:
         """Commits a position without a message."""
-        await self._context.save_checkpoint(self._checkpoint(progress))
+        await self._context.save_checkpoint(self._encode_checkpoint(progress))
         self.progress = progress
 
-    def _checkpoint(self, progress: Progress) -> bytes:
-        return self._json.encode(to_builtins(self._regular or progress, builtin_types=(Decimal,)))
+    def _encode_checkpoint(self, progress: Progress) -> bytes:
+        return self._json.encode(to_builtins(self._regular_progress or progress, builtin_types=(Decimal,)))
 
     async def poll(self, accept: Accept) -> None:
         """Reads all pages, beginning where the last poll was interrupted."""
@@ -119,15 +102,16 @@ class HttpPoller:
             return
         polls = [poll for poll in self.progress.doubts.polls if poll.api == "is back"]
         is_announced = self._reader.is_next_announced
-        wait = await self.repeat(accept, polls, is_early=True)
+        throttled_s = await self.repeat(accept, polls, is_early=True)
         self._reader.is_next_announced = is_announced
-        if wait:
-            await self._context.clock.sleep(wait)
+        if throttled_s:
+            await self._context.clock.sleep(throttled_s)
 
     async def _read_again(self, accept: Accept, poll: DoubtedPoll, *, is_late: bool) -> DoubtedPoll | None:
         """Reads a doubted poll again, and returns its unread rest. The position of the source stays. Raises Throttled
         and StoreError; any other failure concerns only this poll."""
-        regular = self._regular = self.progress
+        regular = self.progress
+        self._regular_progress = regular
         self.progress = replace(poll.position, doubts=Doubts(confirmed=regular.doubts.confirmed))
         try:
             await self._read_pages(accept)
@@ -140,7 +124,7 @@ class HttpPoller:
         finally:
             reached = self.progress
             self.progress = regular
-            self._regular = None
+            self._regular_progress = None
         unread = reached.doubts.polls[0].position if reached.doubts.polls else reached
         if is_late and self._options.sends_window_end and unread.count > poll.position.count:
             remedy = "check the records of that window, or write strict = true to keep the order"
@@ -153,36 +137,37 @@ class HttpPoller:
         scope: dict[str, Any] = {"state": dict(self.progress.state)}
         if self.progress.window is not None and self._options.period is not None:
             scope["period"] = self.progress.window.variables(self._options.period)
-        pages = self._begin_poll()
+        max_pages = self._begin_poll()
         url = self.progress.url or self._fetcher.first_url(scope)
-        seen = {url}
-        for _ in range(pages):
+        seen_urls = {url}
+        for _ in range(max_pages):
             response = await self._fetch_page(url, scope)
             if response is None:
                 return
             page = self._reader.read(url, response, scope, self.progress)
-            next_url = self._unseen_next_url(page, url, seen)
+            next_url = self._unseen_next_url(page, url, seen_urls)
             if page.unexpected is None:
                 self._offered_states.clear()
                 if not self.progress.url:
                     await self._end_outage(accept)
             else:
-                await self._report(page.unexpected, response)
-                if not await self._pass_unexpected(page, scope, has_next=bool(next_url)):
+                await self._report_unexpected(page.unexpected, response)
+                is_passed = await self._pass_unexpected(page, scope, has_next=bool(next_url))
+                if not is_passed:
                     return
             # The ETag of a first page does not cover the following pages.
-            has_no_tag = next_url or len(seen) > 1 or self._options.is_post or self._options.period or page.unexpected
-            tagged, tag = ("", "") if has_no_tag else (url, response.headers.get("etag", ""))
-            items = digests_of(["".join(page.digests).encode()])[0] if tag else ""
-            progress = self.progress
-            is_known = (tagged, tag, items) == (progress.tagged, progress.tag, progress.tagged_items)
-            if tag and is_known and page.problem is None and not progress.url:
-                return  # the API ignores If-None-Match
-            last_page = page.digests if self._reader.counts_pages else ()
+            is_only_page = not next_url and len(seen_urls) == 1
+            progress = self._with_tag(page, url, response, is_only_page=is_only_page)
+            if self._is_unchanged(page, progress):
+                return
             progress = replace(
-                progress, url=next_url, tagged=tagged, tag=tag, tagged_items=items, last_page=last_page, last_url=url
+                progress,
+                url=next_url,
+                last_page=page.digests if self._reader.counts_pages else (),
+                last_url=url,
+                count=self._count_after(page, next_url),
+                state=self._state_after(page, scope),
             )
-            progress = replace(progress, count=self._count_after(page, next_url), state=self._state_after(page, scope))
             await self._commit_page(accept, page, response, progress)
             scope["state"] = progress.state
             if page.problem is not None:
@@ -192,50 +177,65 @@ class HttpPoller:
             if not next_url:
                 self._restarts = 0
                 return
-            seen.add(next_url)
+            seen_urls.add(next_url)
             url = next_url
         self._context.logger("http").warning(
             "%s: more than %d pages; the next round goes on", self._context.name, self._options.pages
         )
 
-    def _unseen_next_url(self, page: Page, url: str, seen: set[str]) -> str:
+    def _with_tag(self, page: Page, url: str, response: Response, *, is_only_page: bool) -> Progress:
+        """Returns the position with the ETag of this page, or without any if the next poll cannot use it."""
+        if not is_only_page or self._options.is_post or self._options.period or page.unexpected:
+            return replace(self.progress, tagged="", tag="", tagged_items="")
+        tag = response.headers.get("etag", "")
+        items_digest = digests_of(["".join(page.digests).encode()])[0] if tag else ""
+        return replace(self.progress, tagged=url, tag=tag, tagged_items=items_digest)
+
+    def _is_unchanged(self, page: Page, new: Progress) -> bool:
+        """Whether a page has the ETag and the items of the last poll, because the API ignores If-None-Match."""
+        old = self.progress
+        if not new.tag or page.problem is not None or old.url:
+            return False
+        return (new.tagged, new.tag, new.tagged_items) == (old.tagged, old.tag, old.tagged_items)
+
+    def _unseen_next_url(self, page: Page, url: str, seen_urls: set[str]) -> str:
         if page.next_url == url and self._options.cursor is not None and not page.items:
             return ""  # some APIs repeat their last cursor when there is nothing more
-        if page.next_url in seen:
+        if page.next_url in seen_urls:
             self._context.logger("http").warning(
                 "%s: a page leads back to one of this round: %s", self._context.name, page.next_url[:200]
             )
             return ""
         return page.next_url
 
-    async def _report(self, page: UnexpectedPage, response: Response) -> None:
+    async def _report_unexpected(self, page: UnexpectedPage, response: Response) -> None:
         """Reports an unexpected page. With `strict` it keeps the position, and raises Rejected."""
         self.current_forms.add(page.form)
         try:
             await self._documents.report(page, response)
         except Rejected:
-            await self._stay()
-            await self._documents.update_problems((self._regular or self.progress).doubts, self.current_forms)
+            await self._rewind()
+            await self._documents.update_problems((self._regular_progress or self.progress).doubts, self.current_forms)
             raise
 
-    async def _stay(self) -> None:
+    async def _rewind(self) -> None:
         """Lets the next poll begin where this one did, since the address of a later page may expire. A window without
         items gets a new end: if its page means "empty", only a longer one has another answer."""
         self.progress = self.progress.restarted()
         window = self.progress.window
-        if window is not None and self.is_window_unread and self._regular is None:
+        if window is not None and self.is_window_unread and self._regular_progress is None:
             await self.save(replace(self.progress, window=replace(window, end=None)))
 
     async def _pass_unexpected(self, page: Page, scope: Mapping[str, Any], *, has_next: bool) -> bool:
         """Returns whether the position moves past an unexpected page. The poll is then saved for a repeat."""
         assert page.unexpected is not None
         progress = self.progress
-        is_repeat = self._regular is not None
-        if not (is_repeat or self._state or self._options.period):
+        is_repeat = self._regular_progress is not None
+        if not (is_repeat or self._state_programs or self._options.period):
             return True  # each poll reads the whole list
         self._offered_states = [*self._offered_states, self._state_after(page, scope)][-MAX_EQUAL_STATES:]
         if not (is_repeat or has_next) and self._is_covered_by_next_poll():
-            await self._stay()
+            await self._rewind()
             return False
         now = self._context.clock.now()
         position = progress if self._reader.counts_pages else progress.restarted()
@@ -246,7 +246,7 @@ class HttpPoller:
         elif self._should_restart(page.unexpected, has_next=has_next):
             self._restarts += 1
             self.begins_again = True
-            await self._stay()
+            await self._rewind()
             return False
         else:  # a repeat would bring the items of later polls a second time
             doubts = poll_doubts.give_up(progress.doubts, poll)
@@ -286,10 +286,10 @@ class HttpPoller:
     def _state_after(self, page: Page, scope: Mapping[str, Any]) -> Mapping[str, Any]:
         before = self.progress
         if page.items:
-            return state_after(self._state, scope, page.items, before.begun)
+            return state_after(self._state_programs, scope, page.items, before.begun)
         if self._reader.counts_pages and before.url:
             return before.state  # the page before may have got more items since it was read
-        return state_after_empty_page(self._state, scope, self._items, has_had_items=before.count > 0)
+        return state_after_empty_page(self._state_programs, scope, self._items_program, has_had_items=before.count > 0)
 
     async def _commit_page(self, accept: Accept, page: Page, response: Response, progress: Progress) -> None:
         """Stores the items of a page and the position behind it. An empty page saves only a new state or count."""
@@ -300,11 +300,11 @@ class HttpPoller:
         if page.items:
             self.is_window_unread = False  # in a longer window, these items could get other ids
             count = self.progress.count + 1
-            messages = self._messages(page, progress.last_url, response, count, position)
+            messages = self._make_messages(page, progress.last_url, response, count, position)
             await accept_all(accept, messages, self._context)
             self._warn_of_going_back(progress)
         elif page.unexpected or (progress.state, progress.count) != (self.progress.state, self.progress.count):
-            await self._context.save_checkpoint(self._checkpoint(position))
+            await self._context.save_checkpoint(self._encode_checkpoint(position))
 
     def _begin_poll(self) -> int:
         """Sets the position at which a poll begins. Returns how many pages it may request."""
@@ -318,7 +318,9 @@ class HttpPoller:
         return self._options.pages
 
     def _warn_of_going_back(self, progress: Progress) -> None:
-        if not self._has_gone_back and (names := went_back(progress.state, progress.begun)):
+        if self._has_gone_back:
+            return
+        if names := went_back(progress.state, progress.begun):
             self._has_gone_back = True
             self._context.logger("http").warning(
                 "%s: state.%s went back: the API gave only older items", self._context.name, names[0]
@@ -333,22 +335,25 @@ class HttpPoller:
         except Rejected:
             self.progress = self.progress.restarted()
             raise
+        window = self.progress.window
         if response is None:
             self.progress = replace(self.progress, url="")
-        elif (window := self.progress.window) is not None and not self.progress.url:
+        elif window is not None and not self.progress.url:
             api_time = time_of_header(response.headers.get("date", ""))
             self.progress = replace(self.progress, window=replace(window, api_time=api_time))
         return response
 
-    def _messages(self, page: Page, url: str, response: Response, count: int, position: Progress) -> list[Incoming]:
+    def _make_messages(
+        self, page: Page, url: str, response: Response, count: int, position: Progress
+    ) -> list[Incoming]:
         """Creates a message from each item of page `count`. The last one carries the new position as its checkpoint."""
-        media = response.headers.get("content-type", "") if self._items is None else self._json.media_type
+        media = response.headers.get("content-type", "") if self._items_program is None else self._json.media_type
         prefix = self._context.name if self._is_known_by_content else f"{self._context.name} {count}"
         ids = source_message_ids(prefix, page.digests)
         about = {"url": url.partition("#")[0], "count": len(page.bodies)}
         messages = [
-            Incoming(body=body, source_id=name, media_type=media, about={**about, "index": index})
-            for index, (body, name) in enumerate(zip(page.bodies, ids, strict=True), 1)
+            Incoming(body=body, source_id=source_id, media_type=media, about={**about, "index": index})
+            for index, (body, source_id) in enumerate(zip(page.bodies, ids, strict=True), 1)
         ]
-        messages[-1] = replace(messages[-1], checkpoint=self._checkpoint(position))
+        messages[-1] = replace(messages[-1], checkpoint=self._encode_checkpoint(position))
         return messages

@@ -41,28 +41,32 @@ class OwnHeaders:
         message = {"header": CaselessHeaders(incoming.headers), "source": incoming.about, "message": {"id": uid}}
         return self._headers.fill({**message, "now": now, "today": now.date()})
 
-    def add(self, incoming: Incoming, accepted: Accepted, more: dict[str, str]) -> None:
+    def add(self, incoming: Incoming, accepted: Accepted, bus_headers: dict[str, str]) -> None:
         """Adds the headers to `more`. The message is stored, so a failure must not refuse it."""
         try:
-            more.update(self.fill(incoming, accepted.id))
+            bus_headers.update(self.fill(incoming, accepted.id))
         except MessageError as error:
             self._context.logger("http").error("the reply of %s lacks its headers: %s", accepted.id, error.code)
 
 
 def acknowledge(
-    request: web.BaseRequest, status: int, accepted: Accepted, more: Mapping[str, str]
+    request: web.BaseRequest, status: int, accepted: Accepted, bus_headers: Mapping[str, str]
 ) -> web.StreamResponse:
     """Returns the response with the id of a message. aiohttp writes it unless the connection stays open in HTTP/1.1.
     `more` are headers of the bus."""
     body = _json({"id": accepted.id, "duplicate": accepted.duplicate})
-    has_location = status == 202 and not (more and "location" in map(str.lower, more))
+    has_location = status == 202 and not (bus_headers and "location" in map(str.lower, bus_headers))
     query = f"?variant={accepted.variant}" if accepted.variant else ""
     if status in _HEADS and request.keep_alive and request.version == HttpVersion11 and request.method != "HEAD":
         location = f"Location: {MESSAGES_PATH}{accepted.id}{query}\r\n" if has_location else ""
-        lines = "".join([f"{name}: {text}\r\n" for name, text in more.items()]) + location if more else location
+        lines = (
+            "".join([f"{name}: {text}\r\n" for name, text in bus_headers.items()]) + location
+            if bus_headers
+            else location
+        )
         head = f"{_HEADS[status]}{lines}Content-Length: {len(body)}\r\nDate: {rfc822_formatted_time()}\r\n\r\n"
         return _WrittenResponse(head.encode() + body)
-    headers = {"Location": MESSAGES_PATH + accepted.id + query, **more} if has_location else more
+    headers = {"Location": MESSAGES_PATH + accepted.id + query, **bus_headers} if has_location else bus_headers
     return build_response(status, body, "application/json", headers)
 
 

@@ -131,17 +131,22 @@ async def _read_pieces(
 ) -> AsyncGenerator[bytes, None]:
     loop = asyncio.get_running_loop()
     started = loop.time()
-    received = size = 0
+    received_bytes = unpacked_bytes = 0
     try:
-        while data := await _read_piece(request, started + limits.seconds + received / MIN_BYTES_PER_S - loop.time()):
-            received += len(data)
-            check_size(received, limits.size)
-            for piece in [data] if decompressor is None else decompressor.feed(data):
-                size += len(piece)
-                check_size(size, limits.size)
+        while True:
+            deadline = started + limits.seconds + received_bytes / MIN_BYTES_PER_S
+            data = await _read_piece(request, deadline - loop.time())
+            if not data:
+                break
+            received_bytes += len(data)
+            check_size(received_bytes, limits.size)
+            pieces = [data] if decompressor is None else decompressor.feed(data)
+            for piece in pieces:
+                unpacked_bytes += len(piece)
+                check_size(unpacked_bytes, limits.size)
                 yield piece
         # Some clients send the header with every request, also with a GET.
-        if decompressor is not None and (received or request.method in ("POST", "PUT", "PATCH")):
+        if decompressor is not None and (received_bytes or request.method in ("POST", "PUT", "PATCH")):
             decompressor.end()
     except ValueError as error:
         raise RequestRefused("A316", f"the body does not fit its Content-Encoding: {error}") from error

@@ -110,7 +110,8 @@ class Listener:
         self._descriptions.setdefault(description.pattern.shape, []).append(description)
 
     def _remove_description(self, pattern: Pattern) -> None:
-        if others := [one for one in self._descriptions.pop(pattern.shape, ()) if not one.pattern.clashes(pattern)]:
+        descriptions = self._descriptions.pop(pattern.shape, ())
+        if others := [known for known in descriptions if not known.pattern.clashes(pattern)]:
             self._descriptions[pattern.shape] = others
 
     def mark_stopped(self, pattern: Pattern, handler: Handler) -> None:
@@ -153,7 +154,13 @@ class Listener:
         if self.settings.tls is not None:
             tls = self.settings.tls
             client_ca = None if tls.client_ca is None else self._folder / tls.client_ca
-            self.tls = ServerTls(self._folder / tls.cert, self._folder / tls.key, client_ca, self._clock, ["http/1.1"])
+            self.tls = ServerTls(
+                cert=self._folder / tls.cert,
+                key=self._folder / tls.key,
+                client_ca=client_ca,
+                clock=self._clock,
+                alpn=["http/1.1"],
+            )
             options["ssl"] = self.tls.context()
             options["ssl_handshake_timeout"] = float(self.settings.header_timeout)
         if self.settings.bind.startswith("unix:"):
@@ -182,41 +189,46 @@ class Listener:
         if match:
             return RequestRefused("A311", headers={"Allow": ", ".join(sorted(match))}).response()
         if request.method == "GET" and path.startswith(MESSAGES_PATH):
-            return await self._message_status(request, path.removeprefix(MESSAGES_PATH))
+            return await self._status_response(request, path.removeprefix(MESSAGES_PATH))
         if request.method == "GET" and path == OPENAPI_PATH and self.settings.openapi:
-            return await self._document(request)
+            return await self._openapi_response(request)
         return RequestRefused("A310").response()
 
     def _match(self, method: str, path: str) -> tuple[Handler, dict[str, str]] | set[str]:
         """As `Router.match`. A HEAD without a route of its own goes to that of the GET (RFC 9110, 9.3.2)."""
         match = self._router.match(method, path)
-        if isinstance(match, tuple) or not isinstance(of_get := self._router.match("GET", path), tuple):
+        if isinstance(match, tuple):
             return match
-        if any(route.refuses_head(of_get[0]) for route in self.status_handlers.values()):
+        get_match = self._router.match("GET", path)
+        if not isinstance(get_match, tuple):
             return match
-        return of_get if method == "HEAD" else match | {"HEAD"}
+        if any(route.refuses_head(get_match[0]) for route in self.status_handlers.values()):
+            return match
+        return get_match if method == "HEAD" else match | {"HEAD"}
 
-    async def _document(self, request: web.BaseRequest) -> web.Response:
+    async def _openapi_response(self, request: web.BaseRequest) -> web.Response:
         """Returns the OpenAPI document for the caller. Without credentials it contains only the public routes."""
-        shown = {one.login: one for one in chain(*self._descriptions.values()) if one.is_shown}
+        shown = {route.login: route for route in chain(*self._descriptions.values()) if route.is_shown}
         admitting, _ = await find_admitting(list(shown), credentials_of(request, lowercase_headers(request)))
         visible = [shown[login] for login in admitting]
         return build_response(200, _json(build_document(visible)), "application/json", {"Cache-Control": "no-store"})
 
-    async def _message_status(self, request: web.BaseRequest, uid: str) -> web.Response:
+    async def _status_response(self, request: web.BaseRequest, uid: str) -> web.Response:
         """Only the route of the message sees the credentials: another one could pass them on to its provider."""
         handlers = list(self.status_handlers.values())
         try:
-            found = await handlers[0].find_message(uid, request.query.get("variant", "")) if handlers else None
+            status = await handlers[0].find_message(uid, request.query.get("variant", "")) if handlers else None
         except Busy as error:
             return error_response(error)
-        if found is None:
+        if status is None:
             return RequestRefused("A310").response()
-        own = {handler.login: handler for handler in handlers if handler.route == found.route}
-        admitting, failure = await find_admitting(list(own), credentials_of(request, lowercase_headers(request)))
+        route_handlers = {handler.login: handler for handler in handlers if handler.route == status.route}
+        admitting, failure = await find_admitting(
+            list(route_handlers), credentials_of(request, lowercase_headers(request))
+        )
         for login, caller in admitting.items():
-            if caller.id == found.caller:
-                return own[login].status_response(uid, found)
+            if caller.id == status.caller:
+                return route_handlers[login].status_response(uid, status)
         return RequestRefused("A310").response() if failure is None else error_response(failure)
 
 

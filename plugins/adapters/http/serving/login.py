@@ -40,14 +40,14 @@ class Login:
             headers = {"WWW-Authenticate": challenge} if credentials.bearer else {}
             raise RequestRefused(error.code, str(error), headers=headers) from error
         except TooManyRefusals as error:
-            raise _too_many(error) from error
+            raise _too_many_refusals(error) from error
 
     async def report(self, address: str, refusal: Problem | None, user: str | None = None) -> None:
         """`Context.report_login`. Raises RequestRefused."""
         try:
             await self._context.report_login(address, refusal, user)
         except TooManyRefusals as error:
-            raise _too_many(error) from error
+            raise _too_many_refusals(error) from error
 
     def _challenge(self, credentials: Credentials, error: Unauthorized) -> str:
         """Clients of OAuth 2 fetch a new token when they read `invalid_token` (RFC 6750, 3.1)."""
@@ -58,7 +58,7 @@ class Login:
         return 'Bearer error="invalid_token"' if is_token else "Bearer"
 
 
-def _too_many(error: TooManyRefusals) -> RequestRefused:
+def _too_many_refusals(error: TooManyRefusals) -> RequestRefused:
     return RequestRefused(error.code, str(error), headers={"Retry-After": str(math.ceil(error.retry_after))})
 
 
@@ -77,21 +77,22 @@ def credentials_of(request: web.BaseRequest, headers: Mapping[str, str]) -> Cred
 async def find_admitting(logins: Sequence[Login], credentials: Credentials) -> tuple[dict[Login, Caller], Busy | None]:
     """The caller of a request at each source that admits it, and the error of a source that cannot tell now. A login
     that no source knows counts as one refusal."""
-    results = dict(zip(logins, await asyncio.gather(*(_try(login, credentials) for login in logins)), strict=True))
-    found = {login: result for login, result in results.items() if isinstance(result, Caller)}
+    outcomes = await asyncio.gather(*(_try_login(login, credentials) for login in logins))
+    results = dict(zip(logins, outcomes, strict=True))
+    callers = {login: result for login, result in results.items() if isinstance(result, Caller)}
     failure = next((result for result in results.values() if isinstance(result, Busy)), None)
     causes = {login: result.__cause__ for login, result in results.items() if isinstance(result, RequestRefused)}
-    is_known = any(login.is_demanded for login in found) or any(
-        isinstance(one, ScopeMissing) for one in causes.values()
+    is_known = any(login.is_demanded for login in callers) or any(
+        isinstance(cause, ScopeMissing) for cause in causes.values()
     )
     refusing = [login for login, cause in causes.items() if not isinstance(cause, NoCredentials)]
     if refusing and not is_known and failure is None:
         with suppress(RequestRefused, Busy):
             await refusing[0].caller(credentials)
-    return found, failure
+    return callers, failure
 
 
-async def _try(login: Login, credentials: Credentials) -> Caller | RequestRefused | Busy:
+async def _try_login(login: Login, credentials: Credentials) -> Caller | RequestRefused | Busy:
     try:
         return await login.caller(credentials, is_tentative=True)
     except (RequestRefused, Busy) as error:

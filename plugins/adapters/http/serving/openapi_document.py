@@ -58,19 +58,19 @@ _IDEMPOTENCY_KEY: Final = {
 }
 
 
-def _header(about: str, kind: str = "string", **schema: Any) -> dict[str, Any]:
+def _describe_header(about: str, kind: str = "string", **schema: Any) -> dict[str, Any]:
     return {"description": about, "schema": {"type": kind, **schema}}
 
 
 _LIMIT_HEADERS: Final = {
-    "RateLimit": _header(
+    "RateLimit": _describe_header(
         "For each limit: `r` messages remain, and the limit resets in `t` seconds. With `r=0`, wait `t` seconds"
     ),
 }
-_RETRY_AFTER: Final = {"Retry-After": _header("The seconds to wait", "integer")}
+_RETRY_AFTER: Final = {"Retry-After": _describe_header("The seconds to wait", "integer")}
 _END_HEADERS: Final = {
-    "Deprecation": _header("RFC 9745: the time from which this version should not be used"),
-    "Sunset": _header("RFC 8594: the last moment at which this version is accepted"),
+    "Deprecation": _describe_header("RFC 9745: the time from which this version should not be used"),
+    "Sunset": _describe_header("RFC 8594: the last moment at which this version is accepted"),
 }
 
 
@@ -96,10 +96,10 @@ def with_terms(operation: Mapping[str, Any], accepted: AcceptedFormat, problem: 
     headers: dict[str, Any] = {}
     responses = dict(operation["responses"])
     sentences = []
-    more = {}
+    extra_fields = {}
     if accepted.limit_policies:
         policy = ", ".join(accepted.limit_policies)
-        headers |= {"RateLimit-Policy": _header("For each limit: `q` messages in `w` seconds", const=policy)}
+        headers |= {"RateLimit-Policy": _describe_header("For each limit: `q` messages in `w` seconds", const=policy)}
         headers |= _LIMIT_HEADERS
         sentences.append(f"Each caller may send `q` messages in `w` seconds: `{policy}`.")
         logins = ", or too many refused logins" if "429" in responses else ""
@@ -108,19 +108,21 @@ def with_terms(operation: Mapping[str, Any], accepted: AcceptedFormat, problem: 
             "headers": _RETRY_AFTER,
             "content": problem,
         }
-    ending = [item for item in (accepted.version, *accepted.versions) if item is not None and item.deprecated]
-    if ending:
+    deprecated_versions = [
+        item for item in (accepted.version, *accepted.versions) if item is not None and item.deprecated
+    ]
+    if deprecated_versions:
         headers |= _END_HEADERS
-        sentences += map(_describe_end, ending)
+        sentences += map(_describe_end, deprecated_versions)
     if accepted.version is not None:
-        more["deprecated"] = True
+        extra_fields["deprecated"] = True
         if accepted.version.sunset is not None:
             responses["410"] = {"description": "This version has ended", "content": problem}
     if not headers:
         return dict(operation)
     responses = {code: {**item, "headers": {**headers, **item.get("headers", {})}} for code, item in responses.items()}
     description = " ".join(filter(None, [operation.get("description"), *sentences]))
-    return {**operation, **more, "description": description, "responses": responses}
+    return {**operation, **extra_fields, "description": description, "responses": responses}
 
 
 def _describe_end(version: Version) -> str:
@@ -160,12 +162,12 @@ class RouteDescription:
             "responses": _TARGET_RESPONSES if self._context.accepted_format().answered else _RESPONSES,
         }
         if method not in _BODILESS:
-            operation["requestBody"] = self._body()
+            operation["requestBody"] = self._describe_body()
         if self._context.auth is not None:
             operation = with_login(operation, self.security_schemes(), self._options.scopes, _PROBLEM_CONTENT)
         return with_terms(operation, self._context.accepted_format(), _PROBLEM_CONTENT)
 
-    def _body(self) -> dict[str, Any]:
+    def _describe_body(self) -> dict[str, Any]:
         accepted = self._context.accepted_format()
         media = ContentType.parse(accepted.media_type).name or "*/*"
         description = {"description": f"Must conform to the contract {accepted.contract}"} if accepted.contract else {}
@@ -183,10 +185,10 @@ def build_document(descriptions: Iterable[RouteDescription]) -> dict[str, Any]:
     for description in descriptions:
         pattern = description.pattern
         parts = [*pattern.segments, (pattern.rest,)] if pattern.rest else pattern.segments
-        named = "/" + "/".join(part if isinstance(part, str) else f"{{{part[0]}}}" for part in parts)
-        path, methods = paths.setdefault(description.pattern.shape, (named, {}))
+        named_path = "/" + "/".join(part if isinstance(part, str) else f"{{{part[0]}}}" for part in parts)
+        path, methods = paths.setdefault(description.pattern.shape, (named_path, {}))
         names = [part[1:-1] for part in path.split("/") if part.startswith("{")]
-        parameters = [_parameter(name) for name in names]
+        parameters = [_describe_parameter(name) for name in names]
         for method in description.pattern.methods:
             methods[method.lower()] = description.operation(method, parameters, path)
         schemas |= description.schemas()
@@ -199,5 +201,5 @@ def build_document(descriptions: Iterable[RouteDescription]) -> dict[str, Any]:
     }
 
 
-def _parameter(name: str) -> dict[str, Any]:
+def _describe_parameter(name: str) -> dict[str, Any]:
     return {"name": name, "in": "path", "required": True, "schema": {"type": "string", "minLength": 1}}

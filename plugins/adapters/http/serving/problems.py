@@ -88,10 +88,10 @@ class BodyBroken(Invalid):
 
 def build_response(status: int, body: bytes, media: str, headers: Mapping[str, str] | None = None) -> web.Response:
     """Returns a response whose Server header does not reveal the HTTP library."""
-    own = {"Content-Type": media, "Server": "esb"} if media else {"Server": "esb"}
+    own_headers = {"Content-Type": media, "Server": "esb"} if media else {"Server": "esb"}
     if headers and "server" in headers:  # the response of a backend
-        del own["Server"]
-    return web.Response(status=status, body=body, headers={**own, **(headers or {})})
+        del own_headers["Server"]
+    return web.Response(status=status, body=body, headers={**own_headers, **(headers or {})})
 
 
 def error_response(error: Exception, *, has_key: bool = False) -> web.Response:
@@ -115,12 +115,12 @@ def error_response(error: Exception, *, has_key: bool = False) -> web.Response:
             title = "the message is refused"
             code = error.code
         case Busy():
-            after = str(max(1, math.ceil(error.retry_after)))
+            retry_after = str(max(1, math.ceil(error.retry_after)))
             status, title = (
                 (429, "too many requests") if isinstance(error, OverLimit) else (503, "cannot take more now")
             )
             body = build_problem(error.code, status, title, str(error))
-            return build_response(status, body, PROBLEM_MEDIA_TYPE, {"Retry-After": after})
+            return build_response(status, body, PROBLEM_MEDIA_TYPE, {"Retry-After": retry_after})
         case Closing():
             body = build_problem(error.code, 503, "the bus or this route takes nothing now")
             return build_response(503, body, PROBLEM_MEDIA_TYPE, {"Retry-After": str(RETRY_AFTER_S)})
@@ -129,7 +129,9 @@ def error_response(error: Exception, *, has_key: bool = False) -> web.Response:
             return build_response(503, body, PROBLEM_MEDIA_TYPE, {"Retry-After": str(RETRY_AFTER_S)})
         case _:
             return RequestRefused("A319").response()
-    return build_response(status, build_problem(code, status, title, str(error), error.errors), PROBLEM_MEDIA_TYPE)
+    return build_response(
+        status, build_problem(code, status, title, detail=str(error), errors=error.errors), PROBLEM_MEDIA_TYPE
+    )
 
 
 def raw_response(code: str) -> bytes:

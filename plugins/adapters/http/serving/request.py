@@ -33,7 +33,14 @@ def verify_signature(
         raise RequestRefused("A318", f"the header {rule.header} is missing")
     match rule.form:
         case "standard":
-            return _verify_standard(name.removesuffix("signature"), secrets, headers, body, now, rule.tolerance)
+            return _verify_standard(
+                prefix=name.removesuffix("signature"),
+                secrets=secrets,
+                headers=headers,
+                body=body,
+                now=now,
+                tolerance=rule.tolerance,
+            )
         case "slack":
             timestamp = headers.get("x-slack-request-timestamp", "")
             _check_timestamp(timestamp, now, rule.tolerance)

@@ -194,8 +194,8 @@ class RouteHandler:
         variants, so the id alone is tried too."""
         if len(uid) != MESSAGE_ID_CHARS:
             return None
-        found = await self._context.message_status(f"{uid}.{variant}") if variant.isalnum() else None
-        return found or await self._context.message_status(uid)
+        status = await self._context.message_status(f"{uid}.{variant}") if variant.isalnum() else None
+        return status or await self._context.message_status(uid)
 
     def status_response(self, uid: str, status: Any) -> web.Response:
         """Returns the status of a message for the caller that has sent it."""
@@ -275,10 +275,10 @@ class RouteHandler:
             may_differ = False
         else:
             body = await read_whole_body(request, self._limits)
-            signed = await self._verify(rule, headers, body, connection.peer)
-            event = self._event_ids.find(headers, body)
-            key = event or key or signed
-            may_differ = event is not None and self._event_ids.may_differ
+            signature = await self._verify(rule, headers, body, connection.peer)
+            event_id = self._event_ids.find(headers, body)
+            key = event_id or key or signature
+            may_differ = event_id is not None and self._event_ids.may_differ
         if form and self._options.form is None:
             accepted = self._context.accepted_format().media_type
             body = await check_beginning(body, lambda begin: check_no_form(form, begin, accepted))
@@ -334,12 +334,14 @@ class RouteHandler:
     async def _verify(self, rule: Verify, headers: Mapping[str, str], body: bytes, address: str) -> str | None:
         """`verify_signature`. A wrong signature is a refused login."""
         try:
-            return verify_signature(rule, self._secrets(rule), headers, body, self._context.clock.now())
+            return verify_signature(
+                rule, secrets=self._read_secrets(rule), headers=headers, body=body, now=self._context.clock.now()
+            )
         except RequestRefused as refused:
             await self.login.report(address, Problem(refused.code, str(refused)))
             raise
 
-    def _secrets(self, rule: Verify) -> list[str]:
+    def _read_secrets(self, rule: Verify) -> list[str]:
         """Returns the secrets of a signature. Raises Busy when one cannot be read: the request is then neither accepted
         unchecked nor refused as forged."""
         try:

@@ -103,8 +103,10 @@ class Router(Generic[T]):
         """Adds a pattern. Raises OptionError when a method of its path has a handler already."""
         routes = self._routes.setdefault(pattern.shape, [])
         for known, _ in routes:
-            if both := set(known.methods) & set(pattern.methods):
-                raise OptionError("http", f"{min(both)} of this path is served by another route on this listener")
+            if shared_methods := set(known.methods) & set(pattern.methods):
+                raise OptionError(
+                    "http", f"{min(shared_methods)} of this path is served by another route on this listener"
+                )
         routes.append((pattern, handler))
         mask = tuple(isinstance(part, tuple) for part in pattern.segments)
         if pattern.rest:
@@ -115,7 +117,7 @@ class Router(Generic[T]):
     def remove(self, handler: T, pattern: Pattern) -> None:
         """Removes the patterns of a handler that clash with `pattern`."""
         routes = self._routes.pop(pattern.shape, ())
-        if others := [item for item in routes if item[1] != handler or not pattern.clashes(item[0])]:
+        if others := [(known, other) for known, other in routes if other != handler or not pattern.clashes(known)]:
             self._routes[pattern.shape] = others
 
     def is_routed_to(self, pattern: Pattern, handler: T) -> bool:
@@ -143,7 +145,8 @@ class Router(Generic[T]):
 
     def _shapes(self, segments: list[str]) -> Iterator[Shape]:
         """The shapes that a path can have, in the order of precedence: whole paths come before prefixes."""
-        for masks, end in (self._masks.get(len(segments), []), ()), (self._prefix_masks, (...,)):
+        path_masks = self._masks.get(len(segments), [])
+        for masks, end in (path_masks, ()), (self._prefix_masks, (...,)):
             for mask in masks:
                 if len(mask) <= len(segments):
                     yield (*(None if is_parameter else segments[at] for at, is_parameter in enumerate(mask)), *end)

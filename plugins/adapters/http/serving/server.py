@@ -40,8 +40,8 @@ class ServerConnection(web.RequestHandler):
         self._limits = server.limits
         self._head_tail = b""
         self._head_bytes = 0
-        self._in_head = True
-        self._refused = False
+        self._is_in_head = True
+        self._is_refused = False
         self._timer: asyncio.TimerHandle | None = None
         self.current_request: web.BaseRequest | None = None
         self.peer = ""
@@ -60,33 +60,35 @@ class ServerConnection(web.RequestHandler):
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        if self._refused:
+        if self._is_refused:
             return
-        if self._in_head and data and not self._is_head_within_limit(data):
-            self._refuse("A314")
-            return
+        if self._is_in_head and data:
+            head_bytes = self._count_head_bytes(data)
+            if head_bytes > self._limits.max_header:
+                self._refuse("A314")
+                return
         super().data_received(data)
         if self.current_request is not None and self._messages and not _is_request(self._messages[-1][0]):
             self.current_request.content.set_exception(
                 RequestRefused("A316", "the body is not framed as its headers say")
             )
 
-    def _is_head_within_limit(self, data: bytes) -> bool:
-        """Counts the bytes of a head up to its blank line. Returns false when it exceeds the limit."""
+    def _count_head_bytes(self, data: bytes) -> int:
+        """Counts the bytes of a request head up to its blank line, and returns the size that it has so far."""
         end = (self._head_tail + data).find(b"\r\n\r\n")
         if end < 0:
             self._head_bytes += len(data)
             self._head_tail = data[-3:] if len(data) >= 3 else (self._head_tail + data)[-3:]
             if self._timer is None:
                 self._timer = self._loop.call_later(self._limits.header_timeout, self._on_head_timeout)
-            return self._head_bytes <= self._limits.max_header
+            return self._head_bytes
         size = self._head_bytes + end - len(self._head_tail) + 4
         self._finish_head()
-        return size <= self._limits.max_header
+        return size
 
     def _finish_head(self) -> None:
         self._stop_timer()
-        self._in_head = False
+        self._is_in_head = False
         self._head_bytes = 0
         self._head_tail = b""
 
@@ -105,7 +107,7 @@ class ServerConnection(web.RequestHandler):
     def _refuse(self, code: str) -> None:
         """Sends an error response and ignores further data. The connection is closed after LINGER_S, because closing it
         with unread data sends a reset, which could discard the response."""
-        self._refused = True
+        self._is_refused = True
         self._stop_timer()
         if self.transport is not None:
             self.transport.write(raw_response(code))
@@ -126,15 +128,15 @@ class ServerConnection(web.RequestHandler):
         if isinstance(body, bytes) and len(body) > _LARGE_RESPONSE_BYTES:
             try:
                 async with asyncio.timeout(self._limits.idle_timeout):
-                    done = await super().finish_response(request, resp, start_time)
+                    result = await super().finish_response(request, resp, start_time)
             except TimeoutError:
                 if self.transport is not None:
                     self.transport.abort()
                 return resp, True
         else:
-            done = await super().finish_response(request, resp, start_time)
-        self._in_head = not self._messages
-        return cast("tuple[Any, bool]", done)
+            result = await super().finish_response(request, resp, start_time)
+        self._is_in_head = not self._messages
+        return cast("tuple[Any, bool]", result)
 
     def handle_error(
         self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
@@ -144,8 +146,11 @@ class ServerConnection(web.RequestHandler):
         log.info("a request from %s was not readable: %s", request.remote, type(exc).__name__)
         if request.writer.output_size > 0:
             raise ConnectionError("an answer is on its way already")
-        too_long = type(exc).__name__ == "LineTooLong" or "Too many headers" in str(exc)
-        code = "A314" if too_long else "A319" if status >= 500 else "A316"
+        is_too_long = type(exc).__name__ == "LineTooLong" or "Too many headers" in str(exc)
+        if is_too_long:
+            code = "A314"
+        else:
+            code = "A319" if status >= 500 else "A316"
         response = RequestRefused(code).response()
         response.force_close()
         return response

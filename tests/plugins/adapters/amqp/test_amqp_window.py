@@ -61,7 +61,7 @@ async def test_a_client_that_does_not_read_sends_heartbeats_and_expects_none():
     client, transport = Client(), Mock()
     client.connection_made(transport)
     client.set_reading(False)
-    client._beat_interval = 0.001
+    client._beat_interval_s = 0.001
     client._send_heartbeat()
     await until(lambda: transport.write.call_count > 2 * MAX_SILENT_BEATS)
     assert transport.write.call_args.args[0].startswith(HEARTBEAT_FRAME)

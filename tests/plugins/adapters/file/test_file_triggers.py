@@ -200,7 +200,7 @@ def test_a_failed_claim_is_repeated_by_the_next_poll(tmp_path: Path, monkeypatch
     found = claimed_files.scan_folder(tmp_path, "a?b")
     (release,) = triggers.find_releases(Trigger("NAME.ok"), tmp_path, found, found)
 
-    def away(*given: object) -> None:
+    def away(*given: object, **named: object) -> None:
         raise OSError(errno.ESTALE, "Stale file handle")
 
     with monkeypatch.context() as patch, pytest.raises(OSError, match="Stale"):

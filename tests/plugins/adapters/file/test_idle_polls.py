@@ -41,7 +41,7 @@ async def test_an_empty_folder_takes_one_call_in_a_thread_for_each_poll(tmp_path
     async with file_bus(tmp_path, CONFIG):
         await ten_polls()
         with (
-            spy(FileSource, "_report") as polls,
+            spy(FileSource, "_report_problems") as polls,
             spy(Context, "thread") as threads,
             spy(MountTable, "find_entrance") as mount_searches,
             spy(unreturned_rows, "find_file") as queries,

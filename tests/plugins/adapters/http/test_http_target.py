@@ -342,7 +342,7 @@ async def test_a_name_that_is_not_found_is_unavailable() -> None:
 async def test_no_answer_in_time_is_unknown() -> None:
     async with peer(answer(200), Silence()) as there, target(there.url()) as made:
         await made.deliver(delivery())
-        made._seconds = 0.2  # only now: a time that ends while connecting is another error
+        made._timeout_s = 0.2  # only now: a time that ends while connecting is another error
         with pytest.raises(MaybeSent) as caught:
             await made.deliver(delivery())
         assert caught.value.code == "D451"
