@@ -101,7 +101,9 @@ class ReceivedMessage(Struct, frozen=True):
     body: bytes
     size: int = 0
     received_at: float = 0.0
-    """Set only for a message with an expiration, which the broker cannot apply while esb waits for room."""
+    """The time of arrival.
+
+    It is set only with an expiration, which the broker cannot apply while esb waits for room."""
 
 
 OutgoingMessage = tuple[bytes, bytes, bytes, str]
@@ -109,9 +111,11 @@ OutgoingMessage = tuple[bytes, bytes, bytes, str]
 
 
 class Confirms(Struct):
-    """The confirms of messages that were published together; `first` is the number of the first one on its channel.
-    `outcomes` has an entry for each that is decided, by its place: None when the broker has accepted it, Unroutable or
-    PublishRefused when it has not, ConnectionEnded when that is unknown. `complete` is done when all have one."""
+    """The broker's confirms of messages that were published together.
+
+    `first` is the number of the first message on its channel. `outcomes` has an entry for each message that is decided,
+    by its index: None if the broker has accepted it, Unroutable or PublishRefused if not, and ConnectionEnded if that
+    is unknown. `complete` is done when all are decided."""
 
     first: int
     message_ids: list[str]
@@ -120,8 +124,10 @@ class Confirms(Struct):
 
 
 def publish_frame(exchange: bytes, key: bytes) -> bytes:
-    """The frame of `basic.publish`. `exchange` and `key` are encoded short strings. Each message is mandatory but a
-    direct reply, which RabbitMQ 3 would return although it has delivered it."""
+    """Returns the frame of `basic.publish`.
+
+    `exchange` and `key` are encoded short strings. The message is mandatory, so the broker returns it if no queue takes
+    it. A direct reply is the exception, because RabbitMQ 3 would return it although it has delivered it."""
     is_mandatory = exchange != b"\0" or not key.startswith(_DIRECT_REPLY_PREFIX, 1)
     method = b"".join((_PUBLISH, exchange, key, is_mandatory.to_bytes()))
     return _FRAME_HEADER.pack(METHOD, 1, len(method)) + method + FRAME_END
@@ -156,7 +162,7 @@ class Client(asyncio.Protocol):
         self._heartbeat_timer: asyncio.TimerHandle | None = None
         self._max_frame_bytes = 131_072
         self.max_payload_bytes = self._max_frame_bytes - 8
-        """A content header must fit into one frame, or else the broker closes the connection."""
+        """The room in one frame. A content header must fit into it, or else the broker closes the connection."""
         self.blocked_reason = ""
         self.blocked_changed: asyncio.Future[None] = self._loop.create_future()
         self.ended: asyncio.Future[ConnectionEnded] = self._loop.create_future()
@@ -226,6 +232,7 @@ class Client(asyncio.Protocol):
         await asyncio.sleep(0)
 
     def _end(self, reason: ConnectionEnded) -> None:
+        """Marks the connection as ended, fails the pending call and all unconfirmed messages, and closes the socket."""
         if self.ended.done():
             return
         self.ended.set_result(reason)
@@ -254,6 +261,7 @@ class Client(asyncio.Protocol):
         self._write(frame.marshal(method, 1))
 
     async def _request(self, data: bytes, reply_type: type[M]) -> M:
+        """Sends encoded data, and returns the reply. Raises ConnectionEnded, also for a reply of another type."""
         self._check_open()
         self._reply = self._loop.create_future()
         self._write(data)
@@ -266,6 +274,7 @@ class Client(asyncio.Protocol):
         return reply
 
     def _check_open(self) -> None:
+        """Raises ConnectionEnded if the connection has ended."""
         if self.ended.done():
             reason = self.ended.result()
             raise ConnectionEnded(str(reason), reason.code)
@@ -276,6 +285,7 @@ class Client(asyncio.Protocol):
         return self._writable.is_set() and not self.blocked_reason and not self.ended.done()
 
     def _set_blocked(self, reason: str) -> None:
+        """Records why the broker takes no messages, or "" if it takes them again, and wakes the waiting publishers."""
         self.blocked_reason = reason
         self.blocked_changed.set_result(None)
         self.blocked_changed = self._loop.create_future()
@@ -287,7 +297,7 @@ class Client(asyncio.Protocol):
         self._check_open()
 
     def publish(self, messages: Sequence[OutgoingMessage]) -> Confirms:
-        """Sends one message or more."""
+        """Sends messages without waiting, and returns the object that collects their confirms."""
         pack = _FRAME_HEADER.pack
         max_chunk = self.max_payload_bytes
         frames: list[bytes] = []
@@ -314,9 +324,11 @@ class Client(asyncio.Protocol):
         return confirms
 
     def acknowledge(self, tag: int, *, multiple: bool = False) -> None:
+        """Acknowledges a message, and with `multiple` all earlier ones too."""
         self._write(_ACK_FRAME + _TAG_AND_FLAGS.pack(tag, multiple) + FRAME_END)
 
     def reject(self, tag: int) -> None:
+        """Rejects a message for good. The broker deletes it, or gives it to the dead letter exchange of its queue."""
         self.send(commands.Basic.Reject(tag, requeue=False))
 
     # The network
@@ -330,7 +342,9 @@ class Client(asyncio.Protocol):
         self._end(ConnectionEnded(str(error or "") or "the connection was lost"))
 
     def set_reading(self, is_wanted: bool) -> None:
-        """While the socket is not read, heartbeats are still sent, but none is expected."""
+        """Pauses or resumes reading from the socket.
+
+        While the socket is not read, heartbeats are still sent, but none is expected."""
         # RabbitMQ still closes a connection that is not read for 30 s, which can happen while the store is full.
         if is_wanted != self._is_reading and self._transport is not None and not self.ended.done():
             self._is_reading = is_wanted
@@ -378,6 +392,9 @@ class Client(asyncio.Protocol):
             self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
+        """Splits the received bytes into frames, and handles each complete one.
+
+        A message arrives as a method, a content header and any number of body frames."""
         self._silent_beats = 0
         data = self._unparsed + data if self._unparsed else data
         offset = 0
@@ -416,6 +433,7 @@ class Client(asyncio.Protocol):
         self._unparsed = data[offset:]
 
     def _on_method(self, payload: bytes) -> None:
+        """Handles a method without content. Confirms are frequent, so they are parsed without pamqp."""
         method_id = payload[:4]
         if method_id in (_ACK, _NACK):
             tag, flags = _TAG_AND_FLAGS.unpack_from(payload, 4)
@@ -465,6 +483,7 @@ class Client(asyncio.Protocol):
                 return
 
     def _on_confirm(self, tag: int, *, multiple: bool, is_accepted: bool) -> None:
+        """Records the outcome of a published message, and with `multiple` of all earlier ones too."""
         unconfirmed = self._unconfirmed
         returned = self._returned
         # The delivery tag 0 with `multiple` means all outstanding messages (AMQP 0-9-1, basic.ack).
@@ -485,6 +504,7 @@ class Client(asyncio.Protocol):
                 confirms.complete.set_result(None)
 
     def _on_control_method(self, method: Any) -> None:
+        """Handles a notice of the broker about the connection, or gives a reply to the pending call."""
         match method:
             case commands.Connection.Close() | commands.Channel.Close():
                 channel = 1 if isinstance(method, commands.Channel.Close) else 0

@@ -1,4 +1,4 @@
-"""Connecting to an external broker: address, credentials, certificates, and the delivery error for each failure."""
+"""Connects to an external broker, and converts each failure to the delivery error that it means."""
 
 from __future__ import annotations
 
@@ -82,13 +82,15 @@ def _port_of(url: str) -> int:
 
 
 def split_url(url: str) -> tuple[str, int, str]:
-    """The host, the port and the virtual host."""
+    """Returns the host, the port and the virtual host of a broker's address."""
     parts = urlsplit(url)
     return parts.hostname or "", _port_of(url), unquote(parts.path[1:]) or "/"
 
 
 def _read_login(options: ConnectionOptions, context: Context) -> Login:
-    """Reads password and certificates for each connection, so that a rotated secret is used from the next one on."""
+    """Returns the login for a new connection.
+
+    The password and the certificates are read each time, so that a changed secret needs no restart."""
     parts = urlsplit(options.url)
     host, port, vhost = split_url(options.url)
     heartbeat = parse_qs(parts.query).get("heartbeat")
@@ -105,6 +107,7 @@ def _read_login(options: ConnectionOptions, context: Context) -> Login:
 
 
 def _tls_context(options: ConnectionOptions, context: Context) -> ssl.SSLContext:
+    """Loads the certificates of the options. Raises Unavailable."""
     names = (options.ca, options.cert, options.key)
     ca, cert, key = (None if name is None else str(context.resource(name)) for name in names)
     try:
@@ -149,7 +152,9 @@ async def translate_setup_errors(url: str, context: Context, *, is_login: bool =
 
 
 def delivery_error(ended: ConnectionEnded, where: str, *, is_login: bool = False) -> DeliveryError:
-    """Converts the end of a connection that has sent nothing, or only one message that the broker refused."""
+    """Returns the delivery error that the broker's reply code means.
+
+    Use it only if the connection has sent nothing, or a single message that the broker has refused."""
     match ended.code:
         case 403 if is_login:
             return Unauthorized(f"{where}: {ended}", code="D480")
@@ -165,7 +170,7 @@ def delivery_error(ended: ConnectionEnded, where: str, *, is_login: bool = False
 
 @asynccontextmanager
 async def open_publishing(options: ConnectionOptions, context: Context, exchange: str = "") -> AsyncIterator[Client]:
-    """A client whose messages the broker confirms. An exchange that is named must exist."""
+    """Opens a client whose messages the broker confirms. If an exchange is named, it checks that it exists."""
     async with open_client(options, context) as client:
         async with translate_setup_errors(options.url, context):
             await client.call(commands.Confirm.Select(), commands.Confirm.SelectOk)
@@ -175,4 +180,5 @@ async def open_publishing(options: ConnectionOptions, context: Context, exchange
 
 
 def shared_client(options: ConnectionOptions, context: Context, exchange: str = "") -> SharedClient[Client]:
+    """Returns a publishing client that connects at its first use, and again after its connection has ended."""
     return SharedClient(lambda: open_publishing(options, context, exchange), lambda client: not client.ended.done())

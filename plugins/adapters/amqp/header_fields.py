@@ -1,4 +1,4 @@
-"""The types of headers, between the fields of an AMQP table and `pass_headers` (AMQP 0-9-1, 4.2.5.5)."""
+"""Keeps the types of headers for `pass_headers`: converts from and to the fields of a table (AMQP 0-9-1, 4.2.5.5)."""
 
 from __future__ import annotations
 
@@ -30,7 +30,10 @@ _decode_json = msgspec.json.Decoder().decode
 
 
 def type_of(field: bytes, text: str, *, is_header: bool) -> HeaderType:
-    """The type of a received field, with `is_header` one that the message has as `text`."""
+    """Returns the type of a received field, with which a target can send the same value again.
+
+    With `is_header` the message has the value as a header with this `text`. Otherwise the type carries the value
+    itself."""
     if (known_type := _TYPES.get(field[0])) is not None:
         return known_type if is_header else HeaderType(known_type.kind, known_type.native, text)
     native = f"amqp:{chr(field[0])}"
@@ -40,7 +43,7 @@ def type_of(field: bytes, text: str, *, is_header: bool) -> HeaderType:
 
 
 def refusal(header: PassedHeader) -> str:
-    """The reason why a header is not sent; "" when it is."""
+    """Returns the reason why a header must not be sent, or "" if it may."""
     if header.name in ("CC", "BCC"):
         return "RabbitMQ would take it for more routing keys"
     if header.name.startswith(_BROKER_HEADERS):
@@ -50,7 +53,7 @@ def refusal(header: PassedHeader) -> str:
 
 
 def encode_field(header: PassedHeader) -> bytes:
-    """The value with its type. One that AMQP has no such type for is a text."""
+    """Encodes the value of a header with its type. A value that fits no type of AMQP is sent as a text."""
     native = header.native.removeprefix("amqp:")
     try:
         if header.kind == "number":
@@ -63,7 +66,7 @@ def encode_field(header: PassedHeader) -> bytes:
 
 
 def _encode_number(text: str, native: str) -> bytes:
-    """Keeps the width that the number had, if it still fits. Raises ValueError or struct.error."""
+    """Encodes a number in its `native` type, if it still fits there. Raises ValueError or struct.error."""
     if native in ("f", "d"):
         return native.encode() + NUMBERS[ord(native)].pack(float(text))
     if text.lstrip("+-").isdecimal() and native != "D":
@@ -77,6 +80,7 @@ def _encode_number(text: str, native: str) -> bytes:
 
 
 def _encode_value(value: Any, depth: int) -> bytes:
+    """Encodes a value of JSON as a field. Raises ValueError if it is nested too deeply."""
     if depth > MAX_DEPTH:
         raise ValueError("it is nested too deeply")
     if isinstance(value, dict):
@@ -97,4 +101,5 @@ def _encode_value(value: Any, depth: int) -> bytes:
 
 
 def _encode_sized(kind: bytes, data: bytes) -> bytes:
+    """Encodes a field that consists of its type, its length and its bytes."""
     return kind + len(data).to_bytes(4) + data

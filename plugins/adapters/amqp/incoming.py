@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from esb import ContentType, Decompressor, HeaderType, Incoming, Problem, one_line
 
 MAX_UNPACKED_BYTES: Final = 128 * 1024 * 1024
-"""The largest message that RabbitMQ 3 takes by default."""
+"""The limit for an unpacked body. It is the largest message that RabbitMQ 3 takes by default."""
 MEDIA_TYPES: Final = {
     "zip": "application/zip",
     "zstd": "application/zstd",
@@ -45,7 +45,9 @@ _MEDIA_TYPE: Final = re.compile(r"[\w.+-]+/[\w.+-]+( *;[ -~]*)?", re.ASCII)
 
 @lru_cache(256)
 def split_encoding(content_encoding: str) -> tuple[str, str]:
-    """The compression, or "", and the rest. Spring writes a charset behind it: `gzip:UTF-8` or `gzip, UTF-8`."""
+    """Splits a content encoding into its compression, which may be "", and the rest.
+
+    Spring writes a charset after the compression: `gzip:UTF-8` or `gzip, UTF-8`."""
     first, *rest = re.split(r"[:,]", content_encoding, maxsplit=1)
     coding = first.strip().lower().replace("zlib", "deflate")
     if coding in Decompressor.CODINGS or coding in MEDIA_TYPES:
@@ -54,8 +56,9 @@ def split_encoding(content_encoding: str) -> tuple[str, str]:
 
 
 def unpack(body: bytes, coding: str) -> bytes:
-    """The content of a body in gzip or deflate. One that is called gzip and is not packed stays as it is. Raises
-    ValueError."""
+    """Unpacks a body in gzip or deflate.
+
+    A body that is declared as gzip but is not packed stays as it is. Raises ValueError."""
     if coding != "deflate" and not b"\x1f\x8b".startswith(body[:2]):
         return body
     pieces = []
@@ -77,8 +80,10 @@ def to_incoming(
     is_repeat: bool = False,
     unpacks: bool = True,
 ) -> Incoming:
-    """Converts a received message. One with a message id gets a source message id, made of queue, message id and body,
-    so that a redelivery is recognised as a duplicate. `is_repeat`: it was submitted before."""
+    """Converts a received message to the `Incoming` that the source submits.
+
+    A message with an id gets a source message id, made of queue, id and body, so that a redelivery is recognised as a
+    duplicate. `is_repeat` says that the message was submitted before."""
     properties = message.properties
     source_id = None
     digest = b""
@@ -123,7 +128,7 @@ def to_incoming(
 
 
 def _still_packed(incoming: Incoming, content_encoding: str) -> Incoming:
-    """The message with its compression in a header, where a target finds it."""
+    """Returns the message with the name of its compression in a header, where a target finds it."""
     if not (coding := split_encoding(content_encoding)[0]):
         return incoming
     headers = {**incoming.headers, ENCODING_HEADER: coding}
@@ -132,7 +137,9 @@ def _still_packed(incoming: Incoming, content_encoding: str) -> Incoming:
 
 
 def _unpacked(incoming: Incoming, message: ReceivedMessage) -> Incoming:
-    """The message without its compression. One that stays packed gets the media type of its compression."""
+    """Returns the message with its body unpacked, or with a problem if the body is damaged.
+
+    A body whose compression esb does not unpack gets the media type of that compression."""
     coding, charset = split_encoding(message.properties.content_encoding)
     if not coding:
         return incoming
@@ -149,7 +156,7 @@ def _unpacked(incoming: Incoming, message: ReceivedMessage) -> Incoming:
 
 @lru_cache(256)
 def media_type_of(content_type: str, content_encoding: str) -> str:
-    """Returns the content type. Some libraries, such as Spring, name its charset in `content_encoding`."""
+    """Returns the media type with its charset, which libraries such as Spring put into `content_encoding`."""
     media = content_type if _MEDIA_TYPE.fullmatch(content_type) else ""
     with_charset = f"{media}; charset={content_encoding}"
     if ContentType.parse(media).charset or ContentType.parse(with_charset).encoding in ("", "utf-8"):

@@ -16,12 +16,14 @@ from pamqp import commands
 from esb import Context, Lag, Unavailable
 
 MAX_WAIT_S: Final = 5.0
-"""A question that has waited this long for others opens its own connection: their queues may not respond."""
+"""The time that a count waits for the shared connection. It then opens its own, because another queue may hang."""
 
 
 class QueueCounter:
-    """The bus asks for all its queues at once. The questions of one login take turns on one connection, and the last
-    one closes it."""
+    """Counts the messages of all queues of one login on a shared connection.
+
+    The bus asks for all its queues at once. The counts run one after the other, and the last one closes the
+    connection."""
 
     def __init__(self) -> None:
         self._connection_lock = asyncio.Lock()
@@ -30,7 +32,7 @@ class QueueCounter:
         self._client: Client | None = None
 
     async def count(self, options: StreamOptions, context: Context) -> int:
-        """Raises Unauthorized or Unavailable."""
+        """Returns the number of messages in a queue. Raises Unauthorized or Unavailable."""
         self._pending_counts += 1
         try:
             return await self._count_on_shared_connection(options, context)
@@ -40,6 +42,7 @@ class QueueCounter:
                 await self._close()
 
     async def _count_on_shared_connection(self, options: StreamOptions, context: Context) -> int:
+        """Counts when the shared connection is free, or after MAX_WAIT_S on a new one."""
         try:
             async with asyncio.timeout(MAX_WAIT_S):
                 await self._connection_lock.acquire()
@@ -62,6 +65,7 @@ class QueueCounter:
 
 
 async def _ask_count(client: Client, options: StreamOptions, context: Context) -> int:
+    """Asks the broker for the length of a queue, by a declaration that changes nothing."""
     where = f"queue {options.queue} at {options.url}"
     async with translate_setup_errors(where, context):
         reply = await client.call(DeclareQueue(queue=options.queue, passive=True), commands.Queue.DeclareOk)
@@ -71,7 +75,9 @@ async def _ask_count(client: Client, options: StreamOptions, context: Context) -
 
 
 async def read_lag(options: StreamOptions, context: Context) -> Lag:
-    """Messages that a consumer has and has not acknowledged are not counted: AMQP does not report them."""
+    """Returns how many messages of a queue or a stream wait for the source.
+
+    Messages that a consumer has and has not acknowledged are not counted: AMQP does not report them."""
     login = (options.url, options.user, options.password, context.folder, options.ca, options.cert, options.key)
     counter: QueueCounter = await context.shared(("amqp lag", login), lambda: nullcontext(QueueCounter()))
     length = await counter.count(options, context)

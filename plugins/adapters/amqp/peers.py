@@ -48,7 +48,9 @@ async def _frames(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) ->
 
 @asynccontextmanager
 async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
-    """Confirms each message as the script says. It has the default exchange: only there a nack means "not taken"."""
+    """Plays a broker that answers each message as the script says.
+
+    The target uses the default exchange, because only there a nack means that no queue has the message."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         tags = count(1)
@@ -73,7 +75,7 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
 
 @asynccontextmanager
 async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
-    """Delivers each message to the consumer, again after a new connection, until it is acknowledged or rejected."""
+    """Plays a broker that delivers each message on every new connection, until it is acknowledged or rejected."""
     messages: list[tuple[bytes, asyncio.Future[Verdict]]] = []
     consumers: list[tuple[asyncio.StreamWriter, list[int]]] = []  # each with its messages, in the order of tags
 

@@ -75,7 +75,9 @@ def encode_content_header(size: int, properties: Properties) -> bytes:
 
 
 class HeaderPattern:
-    """The content header of messages that differ only in size, id and time. Raises TooLong."""
+    """Encodes the content headers of messages that differ only in size, id and time.
+
+    The other properties are encoded once. Raises TooLong."""
 
     def __init__(self, properties: Properties) -> None:
         before = encode_content_header(0, replace(properties, message_id="", timestamp=None, type=""))
@@ -97,6 +99,7 @@ class HeaderPattern:
 
 @lru_cache(maxsize=256)
 def _header_layout(before_bytes: int, id_bytes: int, after_bytes: int) -> Callable[..., bytes]:
+    """Returns the function that packs a content header whose parts have these lengths."""
     return struct.Struct(f">H2xQH{before_bytes}s{id_bytes + 1}pQ{after_bytes}s").pack
 
 
@@ -109,6 +112,7 @@ def encode_short_string(name: str, value: str) -> bytes:
 
 
 def _encode_headers(headers: Mapping[str, str | bytes]) -> bytes:
+    """Encodes the headers as a field table. A value in bytes is an encoded field already."""
     parts = []
     for name, value in headers.items():
         if isinstance(value, bytes):

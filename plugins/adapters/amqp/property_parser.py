@@ -24,6 +24,7 @@ _DECIMAL: Final = struct.Struct(">Bi")
 NUMBERS: Final = {
     ord(kind): struct.Struct(f">{form}") for kind, form in zip("tbBsuIilLfdT", "?bBhHiIqqfdQ", strict=True)
 }
+"""The layout of each field of a fixed size, by the letter of its type."""
 _TEXT: Final = ord("S")
 _MALFORMED = (struct.error, IndexError, ValueError)
 _NAMES: Final = Properties.__struct_fields__
@@ -64,7 +65,7 @@ def parse_content_header(data: bytes) -> tuple[int, Properties]:
 
 @cache
 def _present_indexes(flags: int) -> tuple[int, ...]:
-    """The indexes of the properties whose flags are set. The highest bit stands for the first property."""
+    """Returns the indexes of the properties whose flags are set. The highest bit stands for the first property."""
     return tuple(index for index in range(_UNREADABLE) if flags >> (_UNREADABLE - 1 - index) & 1)
 
 

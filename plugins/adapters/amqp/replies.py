@@ -1,4 +1,4 @@
-"""The replies of the source `amqp`."""
+"""Sends the replies of the source `amqp` to the queues that the requests name in `reply_to`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,9 @@ _PROBE: Final = Incoming(body=b"", about={"reply_to": "", "correlation_id": "", 
 
 
 class ReplyingSource:
-    """Replies go over a connection of their own, because a broker ends the one on which it refuses a message."""
+    """Runs a consumer, and publishes the reply to each of its requests.
+
+    Replies go over a connection of their own, because a broker ends the one on which it refuses a message."""
 
     def __init__(self, consumer: Consumer[ReceivedMessage], options: ConnectionOptions, context: Context) -> None:
         self._consumer = consumer
@@ -33,6 +35,7 @@ class ReplyingSource:
         self._connection = shared_client(options, context)
 
     async def run(self, accept: Accept, /) -> None:
+        """Consumes requests and replies to them until it is cancelled."""
         async with aclosing(self._connection):
             await self._wait_out_alarm()
             replying = ReplyingAccept(
@@ -41,8 +44,10 @@ class ReplyingSource:
             await self._consumer.run(replying)
 
     async def _wait_out_alarm(self) -> None:
-        """Requests that are taken during an alarm would return at each restart. The broker shows an alarm only by
-        holding up a message with a body. The consumer reports any other failure."""
+        """Waits while the broker has an alarm for memory or disk, and so takes no replies.
+
+        Requests that are taken during an alarm would return at each restart. The broker shows an alarm only by holding
+        up a message with a body, so a probe is sent. The consumer reports any other failure."""
         reason = "the source takes no requests, because the broker takes no replies: an alarm for memory or disk"
         report_timer = asyncio.get_running_loop().call_later(RETRY_DELAY_S, self._context.health, "degraded", reason)
         try:
@@ -52,7 +57,7 @@ class ReplyingSource:
             report_timer.cancel()
 
     async def _send_reply(self, request: Incoming, reply: Reply) -> None:
-        """Returns when the broker has confirmed the reply. Raises ReplyRefused, and DeliveryError.
+        """Publishes a reply, and returns when the broker has confirmed it. Raises ReplyRefused or DeliveryError.
 
         The wait has no time limit: a reply that an alarm holds up arrives later, so a second attempt would double it.
         Heartbeats end a connection whose broker is silent."""
@@ -76,7 +81,7 @@ class ReplyingSource:
 
 
 def _encode_reply(request: Incoming, reply: Reply) -> tuple[bytes, bytes]:
-    """The method frame and the content header. Raises ReplyRefused."""
+    """Returns the method frame and the content header of a reply. Raises ReplyRefused."""
     about = request.about
     headers = {name: text for name, text in reply.headers.items() if ":" not in name}  # others are for SOAP
     properties = Properties(

@@ -18,19 +18,20 @@ from msgspec.structs import replace
 from esb import BrokerSession, Context, Incoming, MessageError, Unavailable
 
 MAX_RETURNS: Final = 2
-"""Returns after which a message is no longer left to its queue."""
+"""A message that has returned to its queue this often is at risk: the queue may soon delete it."""
 _COUNT_HEADERS: Final = ("x-delivery-count", "x-acquired-count")
 MIN_WAIT_S: Final = 0.5
 """A shorter time in the window is not recorded in `source.waited`."""
 
 
 def count_returns(message: ReceivedMessage) -> int:
-    """The returns that the queue has counted. A classic queue counts none."""
+    """Returns how often a message has gone back to its queue. A classic queue does not count that."""
     count = message.properties.headers.get(_COUNT_HEADERS[0]) if message.redelivered else None
     return count if isinstance(count, int) else 0
 
 
 def is_at_risk(message: ReceivedMessage) -> bool:
+    """Whether a message has returned so often that its queue may soon delete it."""
     return count_returns(message) >= MAX_RETURNS
 
 
@@ -56,7 +57,7 @@ class UnacknowledgedMessages:
         self._messages.append(_without_delivery(message))
 
     def take(self, message: ReceivedMessage) -> bool:
-        """Whether this message was stored already. Each message is recognised once."""
+        """Returns whether this message was stored already, and forgets it, so that each is recognised once."""
         if not is_at_risk(message):
             return False
         try:
@@ -67,7 +68,7 @@ class UnacknowledgedMessages:
 
 
 def _without_delivery(message: ReceivedMessage) -> ReceivedMessage:
-    """The message without the values that differ between its deliveries."""
+    """Returns the message without the values that differ between its deliveries."""
     properties = message.properties
     headers = {name: value for name, value in properties.headers.items() if name not in _COUNT_HEADERS}
     fields = {name: value for name, value in properties.fields.items() if name not in _COUNT_HEADERS}
@@ -77,6 +78,8 @@ def _without_delivery(message: ReceivedMessage) -> ReceivedMessage:
 
 
 class QueueOptions(Protocol):
+    """The options of the source that a session reads."""
+
     @property
     def url(self) -> str: ...
     @property
@@ -92,7 +95,9 @@ class QueueOptions(Protocol):
 
 
 class QueueSession(BrokerSession[ReceivedMessage]):
-    """The broker sends unacknowledged messages again when the connection has ended."""
+    """Gives the messages of one connection to the `Consumer`, and acknowledges them when they are stored.
+
+    The broker sends unacknowledged messages again when the connection has ended."""
 
     can_refuse = True
     counts_returns = True  # AMQP does not tell whether it is a quorum queue
@@ -123,6 +128,7 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         client.ended.add_done_callback(lambda _: self._changed.set())
 
     async def start(self) -> None:
+        """Starts the consumer, after which the broker sends messages."""
         async with translate_setup_errors(self._options.url, self._context):
             await self.window.consume()
 
@@ -130,11 +136,13 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         return count_returns(message)
 
     def take_unfetched(self) -> Sequence[ReceivedMessage]:
+        """Returns the messages that have arrived and were not fetched, and empties the buffer."""
         messages = list(self._received)
         self._received.clear()
         return self._mark_open(messages)
 
     def _receive(self, message: ReceivedMessage) -> None:
+        """Buffers a message from the client until it is fetched."""
         if message.properties.expiration:
             message = replace(message, received_at=self._context.clock.now())
         self._received.append(message)
@@ -144,13 +152,18 @@ class QueueSession(BrokerSession[ReceivedMessage]):
             self._limit_reading()
 
     def _limit_reading(self) -> None:
-        """The prefetch was chosen for the sizes of earlier messages, and larger ones may follow."""
+        """Pauses reading from the socket while the buffer is full, and resumes it afterwards.
+
+        The prefetch alone does not limit the memory: it was chosen for the sizes of earlier messages, and larger ones
+        may follow."""
         is_full = self._received_bytes > WINDOW_BYTES and len(self._received) >= MIN_PREFETCH
         self._client.set_reading(not is_full or self._options.prefetch is not None)
 
     @property
     def max_batch(self) -> int:
-        """Half the prefetch, so that the broker sends the other half meanwhile."""
+        """The most messages in one commit.
+
+        It is half the prefetch, so that the broker sends the other half meanwhile."""
         return max(1, self.window.prefetch // 2)
 
     def size_of(self, message: ReceivedMessage, /) -> int:
@@ -158,9 +171,11 @@ class QueueSession(BrokerSession[ReceivedMessage]):
 
     @property
     def lost(self) -> Unavailable | None:
+        """The error with which the connection has ended, or None while it is open."""
         return Unavailable(str(self._client.ended.result())) if self._client.ended.done() else None
 
     async def fetch(self, limit: int, /) -> Sequence[ReceivedMessage]:
+        """Waits for messages, and returns up to `limit` of them. Raises Unavailable when the connection has ended."""
         while not (self._received or self._client.ended.done()):
             self._changed.clear()
             await self._changed.wait()
@@ -175,14 +190,17 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         return self._mark_open(messages)
 
     def _mark_open(self, messages: list[ReceivedMessage]) -> list[ReceivedMessage]:
-        """Returns the messages that must be stored. No acknowledgement of later ones includes them."""
+        """Returns the messages that must be stored, and keeps them out of the acknowledgements of later ones."""
         messages = self._skip_stored(messages)
         self.window.open_tags.update([message.tag for message in messages])
         return messages
 
     def _protect_order(self, messages: Iterable[ReceivedMessage]) -> None:
-        """After a crash a window of messages without ids is accepted again, behind newer ones. A wide window ends with
-        its connection: a change of the consumer would first store all its messages."""
+        """Keeps the window small if the route keeps an order and a message has no id.
+
+        After a crash a whole window of such messages is accepted again, behind newer ones. If the window is too wide
+        already, this raises Unavailable to end the connection: a change of the consumer would first store all its
+        messages."""
         if self._options.prefetch is not None or not self._context.accepted_format().is_ordered:
             self._sizes.is_narrow = False
         elif not all(message.properties.message_id for message in messages):
@@ -204,6 +222,7 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         return unstored
 
     def to_incoming(self, message: ReceivedMessage, /) -> Incoming:
+        """Converts a message for the bus. A message with an expiration also gets the time that it has waited here."""
         options = self._options
         is_repeat = message.tag <= self._last_submitted_tag
         if not is_repeat:
@@ -224,6 +243,7 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         return incoming
 
     def _unpacks(self) -> bool:
+        """Whether packed bodies are unpacked. By default they are, unless the first step of the route may do so."""
         chosen = self._options.unpack
         return not self._context.accepted_format().has_own_reader if chosen is None else chosen
 
@@ -231,6 +251,7 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         self.window.acknowledge(messages)
 
     async def refuse(self, message: ReceivedMessage, error: MessageError, /) -> None:
+        """Rejects a message that the route has refused, or leaves it unacknowledged, as the option `refused` says."""
         queue = f"queue {self._options.queue}"
         reason = f"{error.code} {error}"
         if self._options.refused == "reject":
@@ -244,11 +265,13 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         self._report_health()
 
     def report_wait(self, reason: str, /) -> None:
+        """Shows in the health why the source waits. An empty reason ends the report."""
         if reason != self._wait_reason:
             self._wait_reason = reason
             self._report_health()
 
     def _report_health(self) -> None:
+        """Reports waits and refusals. The source is down when refused messages fill its whole window."""
         problems = "; ".join(filter(None, (self._wait_reason, self._refusal_reason)))
         problem = problems and f"queue {self._options.queue}: {problems}"
         if self._refused_count < self.window.prefetch:
@@ -267,8 +290,10 @@ class QueueSession(BrokerSession[ReceivedMessage]):
 
 
 class StreamSession(QueueSession):
-    """The session of a consumer with an offset. A broker that has no streams may ignore the offset: its messages have
-    none, and are those of a queue."""
+    """The session for a stream, which commits the offset of each message with it.
+
+    A broker that has no streams may ignore the offset of a consumer. Its messages then have no offset, and are handled
+    like the messages of a queue."""
 
     def __init__(
         self,
@@ -284,13 +309,14 @@ class StreamSession(QueueSession):
         self.counts_returns = False
 
     async def start(self) -> None:
-        """The consumer has begun with the connection, to learn that this is a stream."""
+        """Does nothing. The consumer was started with the connection, to learn whether this is a stream."""
 
     def report_wait(self, reason: str, /) -> None:
         super().report_wait(reason)
         self._stream.show_notice(is_replaced=not reason)
 
     async def fetch(self, limit: int, /) -> Sequence[ReceivedMessage]:
+        """Fetches messages as from a queue, and lets the stream check their offsets. A spare worker returns none."""
         self._stream.show_notice()
         messages = await super().fetch(limit)
         if not messages or offset_of(messages[0]) is None:

@@ -59,7 +59,7 @@ class AmqpSource(Struct, frozen=True, forbid_unknown_fields=True):
     user: str = "guest"
     password: Secret | None = None
     prefetch: int | None = None
-    """By default it follows the sizes of the messages."""
+    """The most messages that are not yet acknowledged. By default it follows the sizes of the messages."""
     refused: Literal["keep", "reject"] = "keep"
     """The handling of a message that the route rejects permanently. `keep` leaves it in the queue, unacknowledged, and
     quarantines it before a quorum queue could delete it. `reject` sends it to the queue's dead letter exchange, or
@@ -80,7 +80,9 @@ class AmqpSource(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Queue:
-    """Opens the sessions of a source, and remembers over them the sizes of its messages, and which are stored but not
+    """Opens the sessions of a source, and keeps the state that outlasts a connection.
+
+    That state has the sizes of recent messages, the position in a stream, and the messages that are stored but not
     acknowledged."""
 
     def __init__(self, options: AmqpSource, context: Context) -> None:
@@ -93,7 +95,9 @@ class Queue:
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[QueueSession]:
-        """Each connection asks anew whether the queue is a stream: it may have been replaced."""
+        """Connects, and yields the session for a stream or for a queue.
+
+        Each connection asks anew whether the queue is a stream: it may have been replaced."""
         create = self._options.declare and await self._is_queue_missing()
         async with AsyncExitStack() as stack:
             session: QueueSession
@@ -110,6 +114,7 @@ class Queue:
 
     @asynccontextmanager
     async def _open_stream(self) -> AsyncIterator[QueueSession]:
+        """Opens a session that goes on from the saved offset. Raises NotAStream for an ordinary queue."""
         offset = await self._stream.find_start()
         async with open_client(self._options, self._context) as client:
             session = StreamSession(
@@ -128,6 +133,7 @@ class Queue:
 
     @asynccontextmanager
     async def _open_queue(self, *, create: bool) -> AsyncIterator[QueueSession]:
+        """Opens a session for an ordinary queue. With `create` the queue is declared first."""
         if self._options.start is not None:
             raise Unavailable("it is no stream, and only a stream has a start; remove start", code="D488")
         async with open_client(self._options, self._context) as client:
@@ -137,7 +143,7 @@ class Queue:
             yield session
 
     async def _is_queue_missing(self) -> bool:
-        """Asks on a connection of its own, because a negative reply ends the connection."""
+        """Whether the broker lacks the queue. It asks on a separate connection, because a negative reply ends that."""
         options = self._options
         async with open_client(options, self._context) as client, translate_setup_errors(options.url, self._context):
             try:
@@ -160,6 +166,7 @@ class Queue:
 
 
 def make_consumer(options: AmqpSource, context: Context) -> Consumer[ReceivedMessage]:
+    """Returns the consumer, which connects, fetches, submits and reconnects by the sessions of a `Queue`."""
     return Consumer(context, Queue(options, context).connect, f"queue {options.queue}", MAX_BATCH)
 
 
@@ -182,6 +189,7 @@ def check_options(options: AmqpSource) -> None:
 
 @asynccontextmanager
 async def _open_source(options: AmqpSource, context: Context) -> AsyncIterator[Source]:
+    """Opens the source. It connects only when it runs."""
     consumer = make_consumer(options, context)
     yield ReplyingSource(consumer, options, context) if sends_replies(context) else consumer
 
@@ -207,13 +215,17 @@ _SOURCE_FIELDS = (
 
 
 def _locations(options: AmqpSource) -> list[Location]:
-    """Only the bindings that the source declares are known."""
+    """Returns the queue and the routing keys from which the source gets messages.
+
+    Only the bindings that the source declares are known."""
     bound = [f"{options.exchange}.{key.replace('#', '**')}" for key in options.bindings]
     return [Location(options.url, name, ".") for name in (f".{options.queue}", *bound)]
 
 
 def _leftovers(options: AmqpSource) -> list[Leftover]:
-    """esb never unbinds: AMQP does not tell who has made a binding, and others may need it."""
+    """Describes the queue and the bindings that stay at the broker when the source no longer uses them.
+
+    esb never unbinds: AMQP does not tell who has made a binding, and others may need it."""
     host, port, vhost = split_url(options.url)
     server = f"{host}:{port}"
     queue = f'the queue "{options.queue}" in the virtual host "{vhost}"'

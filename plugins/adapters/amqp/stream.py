@@ -1,10 +1,10 @@
-"""The place of the source `amqp` in a RabbitMQ stream.
+"""Keeps the position of the source `amqp` in a RabbitMQ stream.
 
-The broker remembers no consumer of a stream, so the offset of each message is committed with it. A stream that is made
-again begins at offset 0, and a consumer that asks for an offset behind the end silently skips all messages before that
-offset. So each connection first checks that the stream still has what was read. AMQP gives a stream no id: the evidence
-is a sample of its messages, and the time of their arrival.
-"""
+The broker remembers no consumer of a stream, so the offset of each message is committed with it. A stream that is
+deleted and made again begins at offset 0, and a consumer that asks for an offset behind the end silently skips all
+messages before that offset. So each connection first checks that the stream still has the messages that were read.
+
+AMQP gives a stream no id. The evidence is a sample of its messages, called witnesses, and the time of their arrival."""
 
 from __future__ import annotations
 
@@ -33,13 +33,15 @@ EMPTY_AFTER_S: Final = 2.0
 
 # The broker's own entries take offsets too. Jumps of their size are checked once an interval.
 SMALL_JUMP = 10
+"""The largest jump of offsets that the broker's own entries may explain, because they take offsets too."""
 JUMP_CHECK_INTERVAL_S = 60.0
+"""The time after a harmless jump in which small jumps are not checked."""
 
 CLOCK_MARGIN_S: Final = 2
-"""The broker takes times in whole seconds, and its clock may be a little ahead."""
+"""The margin for a time that is sent to the broker, which takes whole seconds and may be a little ahead."""
 DIGEST_LETTERS: Final = 16
 MAX_CHECKPOINTS: Final = 32
-"""The last fetches keep their checkpoints, because a message may be submitted later, or again."""
+"""The number of fetches whose checkpoints are kept, because a message may be submitted later, or again."""
 _FIRST: Final[StreamOffset] = "first"
 
 Witnesses = Mapping[int, str]
@@ -47,6 +49,8 @@ Witnesses = Mapping[int, str]
 
 
 class StreamOptions(ConnectionOptions, Protocol):
+    """The options of the source that are needed to read a stream."""
+
     @property
     def queue(self) -> str: ...
     @property
@@ -54,7 +58,7 @@ class StreamOptions(ConnectionOptions, Protocol):
 
 
 class Doubt(Struct, frozen=True):
-    """A stream is not as it was left, and may or may not have been made again."""
+    """The verdict for a stream that is not as it was left, and may or may not have been made again."""
 
     reason: str
 
@@ -63,9 +67,11 @@ Verdict = Literal["same", "made again"] | Doubt
 
 
 class Memory(Struct, frozen=True):
-    """The checkpoint has one for each stream. `since` is the time of the first consumer, and `generation` counts how
-    often the reading has begun anew. The `witnesses` were in the stream at `read_at`; 0.5.0 saved one, as `witness`.
-    `doubt` is why the source waits for an operator. `reset` is the id of the last reset, and `start` its value."""
+    """The facts about one stream that the source saves in its checkpoint.
+
+    `since` is the time of the first consumer, and `generation` counts how often the reading has begun anew. The
+    `witnesses` were in the stream at `read_at`; 0.5.0 saved one, as `witness`. `doubt` is why the source waits for an
+    operator. `reset` is the id of the last reset, and `start` its value."""
 
     since: float
     generation: int = 0
@@ -88,14 +94,14 @@ class Reset(Struct, frozen=True):
 
 
 def parse_start(start: str | None) -> StreamOffset:
-    """The option `start` as the broker takes it. Raises ValueError."""
+    """Converts the option `start` to an offset that the broker takes. Raises ValueError."""
     if start is None or start in ("earliest", "latest", "new"):
         return "first" if start == "earliest" else "next"
     return max(read_start_time(start), datetime.fromtimestamp(0, UTC))
 
 
 def _parse_reset(start: str) -> StreamOffset:
-    """A reset also takes an offset. Raises ValueError."""
+    """Converts the `start` of a reset, which unlike the option may also be a number. Raises ValueError."""
     return int(start) if start.isdecimal() and len(start) < 19 else parse_start(start)
 
 
@@ -104,8 +110,10 @@ def _decode_reset(saved: bytes | None) -> Reset:
 
 
 def _apply_reset(memory: Memory, reset: Reset, memories: Mapping[str, Memory]) -> Memory:
-    """A reset begins a generation, because the offsets that were read may have other messages now. It applies once, to
-    one of the streams that the source has read. Raises ValueError."""
+    """Returns the memory after an operator's reset, or unchanged if that reset was applied before.
+
+    A reset begins a generation, because the offsets that were read may have other messages now. It applies once, to one
+    of the streams that the source has read. Raises ValueError."""
     if any(reset.id == known.reset for known in memories.values()):
         return memory
     try:
@@ -117,7 +125,9 @@ def _apply_reset(memory: Memory, reset: Reset, memories: Mapping[str, Memory]) -
 
 
 def describe_position(options: StreamOptions, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
-    """Empty for a queue, and for a stream that was never read. Raises ValueError for a wrong reset."""
+    """Describes for an operator from where the source reads.
+
+    The result is empty for a queue, and for a stream that was never read. Raises ValueError for a wrong reset."""
     memories = read_checkpoint(checkpoint, dict[str, Memory])
     if options.queue not in memories:
         return {}
@@ -128,26 +138,31 @@ def describe_position(options: StreamOptions, checkpoint: bytes | None, reset: b
 
 
 def offset_of(message: ReceivedMessage) -> int | None:
-    """None for a message of a broker that ignores the offset of a consumer."""
+    """Returns the offset of a message in its stream, or None if the broker has sent none."""
     offset = message.properties.headers.get(OFFSET_HEADER)
     return offset if isinstance(offset, int) else None
 
 
 def digest_of(message: ReceivedMessage) -> str:
+    """Returns the digest of the id and the body, by which a message is recognised as a witness."""
     return hashlib.sha256(message.properties.message_id.encode() + b"\0" + message.body).hexdigest()
 
 
 def choose_witnesses(offsets: Sequence[int]) -> list[int]:
-    """Of ascending offsets the first, the last, and one for each doubling of the distance from the last."""
+    """Chooses the offsets of the witnesses among ascending offsets.
+
+    These are the first, the last, and one for each doubling of the distance from the last."""
     return sorted({(offsets[-1] - offset).bit_length(): offset for offset in reversed(offsets)}.values())
 
 
 def judge(found: Witnesses, late: int | None, position: int, witnesses: Witnesses) -> Verdict:
-    """Whether the stream is the one that was read up to `position`. `found` has its oldest message, and the first one
-    from the position and from each witness on. `late` is the first offset that has arrived since esb last read it.
+    """Decides whether the stream is the one that was read up to `position`.
 
-    It was made again if it has none of the messages that were read, so if its oldest one is new. The time alone does
-    not prove that, because the clock of the broker may be ahead."""
+    `found` has its oldest message, and the first one from the position and from each witness on. `late` is the first
+    offset that has arrived since esb last read the stream.
+
+    A stream was made again if it has none of the messages that were read, so if its oldest one is new. The time alone
+    does not prove that, because the clock of the broker may be ahead."""
     oldest = min(found)
     changed = [
         offset
@@ -169,7 +184,7 @@ def judge(found: Witnesses, late: int | None, position: int, witnesses: Witnesse
 
 
 class Stream:
-    """The reading of one stream, over all connections of a source."""
+    """Finds where each connection of a source goes on in a stream, and reports the messages that were lost."""
 
     def __init__(self, options: StreamOptions, context: Context) -> None:
         self._options = options
@@ -184,6 +199,7 @@ class Stream:
 
     @property
     def _partition(self) -> str:
+        """The name under which the store keeps the position. Each generation has another one."""
         queue = self._options.queue
         generation = self._memory.generation
         return f"{queue}#{generation}" if generation else queue
@@ -200,6 +216,7 @@ class Stream:
         return (await self._context.positions()).get(self._partition)
 
     async def _save(self, memory: Memory) -> None:
+        """Adopts the memory, and commits it if it has changed. A spare worker commits nothing."""
         memories = {**self._memories, self._options.queue: memory}
         if memories != self._memories and not self._context.is_spare_worker:
             await self._context.save_checkpoint(msgspec.json.encode(memories))
@@ -207,11 +224,14 @@ class Stream:
         self._memory = memory
 
     async def _save_notice(self, memory: Memory, notice: str) -> None:
+        """Logs a notice and saves it with the memory, so that the health shows it after a restart too."""
         self._context.logger("amqp").warning("%s", notice)
         await self._save(replace(memory, notice=notice, notice_time=self._context.clock.now()))
 
     def show_notice(self, *, is_replaced: bool = False) -> None:
-        """`is_replaced`: another report has taken the place of the notice in the health."""
+        """Shows the current notice in the health of the source, and removes one that has expired.
+
+        `is_replaced` says that another report has overwritten the health, so that it must be set again."""
         is_current = self._context.clock.now() - self._memory.notice_time < NOTICE_LIFETIME_S
         notice = self._memory.notice if is_current else ""
         if notice != self._shown_notice or is_replaced:
@@ -219,12 +239,13 @@ class Stream:
             self._context.health("degraded" if notice else "up", notice)
 
     def _check_placement(self) -> None:
+        """Raises Unavailable if several nodes would read the stream."""
         if self._is_known_stream and self._context.runs_on_other_nodes:
             reason = "it is a stream, and only one node knows how far it has read"
             raise Unavailable(f'{reason}; write node = "NAME" beside queue', code="D488")
 
     async def find_start(self) -> StreamOffset:
-        """The offset for a new consumer. Raises DeliveryError, and NotAStream."""
+        """Returns the offset at which a new consumer begins. Raises DeliveryError or NotAStream."""
         self._check_placement()
         self._next_offset = None
         self._checkpoints = {}
@@ -253,6 +274,7 @@ class Stream:
         raise Unavailable(self._describe_doubt(position, verdict), code="D552")
 
     def _describe_doubt(self, position: int, doubt: Doubt) -> str:
+        """Returns the text that tells an operator why the source waits, and how to go on."""
         memory = self._memory
         name = self._context.name.removeprefix("route.")
         when = f" at {datetime.fromtimestamp(memory.read_at, UTC):%Y-%m-%dT%H:%M:%SZ}" if memory.read_at else ""
@@ -263,7 +285,9 @@ class Stream:
         )
 
     async def _examine(self, position: int) -> Verdict:
-        """Asks the broker for evidence. The messages that it sends become the witnesses."""
+        """Samples the stream, and decides whether it is still the same one.
+
+        The sampled messages become the witnesses."""
         memory = self._memory
         now = self._context.clock.now()
         witnesses = {offset: digest for offset, digest in memory.witnesses.items() if offset <= position}
@@ -284,13 +308,16 @@ class Stream:
         return judge(found, late, position, witnesses)
 
     async def record_start(self) -> None:
-        """The broker has taken the offset. Messages from now on count, also if none arrives on this connection."""
+        """Saves the memory after the broker has accepted the consumer.
+
+        A later connection then reads the messages from now on, also if none arrives on this one."""
         await self._save(self._memory)
 
     async def _sample(self, *starts: StreamOffset) -> dict[StreamOffset, tuple[int, str]]:
-        """The offset and the digest of the first message from each start on where there is any, also from "first".
-        Waits while the stream is empty. The broker serves the consumers of a channel together, so all answers are there
-        one round trip after that of the last consumer."""
+        """Returns the offset and the digest of the first message from each start on, and from "first".
+
+        A start without a message is left out. The call waits while the stream is empty. The broker serves the consumers
+        of a channel together, so all answers are there one round trip after the answer for the last consumer."""
         queue = self._options.queue
         first_by_tag = dict[str, tuple[int, str]]()
         arrived = asyncio.Event()
@@ -317,7 +344,7 @@ class Stream:
         return {start: first_by_tag[tag] for start, tag in tags.items() if tag in first_by_tag}
 
     async def follow(self, messages: Sequence[ReceivedMessage]) -> None:
-        """Reports the messages that retention has deleted before these. Raises DeliveryError."""
+        """Notes the offsets of fetched messages, and reports a gap that retention has left. Raises DeliveryError."""
         self._is_known_stream = True
         self._check_placement()
         for message in messages:
@@ -342,6 +369,7 @@ class Stream:
             del self._checkpoints[min(self._checkpoints)]
 
     async def _report_if_gap(self, expected: int, offset: int) -> None:
+        """Reports a jump of the offsets, if the stream no longer has any message before `offset`."""
         now = self._context.clock.now()
         if offset - expected == 1 and self._checkpoints:
             return  # a consumer reads its segment to the end, and the next may begin with an entry of the broker
@@ -356,7 +384,9 @@ class Stream:
             await self._save_notice(self._memory, f"D912 the stream {self._options.queue} has a gap: {gap}")
 
     def with_position(self, incoming: Incoming, message: ReceivedMessage) -> Incoming:
-        """A message that is only counted would not move the position, so all are stored."""
+        """Returns the message with its position and its checkpoint, which are committed with it.
+
+        It is always stored, whatever `keep` says: a message that is only counted would not move the position."""
         position = Position(self._partition, offset_of(message) or 0)
         source_id = incoming.source_id or f"{position.partition}/{position.offset}/{digest_of(message)}"
         checkpoint = self._checkpoints.get(position.offset)
@@ -365,8 +395,10 @@ class Stream:
         )
 
     async def count_unread(self, length: int) -> int:
-        """The broker reports the `length` of a stream, with the messages that were read. That number is some seconds
-        old, and retention may have moved the first offset since, so it is only used if a message waits. Raises
+        """Returns the number of messages after the saved position.
+
+        The broker reports the `length` of a stream, with the messages that were read. That number is some seconds old,
+        and retention may have moved the first offset since, so it is only used if a message waits. Raises
         NotAStream."""
         if not length:
             return length

@@ -72,8 +72,9 @@ _NO_ATTRIBUTES: Final[Mapping[str, str]] = {}
 
 
 class AmqpTarget(Struct, frozen=True, forbid_unknown_fields=True):
-    """With the default exchange ("") the routing key is the name of a queue. The delivery id is sent as
-    `message_id`."""
+    """The options of the target `amqp`.
+
+    With the default exchange ("") the routing key is the name of a queue. The delivery id is sent as `message_id`."""
 
     url: str
     routing_key: Template
@@ -96,6 +97,7 @@ class AmqpTarget(Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def is_for_replies(self) -> bool:
+        """Whether the target publishes to the queue that a caller has named for its reply."""
         return not self.exchange and is_reply_address(self.routing_key)
 
 
@@ -178,6 +180,7 @@ class AmqpPublisher:
                 results[keys[index]] = envelope.receipt if failure is None else _publish_error(failure, envelope)
 
     async def _publish(self, client: Client, delivery: Delivery) -> Receipt:
+        """Publishes one delivery on this connection, and waits for its confirm. Raises DeliveryError."""
         envelope, message = self._encode(client, delivery, delivery.content or await delivery.body())
         if not client.is_ready:
             await self._wait_ready(client)
@@ -189,7 +192,9 @@ class AmqpPublisher:
         return envelope.receipt
 
     async def _wait_confirmed(self, client: Client, confirms: Confirms) -> None:
-        """A blocked broker takes the messages after its alarm, so a second attempt would double them. Heartbeats end a
+        """Waits for all confirms, and without a time limit while the broker is blocked.
+
+        A blocked broker takes the messages after its alarm, so a second attempt would double them. Heartbeats end a
         connection whose broker is silent."""
         try:
             while not confirms.complete.done():
@@ -260,6 +265,10 @@ class AmqpPublisher:
     def _make_envelope(
         self, delivery: Delivery, attributes: Mapping[str, str], packing: Mapping[str, str], made_of: tuple[object, ...]
     ) -> Envelope:
+        """Builds the envelope of a delivery, and records its request.
+
+        `attributes` are the headers of a CloudEvent, and `packing` names the compression of the body. Raises Rejected
+        or TooLong."""
         exchange = delivery.exchange
         routing_key = delivery.values.get("routing_key", self._options.routing_key)
         shown_headers = self._own_headers(delivery, attributes)
@@ -295,6 +304,7 @@ class AmqpPublisher:
         )
 
     def _own_headers(self, delivery: Delivery, attributes: Mapping[str, str]) -> dict[str, str]:
+        """Returns the headers that do not come from `pass_headers`: configured ones, and the marks of the bus."""
         options = self._options
         values = delivery.values
         headers = {name: values.get(f"headers.{name}", text) for name, text in options.headers.items()}
@@ -309,7 +319,7 @@ class AmqpPublisher:
     def _make_properties(
         self, delivery: Delivery, headers: Mapping[str, object], passed: Mapping[str, str]
     ) -> Properties:
-        """An option wins over a passed property. Raises Rejected."""
+        """Returns the properties of a message. An option wins over a passed property. Raises Rejected."""
         values = {**self._configured_properties, **delivery.values} if self._configured_properties else _NO_ATTRIBUTES
         if passed:
             values = {name.replace("-", "_"): text for name, text in passed.items()} | dict(values)
@@ -336,7 +346,9 @@ class AmqpPublisher:
 
 
 def _publish_error(error: BaseException, envelope: Envelope) -> DeliveryError:
-    """The meaning of an outcome of `Confirms`."""
+    """Returns the delivery error for a message that the broker has not confirmed.
+
+    It is MaybeSent whenever a queue may have the message."""
     where = envelope.where
     if isinstance(error, Unroutable) and envelope.is_reply:
         return Rejected(f"the caller has gone: no queue takes the reply to {where}", code="D971")
@@ -354,7 +366,7 @@ def _publish_error(error: BaseException, envelope: Envelope) -> DeliveryError:
 
 @lru_cache(256)
 def _parse_priority(text: str) -> int | None:
-    """None for an empty text. Raises OptionError."""
+    """Returns a priority as a number, or None for an empty text. Raises OptionError."""
     if text and not (text.isdecimal() and len(text) <= 3 and int(text) <= 255):
         raise OptionError("priority", f"is {quoted(text)}", "it is 0 to 255", code="E242")
     return int(text) if text else None
@@ -362,7 +374,7 @@ def _parse_priority(text: str) -> int | None:
 
 @lru_cache(256)
 def _parse_expiration(text: str) -> str:
-    """The milliseconds of a duration; "" for an empty text. Raises OptionError."""
+    """Converts a duration to the milliseconds that the broker takes. An empty text stays. Raises OptionError."""
     try:
         seconds = Duration.parse(text or "0s")
     except ValueError:
@@ -385,6 +397,7 @@ def check_options(options: AmqpTarget) -> None:
 
 
 def _warnings(options: AmqpTarget) -> Iterator[OptionError]:
+    """Warns of a header that seems to be meant as the content type."""
     for name in options.headers:
         if options.content_type is None and name.lower() in ("content-type", "content_type"):
             problem = f"the header {name} does not set the content type of the message"
@@ -392,6 +405,7 @@ def _warnings(options: AmqpTarget) -> Iterator[OptionError]:
 
 
 def _locations(options: AmqpTarget) -> list[Location]:
+    """Returns the exchange and the routing key of the target. Replies have no fixed location."""
     return [] if options.is_for_replies else [Location(options.url, f"{options.exchange}.{options.routing_key}", ".")]
 
 
@@ -400,6 +414,7 @@ def _open_target(options: AmqpTarget, context: Context) -> AbstractAsyncContextM
 
 
 async def _probe(options: AmqpTarget, context: Context) -> str:
+    """Connects and checks the exchange without publishing, and describes the result. Raises DeliveryError."""
     async with open_publishing(options, context, options.exchange):
         exchange = f', exchange "{options.exchange}" is there' if options.exchange else ""
         return f"{options.url} takes connections{exchange}"

@@ -14,6 +14,7 @@ from esb_plugins.adapters.amqp.methods import Consume, DeclareQueue
 from pamqp import commands
 
 WINDOW_BYTES: Final = 8_000_000
+"""The size that the messages of one window should have together."""
 MIN_PREFETCH = 2
 FIRST_PREFETCH = 100
 MAX_PREFETCH = 1000
@@ -33,7 +34,7 @@ class NotAStream(Exception):
 
 
 async def start_consumer(client: Client, queue: str, prefetch: int, offset: StreamOffset | None) -> str:
-    """Returns the tag of the consumer. Raises ConnectionEnded, and NotAStream."""
+    """Starts a consumer with this prefetch, and returns its tag. Raises ConnectionEnded or NotAStream."""
     await client.call(commands.Basic.Qos(prefetch_size=0, prefetch_count=prefetch, global_=False), commands.Basic.QosOk)
     consume = Consume(queue=queue, arguments=None if offset is None else {OFFSET_HEADER: offset})
     try:
@@ -53,6 +54,7 @@ class RecentSizes:
         self.is_narrow = False
 
     def add(self, count: int, size: int) -> None:
+        """Counts messages with their total size. The earlier ones lose half their weight from time to time."""
         if self._count > MAX_PREFETCH or self._bytes > 2 * WINDOW_BYTES:
             self._count, self._bytes = self._count / 2, self._bytes / 2
         self._count += count
@@ -60,7 +62,7 @@ class RecentSizes:
 
     @property
     def fitting_prefetch(self) -> int:
-        """So many of these messages fill WINDOW_BYTES. A few small messages say too little."""
+        """The number of such messages that fill WINDOW_BYTES. It is FIRST_PREFETCH until enough were seen."""
         if self._count < FIRST_PREFETCH and self._bytes < WINDOW_BYTES:
             return FIRST_PREFETCH
         upper_limit = FIRST_PREFETCH if self.is_narrow else MAX_PREFETCH
@@ -68,10 +70,10 @@ class RecentSizes:
 
 
 def choose_prefetch(current: int, fitting: int, *, ready: int, consumers: int) -> int:
-    """The next prefetch. It changes only while the `ready` messages of the queue can fill the window at once.
+    """Returns the next prefetch. It changes only while the `ready` messages can fill the window at once.
 
-    Beside other consumers it only returns to FIRST_PREFETCH. They get their share then, and a queue with a single
-    active consumer is not handed to another one."""
+    If the queue has other consumers, the prefetch only moves towards FIRST_PREFETCH. They get their share then, and a
+    queue with a single active consumer is not handed to another one."""
     if ready < current:
         return current
     return fitting if consumers == 1 else min(FIRST_PREFETCH, max(fitting, current))
@@ -89,9 +91,9 @@ def acknowledge(client: Client, stored: Sequence[int], others: Collection[int]) 
 
 
 class Window:
-    """The consumer of one connection. Without a `fixed` prefetch it follows the sizes of the messages.
+    """Acknowledges the messages of one connection, and adapts the prefetch to their sizes unless it is `fixed`.
 
-    RabbitMQ has no limit in bytes, and a consumer keeps its prefetch, so a new consumer takes its place. That happens
+    RabbitMQ has no limit in bytes, and a consumer keeps its prefetch, so a change needs a new consumer. That one starts
     when a whole window is stored and not yet acknowledged: a message that was still on its way to the old consumer
     could return to the queue, and lose its order. `open_tags` were fetched, and are neither stored nor rejected."""
 
@@ -118,9 +120,13 @@ class Window:
 
     @property
     def is_too_wide(self) -> bool:
+        """Whether the prefetch is larger than the order of the route allows."""
         return self._sizes.is_narrow and self.prefetch > FIRST_PREFETCH
 
     def acknowledge(self, messages: Sequence[ReceivedMessage]) -> None:
+        """Acknowledges stored messages, and starts a change of the prefetch if that no longer fits their sizes.
+
+        The acknowledgements are held back while the consumer is replaced."""
         tags = [message.tag for message in messages]
         self.open_tags.difference_update(tags)
         self._stored_tags += tags
@@ -132,6 +138,7 @@ class Window:
             self._resizing = asyncio.create_task(self._resize())
 
     async def close(self) -> None:
+        """Sends the acknowledgements that were held back, and ends a change of the prefetch."""
         self._send_acknowledgements()
         if self._resizing is not None:
             self._resizing.cancel()
@@ -143,6 +150,7 @@ class Window:
         self._is_holding = False
 
     async def _resize(self) -> None:
+        """Replaces the consumer if the state of the queue allows a better prefetch, and then pauses."""
         with suppress(ConnectionEnded, TimeoutError):  # the session reports the end of its connection
             queue = await self._client.call(DeclareQueue(queue=self._queue, passive=True), commands.Queue.DeclareOk)
             ready = queue.message_count or 0
@@ -153,7 +161,9 @@ class Window:
         await asyncio.sleep(RESIZE_INTERVAL_S)
 
     async def _replace_consumer(self, prefetch: int) -> None:
-        """Raises TimeoutError when the window does not fill, and ConnectionEnded."""
+        """Holds acknowledgements back until the whole window is stored, and then starts a consumer with this prefetch.
+
+        Raises TimeoutError when the window does not fill, and ConnectionEnded when the connection ends."""
         self._is_holding = True
         try:
             while len(self._stored_tags) < self.prefetch:

@@ -23,7 +23,9 @@ from msgspec import Struct
 from esb import BodyLines, Context, Delivery, Receipt, Rejected, Unavailable
 
 _MAX_OPEN_INDEXES: Final = 16
-"""Appended files whose index of ids stays open. Names by day or customer would use up the file descriptors."""
+"""The number of appended files whose index of ids stays open.
+
+Without a limit, a file for each day or customer would use up the file descriptors."""
 _MAX_ROLL_SUFFIX_BYTES: Final = 40
 """Maximum length that `roll` adds to a name."""
 
@@ -54,6 +56,7 @@ class AppendingTarget:
         self._journals: dict[str, Journal] = {}
 
     async def deliver(self, delivery: Delivery) -> Receipt | None:
+        """Appends the lines of one delivery, and returns when they are on disk. Raises Rejected or Unavailable."""
         item = Waiting(delivery, await delivery.body())
         await self._write([item])
         return result_or_raise(item.result)
@@ -67,11 +70,15 @@ class AppendingTarget:
         results.update(zip(deliveries, [item.result for item in items], strict=True))
 
     async def _write(self, items: Sequence[Waiting]) -> None:
-        """Shielded, because a thread continues after a delivery's timeout and the next write must wait for it."""
+        """Queues the items for the next write, and returns when each has its result.
+
+        The write is shielded from cancellation: its thread continues after a delivery's timeout, and the next write
+        must wait for it."""
         self._waiting += items
         await asyncio.shield(self._write_waiting(items[0]))
 
     async def _write_waiting(self, first_item: Waiting) -> None:
+        """Writes all waiting items, file by file, unless an earlier call has written the caller's `first_item`."""
         async with self._lock:
             if first_item.result is not None:
                 return
@@ -89,6 +96,7 @@ class AppendingTarget:
                     self._fail(name, items, error)
 
     def _fail(self, name: str, items: Sequence[Waiting], error: Exception) -> None:
+        """Gives the error to each item that has no result yet. An error of the disk becomes Unavailable."""
         if isinstance(error, OSError):
             error = Unavailable(f"{name} cannot be written: {error.strerror or error}", code="D472")
         for item in items:
@@ -97,7 +105,9 @@ class AppendingTarget:
                 item.result = error
 
     def _append(self, name: str, items: Sequence[Waiting]) -> None:
-        """Gives each item its result, in order. Raises the error of all remaining ones."""
+        """Appends the items to one file in their order, and gives each its result.
+
+        It runs in a thread. An error that it raises concerns all items that have no result yet."""
         self._require_share(name)
         durable_files.make_parents(self._folder, name, self._mode)
         journal = self._open_journal(name)
@@ -126,7 +136,9 @@ class AppendingTarget:
                     self._succeed(remaining.popleft(), join(dirname(name), entry.file), f" at {entry.start}")
 
     def _require_share(self, name: str) -> None:
-        """Raises Unavailable. The state of the journal is then read again when the share is back."""
+        """Raises Unavailable if the share of a file is not mounted.
+
+        The journal is then forgotten, so that it is read again when the share is back."""
         try:
             self._context.mounts.require(self._folder / dirname(name))
         except Unavailable:
@@ -135,10 +147,15 @@ class AppendingTarget:
             raise
 
     def _succeed(self, item: Waiting, file: str, remark: str) -> None:
+        """Gives an item its receipt, and records the file as the address of its delivery."""
         item.delivery.exchange.request(f"{self._folder}/{file}")
         item.result = Receipt(note=file + remark)
 
     def _open_journal(self, path: str) -> Journal:
+        """Returns the journal of a file, which is opened at its first use.
+
+        The index of a journal that has not been used for long is closed. Raises Rejected for a name that is too
+        long."""
         journal = self._journals.pop(path, None)
         if journal is None:
             name = basename(path)

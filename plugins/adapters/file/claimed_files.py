@@ -62,7 +62,7 @@ def _leads_to_folder(entry: os.DirEntry[str]) -> bool:
 
 
 def raise_error(_: str, error: OSError) -> None:
-    """The default for files that cannot be moved: the error ends the work on the folder."""
+    """Raises the error of a file that cannot be moved. As the default of `on_error` it ends the work on the folder."""
     raise error
 
 
@@ -94,8 +94,9 @@ def claim_files(
 
 
 def _claim_file(folder: Path, work: Path, item: FileState, new_id: Callable[[], str]) -> Path | None:
-    """Moves one file. If its name is too long for an id in front, it keeps the name in a folder that is named by the
-    id."""
+    """Moves one file into `work`, and returns its new path, or None if the file has changed or is gone.
+
+    If its name is too long for an id in front, it keeps the name in a folder that is named by the id."""
     if read_state(folder, item.name) != item:
         return None
     claim_id = new_id()
@@ -155,7 +156,9 @@ def remove_claim_folder(path: Path) -> None:
 
 
 def move_files(moves: Sequence[tuple[Path, Path, str]]) -> list[Path | OSError]:
-    """Moves several claimed files, with one fsync per folder. Returns the new path or the error of each."""
+    """Moves several claimed files, with one fsync for each folder.
+
+    Each move has the path of the file, its new folder and its new name. Returns the new path or the error of each."""
     moves_by_folder = {folder: [move for move in moves if move[1] == folder] for _, folder, _ in moves}
     outcomes = {
         path: outcome for folder, group in moves_by_folder.items() for path, outcome in _move_group(folder, group)
@@ -164,6 +167,9 @@ def move_files(moves: Sequence[tuple[Path, Path, str]]) -> list[Path | OSError]:
 
 
 def _move_group(folder: Path, moves: Sequence[tuple[Path, Path, str]]) -> Iterator[tuple[Path, Path | OSError]]:
+    """Moves files into one folder, and yields each old path with its new path or its error.
+
+    If the fsync fails, all files are yielded again with that error."""
     for path, _, name in moves:
         try:
             new_path = move_unsynced(path, folder, name)

@@ -62,7 +62,9 @@ def read_file(path: Path, limit: int) -> tuple[str, bytes | None]:
 
 
 NO_HARD_LINK_ERRORS: Final = frozenset({errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK})
-"""Errors of file systems without hard links (vfat, exFAT, some shares). There the name is checked, then renamed to."""
+"""The errors of file systems without hard links, such as vfat, exFAT and some shares.
+
+There a file is renamed after a check that the new name is free."""
 
 
 def link_file(path: Path, folder: Path, name: str, *, number: bool = True) -> Path:
@@ -75,11 +77,15 @@ def link_file(path: Path, folder: Path, name: str, *, number: bool = True) -> Pa
 
 
 def names_in(folder: Path, name: str, earlier: Earlier = "recent") -> Iterator[str]:
-    """The names to try for a new file, with recent ones in between: a crash may have left the file there."""
+    """Yields the names to try for a new file: its own, and then numbered ones.
+
+    `earlier` chooses which names that are in use are among them, because a crash may have left this very file under
+    such a name."""
     return names_to_try(name, lambda candidate: os.path.lexists(folder / candidate), earlier=earlier)
 
 
 def _link_free_name(path: Path, folder: Path, name: str, *, number: bool = True) -> Path:
+    """Moves a file to the first free name, and returns its new path. Raises FileExistsError if there is none."""
     candidates = names_in(folder, name) if number else (name,)
     for candidate in candidates:
         is_moved = _try_link(path, folder / candidate)
@@ -175,6 +181,7 @@ def make_folder(folder: Path, file_mode: int | None = None) -> None:
 
 
 def _set_folder_mode(folder: Path, file_mode: int | None) -> None:
+    """Gives a new folder the rights that go with the mode of its files."""
     if file_mode is not None:
         folder.chmod(folder_mode(file_mode, folder.stat().st_mode))
 
@@ -204,7 +211,7 @@ def create_empty(path: Path, mode: int | None = None) -> None:
 
 
 def _link_empty(path: Path, mode: int) -> None:
-    """The file has its mode before it has its name."""
+    """Creates an empty file by way of a temporary one, so that no reader sees it with another mode."""
     part = write_part(path.parent, b"", mode)
     try:
         part.chmod(mode)
@@ -251,7 +258,7 @@ def write_part(folder: Path, data: bytes, mode: int | None = None) -> Path:
 
 @contextmanager
 def open_descriptor(path: Path, flags: int) -> Iterator[int]:
-    """A descriptor that is closed after the block, and its lock with it."""
+    """Opens a file descriptor for the block. Closing it also releases a lock on the file."""
     descriptor = os.open(path, flags, 0o644)
     try:
         yield descriptor
@@ -290,6 +297,7 @@ def replace_file(path: Path, data: bytes) -> None:
 
 
 def sync_file(path: Path) -> None:
+    """Writes the content of a file to disk."""
     with open_descriptor(path, os.O_RDONLY) as descriptor:
         os.fsync(descriptor)
 

@@ -11,14 +11,16 @@ from esb_plugins.adapters.file.durable_files import read_state
 from msgspec import Struct
 
 MAX_REASONS = 10_000
-"""Reasons of earlier runs that are read at the start."""
+"""The most files with a reason that are read from a `bad` folder at the start."""
 _REASON_BEGIN = "it was still being written when it was taken"
 REASON_ENDING = ".reason.txt"
 
 
 class AcceptedFile(Struct, frozen=True):
-    """An accepted file that was moved to `path`: its original name and watched folder, the message id, the number of
-    bytes in the message, and the time at which its size is checked again."""
+    """An accepted file whose size is checked once more, at `recheck_at`.
+
+    It is at `path` now, and was found as `name` in the watched `folder`. `message` is the id of its message, which has
+    `size` bytes."""
 
     path: Path
     name: str
@@ -29,9 +31,10 @@ class AcceptedFile(Struct, frozen=True):
 
 
 class EarlyFiles:
-    """Finds files that were read before their sender had finished them. They are remembered until they are moved out of
-    the `bad` folder. Holds the accepted files whose size is checked once more, and the incomplete ones that were found
-    (`in_bad`, with the reason)."""
+    """Remembers the files that may have been read before their sender had finished them.
+
+    Accepted files wait here until their size is checked once more. `in_bad` has the files that proved incomplete, each
+    with the reason, until somebody moves them out of the `bad` folder."""
 
     def __init__(self) -> None:
         self._accepted: deque[AcceptedFile] = deque()
@@ -42,6 +45,7 @@ class EarlyFiles:
         self._accepted.append(file)
 
     def paths(self) -> set[Path]:
+        """Returns the paths of the files that wait for their check."""
         return {file.path for file in self._accepted}
 
     def take_due(self, now: float) -> list[AcceptedFile]:
@@ -52,6 +56,7 @@ class EarlyFiles:
         return due
 
     def needs_refresh(self, bad: Path) -> bool:
+        """Whether `refresh` has anything to do for this folder. It is answered without access to the disk."""
         return bool(self.in_bad) or bad not in self._read_folders
 
     def refresh(self, bad: Path) -> None:
@@ -77,7 +82,7 @@ def find_grown(files: Sequence[AcceptedFile]) -> list[tuple[AcceptedFile, int]]:
 
 
 def describe_grown(file: AcceptedFile, size: int) -> str:
-    """The reason beside an incomplete file."""
+    """Returns the reason that is written beside an incomplete file."""
     message = f"message {file.message}" if file.message else "its message"
     return (
         f"{_REASON_BEGIN}: {message} has its first {file.size} bytes of {size}. Let its sender use a name"

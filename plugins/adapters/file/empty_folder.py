@@ -1,4 +1,4 @@
-"""The short poll of a folder in which the last poll found nothing."""
+"""Checks cheaply whether a folder is still empty, so that an idle source needs few full polls."""
 
 from __future__ import annotations
 
@@ -15,12 +15,16 @@ from esb import Context, Unavailable
 
 POLL_INTERVAL_S = 1.0
 FULL_POLL_EVERY = 10
-"""A full poll also checks the shares of `done` and `bad`. It comes after so many polls or seconds at most."""
+"""The most polls, and the most seconds, between two full polls.
+
+Only a full poll checks the shares of `done` and `bad`."""
 MAX_SHARED_S = 0.1
-"""Time after which the folders of a shared call are listed each in its own thread."""
+"""The time that a check waits for the shared thread. After that it runs in a thread of its own."""
 SLOW_LISTING_S = 0.02
+"""A folder whose listing takes longer does not use the shared thread."""
 MIN_SHARING_INTERVAL_S = 1.0
 GRID_S = 0.5
+"""Empty folders are checked at multiples of this time, so that they can share a thread."""
 
 Check = Callable[[], bool]
 Waiters = dict[Check, asyncio.Future[bool | None]]
@@ -36,7 +40,7 @@ class SharedChecks:
         self._is_overdue = False
 
     async def run(self, check: Check) -> bool | None:
-        """The result of the check; None if the caller has to run it itself."""
+        """Runs a check in the shared thread, and returns its result, or None if the caller has to run it itself."""
         if self._is_overdue:
             return None
         self._waiting[check] = asyncio.get_running_loop().create_future()
@@ -45,6 +49,7 @@ class SharedChecks:
         return await self._waiting[check]
 
     async def _run_waiting(self) -> None:
+        """Runs the waiting checks batch by batch, until none is left."""
         while self._waiting:
             batch = self._waiting
             self._waiting = {}
@@ -66,12 +71,14 @@ class SharedChecks:
                 results[check] = check()
 
     def _give_up(self, batch: Waiters, results: dict[Check, bool]) -> None:
+        """Stops all waiting for a thread that is overdue. Each check without a result goes back to its caller."""
         self._is_overdue = True
         _release(batch, results)
         _release(self._waiting, {})
 
 
 def _release(waiters: Waiters, results: dict[Check, bool]) -> None:
+    """Wakes each waiter with the result of its check, or with None if there is no result."""
     for check, waiter in waiters.items():
         if not waiter.done():
             waiter.set_result(results.get(check))
@@ -79,7 +86,9 @@ def _release(waiters: Waiters, results: dict[Check, bool]) -> None:
 
 
 class EmptyFolder:
-    """Lists the folder and its `work` with each poll, so a file is seen as soon as by a full poll."""
+    """Watches a folder in which the last full poll found nothing.
+
+    Each check lists the folder and its `work`, so a new file is seen as soon as a full poll would see it."""
 
     def __init__(self, folder: Path, match: str | Sequence[str], context: Context, checks: SharedChecks) -> None:
         self._folder = folder
@@ -98,13 +107,17 @@ class EmptyFolder:
         self._full_poll_at = self._context.clock.now() + self._full_poll_interval_s
 
     def next_pause_s(self) -> float:
-        """The interval. Empty folders shorten it to a common grid, so that their checks are due together."""
+        """Returns the seconds until the next poll.
+
+        Empty folders shorten the interval to a common grid, so that their checks are due together."""
         if not (self._may_share and self._full_poll_at):
             return self._interval_s
         return self._interval_s - (self._context.clock.now() + self._interval_s) % GRID_S
 
     async def is_still_empty(self) -> bool:
-        """False if a full poll is needed, and from then on until `note_empty`."""
+        """Lists the folder, and returns whether a full poll can be left out.
+
+        After it has returned False, it does so until `note_empty` is called."""
         if self._context.clock.now() >= self._full_poll_at:
             self._full_poll_at = 0.0
             return False
@@ -116,6 +129,7 @@ class EmptyFolder:
         return bool(is_empty)
 
     def _check_empty(self) -> bool:
+        """Returns whether the folder is available and empty, and records whether its listing was slow."""
         begun = time.monotonic()
         try:
             return not self._has_files()
@@ -125,6 +139,7 @@ class EmptyFolder:
             self._is_slow = time.monotonic() - begun > SLOW_LISTING_S
 
     def _has_files(self) -> bool:
+        """Whether the folder has a file that matches, or `work` has any entry. Raises OSError or Unavailable."""
         self._context.mounts.require(self._folder)
         with os.scandir(self._folder) as entries:
             for entry in entries:

@@ -48,6 +48,9 @@ class FolderLock:
             self._held_at = self._context.clock.now()
 
     async def _acquire(self, stack: ExitStack) -> bool:
+        """Takes the lock until the stack closes.
+
+        Returns False if another process has it. On a file system without locks it warns once and returns True."""
         locking = asyncio.ensure_future(self._context.thread(_lock, self._path))
         # The thread may get the lock after this task was cancelled.
         stack.callback(locking.add_done_callback, _unlock)
@@ -65,7 +68,9 @@ class FolderLock:
 
 
 def _lock(path: Path) -> int:
-    """Returns the descriptor that holds the lock. Raises BlockingIOError when another process has it, and OSError."""
+    """Locks a file, and returns the descriptor that holds the lock.
+
+    Raises BlockingIOError when another process has the lock, and OSError for other failures."""
     path.parent.mkdir(exist_ok=True)
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o666)
     try:
@@ -77,5 +82,6 @@ def _lock(path: Path) -> int:
 
 
 def _unlock(locking: asyncio.Future[int]) -> None:
+    """Releases the lock, if the thread has got it."""
     if not locking.cancelled() and locking.exception() is None:
         os.close(locking.result())

@@ -1,5 +1,4 @@
-"""Submits claimed files as messages, then moves them: to `done` after they are accepted, or to `bad` with the
-reason."""
+"""Submits claimed files as messages, and then moves each to `done`, or with the reason to `bad`."""
 
 from __future__ import annotations
 
@@ -51,9 +50,11 @@ class FileItem(Struct, frozen=True):
 
 
 class Handover:
-    """Submits claimed files in order. `stuck_files` maps the files that stay in `work` to the reason. `recheck_delay_s`
-    is the time after which an accepted file is checked for growth: its sender may only have paused in the middle.
-    Without `done` the file is deleted after that check."""
+    """Submits claimed files in order, and moves each away when its outcome is known.
+
+    An accepted file is checked for growth after `recheck_delay_s`, because its sender may only have paused. Without
+    `done` the file is deleted after that check. `stuck_files` has the files that stay in `work`, each with the
+    reason."""
 
     def __init__(
         self,
@@ -108,7 +109,7 @@ class Handover:
         return items
 
     async def _read_trace_contexts(self, paths: Sequence[Path]) -> dict[Path, dict[str, str]]:
-        """The trace context of each file; none is read without tracing."""
+        """Returns the trace context of each file as headers. Nothing is read while tracing is off."""
         if not self._context.is_traced:
             return {}
         return dict(await self._context.thread(lambda: {path: read_context(path) for path in paths}))
@@ -170,13 +171,14 @@ class Handover:
             outcome = await self._resubmit(item.incoming, accept)
 
     async def _resubmit(self, message: Incoming, accept: Accept) -> Accepted | Exception:
+        """Submits one message again, and returns its outcome in the same way as `accept.many`."""
         try:
             return await accept(message)
         except Exception as error:
             return error
 
     async def _on_accepted(self, item: FileItem, accepted: Accepted) -> bool:
-        """Waits until all parts of an accepted item are planned, then moves its file."""
+        """Waits until all parts of an accepted item are planned, and moves its file. Returns whether that succeeded."""
         if accepted.planned is not None:
             outcome = await accepted.planned()
             if outcome.rejected:
@@ -193,6 +195,7 @@ class Handover:
         return new_path is not None
 
     def _recheck_later(self, path: Path, name: str, folder: Path, size: int, message_id: str = "") -> None:
+        """Schedules the check whether an accepted file has grown."""
         recheck_at = self._context.clock.now() + self._recheck_delay_s
         self.early_files.add(
             AcceptedFile(path=path, name=name, folder=folder, message=message_id, size=size, recheck_at=recheck_at)
@@ -237,6 +240,9 @@ class Handover:
                 durable_files.write_new_file(bad_folder, bad_name, content)
 
     async def _on_refused(self, item: FileItem, reason: str, message_id: str = "") -> bool:
+        """Moves the file of a refused item to `bad`, and returns whether that succeeded.
+
+        `message_id` is given if the bus holds the message."""
         text = f"{reason}\n" + (f"message {message_id}: esb held show {message_id}" if message_id else "")
         new_path = await self._move_to_bad(
             item.path, item.name, item.folder, text.rstrip("\n"), member=item.member, is_held=bool(message_id)
@@ -275,7 +281,7 @@ class Handover:
             return None
 
     def _short_path(self, folder: Path, name: str) -> str:
-        """The path from the configuration's folder, if it is below it."""
+        """Returns the path of a file, relative to the configuration's folder if the file is below it."""
         return f"{folder}/{name}".removeprefix(f"{self._context.folder}/")
 
     async def recheck_bad(self) -> None:
@@ -332,6 +338,7 @@ def split_batches(items: Sequence[Any]) -> Iterator[Sequence[Any]]:
 
 
 def _member_item(archive: Incoming, member: Member, number: int, folder: Path) -> FileItem:
+    """Returns the item for one member of an archive. `number` counts the members from 1."""
     incoming = member_message(archive, member)
     return FileItem(member.path, member_file_name(incoming, number), folder, incoming, member=True)
 
@@ -339,6 +346,7 @@ def _member_item(archive: Incoming, member: Member, number: int, folder: Path) -
 def _describe_files(
     paths: Sequence[Path], folder: Path, root: Path
 ) -> list[tuple[dict[str, Any], bytes | None] | OSError]:
+    """Returns the result or the error of `_describe_file` for each file, so that one thread reads them all."""
     descriptions: list[tuple[dict[str, Any], bytes | None] | OSError] = []
     for path in paths:
         try:
@@ -381,7 +389,9 @@ def _write_reason(path: Path, bad_folder: Path, name: str, reason: str, is_membe
 
 
 def _move_beside_reason(path: Path, new_path: Path, is_member: bool) -> None:
-    """An archive member is written once, although its archive is extracted again after a crash."""
+    """Moves a refused file to the path that `_write_reason` has chosen.
+
+    An archive member is written once, although its archive is extracted again after a crash."""
     if not is_member or durable_files.find_copy(path, new_path.parent, new_path.name) is None:
         durable_files.move_file(path, new_path.parent, new_path.name)
         claimed_files.remove_claim_folder(path)

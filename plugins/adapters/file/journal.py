@@ -22,7 +22,7 @@ MAX_ENTRIES = 4000
 """Number of deliveries in the journal. Of older ones only the ids are kept, in an index."""
 
 CONFIRMED = "ok\n"
-"""Written when the lines of all entries before it are in their files."""
+"""The line of a journal that says that all entries before it are complete in their files."""
 MAX_WRITE_BYTES = 4_000_000
 """A write of this size takes no further delivery."""
 
@@ -36,8 +36,10 @@ class HeadMismatch(Exception):
 
 
 class JournalEntry(Struct, frozen=True):
-    """The lines of one delivery: their file (with its inode, because a reader may move the file away), start and end
-    offset, the number of lines that the file then has, and the delivery id."""
+    """The record of where the lines of one delivery are.
+
+    `start` and `end` are offsets in `file`, which has `lines` lines afterwards. The `inode` shows whether a reader has
+    moved that file away."""
 
     file: str
     inode: int
@@ -47,6 +49,7 @@ class JournalEntry(Struct, frozen=True):
     delivery_id: str
 
     def encode(self) -> str:
+        """Returns the entry as a line of the journal."""
         return f"{self.inode} {self.start} {self.end} {self.lines} {_quoted(self.file)} {self.delivery_id}\n"
 
 
@@ -67,6 +70,7 @@ class Journal:
         self._entries: dict[str, JournalEntry] = {}
         self._last_entry: JournalEntry | None = None
         self._unfinished_write: tuple[Path, int, int, int] | None = None
+        """The file, its inode, its size and the size of the journal before a write that has not ended."""
         self._owes_confirmation = False
         self._known_stamp = _file_stamp(self._journal_path)
         with durable_files.lock_file(self._lock_path):
@@ -111,7 +115,7 @@ class Journal:
             self._compact()
 
     def _load(self) -> None:
-        """Reads the entries of earlier runs."""
+        """Reads the whole journal, keeps the entries whose lines are complete, and truncates incomplete lines."""
         text = self._journal_path.read_text() if self._journal_path.exists() else ""
         confirmed, unconfirmed = map(_parse_entries, _split_confirmed(text))
         entries = confirmed + unconfirmed
@@ -132,6 +136,7 @@ class Journal:
         self._last_entry = next(reversed(self._entries.values()), None)
 
     def _compact(self) -> None:
+        """Writes the journal anew with its newest entries, and moves the ids of the others into the index."""
         if older := list(self._entries)[: -MAX_ENTRIES // 2]:
             self._older_ids.add(older, self._journal_path.stat().st_mtime)
         entries = list(self._entries.values())[-MAX_ENTRIES // 2 :]
@@ -145,7 +150,9 @@ class Journal:
         return bool(self.written({delivery_id: created}))
 
     def written(self, created: Mapping[str, float]) -> set[str]:
-        """The ids whose lines are written, among these. Each has the time at which its message was accepted."""
+        """Returns the ids among the keys of `created` whose lines are written.
+
+        Each value is the time at which the message was accepted."""
         unlisted = {delivery_id: at for delivery_id, at in created.items() if delivery_id not in self._entries}
         return (created.keys() - unlisted.keys()) | self._older_ids.written(unlisted)
 
@@ -154,7 +161,7 @@ class Journal:
         self._older_ids.close()
 
     def append(self, delivery_id: str, data: bytes, *, head: int = 0, now: float = 0.0) -> JournalEntry:
-        """`append_all` for one delivery."""
+        """Appends the lines of one delivery in the same way as `append_all`, and returns their entry."""
         return self.append_all(iter([BodyLines(delivery_id, data, head)]), now=now)[0]
 
     def append_all(
@@ -197,8 +204,10 @@ class Journal:
         return entries
 
     def _update_header_marker(self, lines: BodyLines, begin: bytes) -> bool:
-        """Whether the file with this beginning may have several headers, once it has these lines. An empty file beside
-        the journal vouches for one header, so a file that an earlier release has filled counts as mixed."""
+        """Records whether the file has a single header once it has these lines.
+
+        Returns True if it may have several. `begin` is the beginning of the file. The record is an empty file beside
+        the journal, which stands for a single header. So a file that an earlier release has filled counts as mixed."""
         marker = self._journal_path.with_suffix(".header")
         if lines.fits(begin):
             if not begin or self._last_entry is None:
@@ -267,8 +276,10 @@ def _lay_out(
     begin: bytes,
     is_mixed: bool,
 ) -> tuple[list[JournalEntry], bytes]:
-    """The entries and the bytes of one write behind `last`, in a file with this beginning. It ends in front of
-    another header, a repeated id, and lines for which the file is too full."""
+    """Returns the entries and the bytes of one write, which follows the entry `last`.
+
+    `begin` is the beginning of the file. The write ends before another header, before a repeated id, and before lines
+    for which the file is too full."""
     entries: dict[str, JournalEntry] = {}
     pieces = []
     max_end = last.end + MAX_WRITE_BYTES
@@ -310,7 +321,9 @@ def _quoted(file: str) -> str:
 
 
 def _split_confirmed(text: str) -> tuple[str, str]:
-    """The text up to its last confirmation, and the rest: the entries of a write that may not have ended."""
+    """Splits the text of a journal after its last confirmation.
+
+    The second part has the entries of a write that may not have ended."""
     at = f"\n{text}".rfind(f"\n{CONFIRMED}")
     return ("", text) if at < 0 else (text[: at + len(CONFIRMED)], text[at + len(CONFIRMED) :])
 
@@ -332,6 +345,7 @@ def _parse_entries(text: str) -> list[JournalEntry]:
 
 
 def _parse_entry(line: str) -> JournalEntry | None:
+    """Parses a line of the journal. Returns None for a confirmation and for a damaged line."""
     words = line.split(" ", 5)
     if len(words) != 6 or not all(word.isdigit() for word in words[:4]) or not words[5]:
         return None

@@ -1,4 +1,6 @@
-"""The source `file` with `after = "leave"`: the source for remote files, on a local folder that it only reads."""
+"""The source `file` with `after = "leave"`, which reads files and changes nothing in their folder.
+
+The source for remote files already remembers which files it has read. This module lets it read a local folder."""
 
 from __future__ import annotations
 
@@ -26,8 +28,10 @@ _SHARED_OPTIONS: Final = ("match", "settled", "order", "trigger", "recursive", "
 
 
 class ReadOnlyFolder:
-    """A `Session` whose paths count from the configuration's folder, so that a file is the same one on each node and
-    after the configuration has moved. Inodes are not used: a share may have others each time it is mounted."""
+    """Presents a local folder as a `Session` of the source for remote files.
+
+    Paths are relative to the configuration's folder, so that a file is the same one on each node and after the
+    configuration has moved. Inodes are not used: a share may have others each time it is mounted."""
 
     def __init__(self, folder: str, is_own_folder: Callable[[Path], bool], context: Context) -> None:
         self.home = os.path.normpath(folder)
@@ -36,6 +40,7 @@ class ReadOnlyFolder:
         self._listed: dict[Path, Entry] = {}
 
     async def entries(self, folder: str, is_dated: Callable[[str], bool], /) -> list[Entry]:
+        """Lists a folder. The failure of a subfolder is raised as Refused, so that the other folders are still read."""
         path = self._context.folder / folder
         try:
             entries: list[Entry] = await self._context.thread(self._list_folder, path)
@@ -46,6 +51,9 @@ class ReadOnlyFolder:
         return entries
 
     def _list_folder(self, folder: Path) -> list[Entry]:
+        """Lists a folder without `work`, `done` and `bad`.
+
+        Claimed files that no source reads are listed as a problem."""
         self._context.mounts.require(folder)
         entries = []
         for path in folder.iterdir():
@@ -60,7 +68,9 @@ class ReadOnlyFolder:
         return entries
 
     def _list_lost(self, folder: Path) -> set[str]:
-        """The subfolders that have gone with a share. They stay in the listing, so that their files are remembered."""
+        """Returns the names of the subfolders that have vanished with their share.
+
+        They stay in the listing, so that their files are remembered."""
         lost = set()
         for share in self._context.mounts.list_below(folder):
             try:
@@ -70,10 +80,12 @@ class ReadOnlyFolder:
         return {path.name for path in lost if path not in self._listed and not self._is_own_folder(path)}
 
     def _has_claiming_sibling(self, folder: Path) -> bool:
+        """Whether another source moves or deletes the files of this folder, and so reads its `work`."""
         claiming = [other for other in self._context.siblings() if other.after != "leave"]
         return any(folder.is_relative_to(self._context.folder / other.folder) for other in claiming)
 
     async def size(self, path: str, /) -> int | None:
+        """Returns the size of a file, or None if it is missing."""
         try:
             state: os.stat_result = await self._context.thread((self._context.folder / path).lstat)
         except FileNotFoundError:
@@ -81,7 +93,9 @@ class ReadOnlyFolder:
         return state.st_size
 
     async def download(self, path: str, sink: Sink, /) -> None:
-        """Raises InUse for a file that has changed since the listing, so that it settles again."""
+        """Gives the content of a file to `sink`, chunk by chunk.
+
+        Raises InUse for a file that has changed since the listing, so that it settles again."""
         local_path = self._context.folder / path
         thread = self._context.thread
         with await thread(_open_for_reading, local_path) as file:
@@ -98,6 +112,7 @@ class ReadOnlyFolder:
 
 
 def _entry_of(name: str, state: os.stat_result) -> Entry:
+    """Returns the entry for a listing. Anything but a regular file or a folder has a `problem`."""
     if stat.S_ISREG(state.st_mode):
         return Entry(name, state.st_size, state.st_mtime)
     if stat.S_ISDIR(state.st_mode):
@@ -106,6 +121,7 @@ def _entry_of(name: str, state: os.stat_result) -> Entry:
 
 
 def _open_for_reading(path: Path) -> BinaryIO:
+    """Opens a file without following a link or waiting for a FIFO. Raises Refused."""
     try:
         return os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb")
     except OSError as error:
@@ -116,6 +132,8 @@ def _open_for_reading(path: Path) -> BinaryIO:
 async def open_source(
     folder: str, options: Struct, is_own_folder: Callable[[Path], bool], context: Context
 ) -> AsyncIterator[Source]:
+    """Opens the source for remote files on a local folder. `is_own_folder` recognises the subfolders to leave out."""
+
     async def begin_poll() -> Session:
         return ReadOnlyFolder(folder, is_own_folder, context)
 

@@ -69,12 +69,14 @@ class FileMover:
         return result_or_raise(future.result())
 
     async def _move_waiting(self) -> None:
+        """Moves all waiting files in one thread, and gives each caller its outcome."""
         batch, self._waiting = self._waiting, []
         outcomes = await self._context.thread(self._move_all, [move for move, _ in batch])
         for (_, future), outcome in zip(batch, outcomes, strict=True):
             future.set_result(outcome)
 
     def _move_all(self, moves: Sequence[tuple[Path, Path, str]]) -> Sequence[Path | OSError]:
+        """Moves the files, and returns the new path or the error of each. None is moved if a share is missing."""
         try:
             for folder in {folder for _, folder, _ in moves}:
                 self._context.mounts.require(folder)

@@ -16,7 +16,7 @@ INTERVAL_S: Final = 0.01
 
 @asynccontextmanager
 async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
-    """Reads each new file."""
+    """Plays the receiver: gives each new file to the script. Yields the options of the target."""
     known: set[Path] = set()
 
     async def watch() -> None:
@@ -35,7 +35,7 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
 
 @asynccontextmanager
 async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
-    """Drops a file for each message, and waits until it is moved to `done` or `bad`."""
+    """Plays the sender: drops a file for each message, and waits until it is moved to `done` or `bad`."""
     drop = folder / "drop"
     numbers = count()
     drop.mkdir()

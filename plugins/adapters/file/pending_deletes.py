@@ -1,7 +1,6 @@
-"""Stored files that wait in `work` to be deleted, because their sender may only have paused.
+"""Keeps accepted files in `work` for a while before they are deleted, because their sender may only have paused.
 
-The name of such a file has the size that is stored, so that a restart forgets nothing.
-"""
+The name of such a file contains the size that was read, so that growth is also noticed after a restart."""
 
 from __future__ import annotations
 
@@ -18,6 +17,8 @@ _PENDING_NAME: Final = re.compile(r"([0-9a-f]{32})-(\d+)\.(.+)", re.DOTALL)
 
 
 class PendingDelete(Struct, frozen=True):
+    """A file that waits at `path` to be deleted. `size` is the number of bytes that were read from it."""
+
     path: Path
     claim_id: str
     size: int
@@ -25,16 +26,18 @@ class PendingDelete(Struct, frozen=True):
 
 
 def pending_name(claimed: Path, size: int) -> str:
+    """Returns the name under which a claimed file waits: `ID-SIZE.NAME`."""
     claim_id, name = split_claimed(claimed)
     return fit_name(f"{claim_id}-{size}.{Path(name).stem}", Path(name).suffix)
 
 
 def is_pending(path: Path) -> bool:
+    """Whether this is the path of a file that waits to be deleted."""
     return _PENDING_NAME.fullmatch(path.name) is not None and path.parent.name == "work"
 
 
 def list_pending(folder: Path) -> list[PendingDelete]:
-    """The waiting files of a watched folder."""
+    """Returns the files of a watched folder that wait to be deleted."""
     matches = {path: _PENDING_NAME.fullmatch(path.name) for path in folder.glob("work/*")}
     return [
         PendingDelete(path, claim_id=match[1], size=int(match[2]), name=match[3])

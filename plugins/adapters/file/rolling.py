@@ -15,8 +15,10 @@ _DAY_S: Final = 86_400
 
 
 class Roll(Struct, frozen=True, forbid_unknown_fields=True):
-    """A new file with each period `every`, counted from midnight in the bus's time zone (weeks from Monday), and before
-    it would have more than `rows` lines."""
+    """The option `roll`, which says when a new file begins.
+
+    A file ends with each period `every`, and before it would have more than `rows` lines. Periods count from midnight
+    in the bus's time zone, and weeks from Monday."""
 
     every: Duration | None = None
     rows: int | None = None
@@ -49,6 +51,7 @@ class RolledNames:
         return f"{datetime(moment.year, moment.month, moment.day) + timedelta(seconds=start_s):%Y%m%dT%H%M}"
 
     def name(self, period: str, number: int) -> str:
+        """Returns the name of the file with this number in this period."""
         return "-".join(filter(None, (self._stem, period, f"{number:04}"))) + self._ending
 
     def number(self, name: str, period: str) -> int | None:
@@ -73,4 +76,5 @@ def check_roll(roll: Roll) -> None:
 
 
 def _is_regular(every: float) -> bool:
+    """Whether a period of so many seconds is whole days, or whole minutes that divide a day."""
     return every >= 60 and every % 60 == 0 and (every % _DAY_S == 0 or _DAY_S % every == 0)

@@ -35,13 +35,15 @@ from esb import Accept, Component, Context, Location, Reach, Sample, Source, Una
 
 T = TypeVar("T")
 Listing = Mapping[Path, Sequence[FileState]]
+"""The files of each watched folder."""
 SEARCH_INTERVAL_S = 60.0
-"""Time between two searches, because a folder can have many files."""
+"""The time between two searches for unread and undeleted files. It is long, because a folder can have many files."""
 
 
 class ActiveFiles(Struct, eq=False):
-    """State that all file sources of this process share: the sources, and the claimed files that they are
-    submitting."""
+    """The state that all file sources of this process share.
+
+    `in_progress` has the claimed files that they are submitting."""
 
     sources: list[FileSource] = []
     in_progress: set[Path] = set()
@@ -49,7 +51,10 @@ class ActiveFiles(Struct, eq=False):
 
 
 class Survey(Struct, frozen=True):
-    """The listings of a poll. Beside `leftover` files there is no `scan`: it would be old when they are submitted."""
+    """The folders and files that one poll has found.
+
+    `leftover` has the files that were claimed earlier. While there are any, `scan` is None: it would be out of date by
+    the time they are submitted."""
 
     folders: Sequence[Path]
     leftover: Mapping[Path, Sequence[Path]]
@@ -90,6 +95,7 @@ class FileSource:
         )
 
     async def run(self, accept: Accept) -> None:
+        """Polls until it is cancelled, and reports the health of the source after each poll."""
         while True:
             self._handover.stuck_files.clear()
             self._blocked.clear()
@@ -111,6 +117,7 @@ class FileSource:
             await self._context.clock.sleep(self._empty.next_pause_s())
 
     def _report_problems(self) -> None:
+        """Reports all problems of the latest poll as the health of the source."""
         problems = [f"{name} cannot be moved into work: {reason}" for name, reason in self._blocked.items()]
         problems += [f"{name} waits in work: {reason}" for name, reason in self._handover.stuck_files.items()]
         problems += [
@@ -124,6 +131,7 @@ class FileSource:
         source_rules.report_problems(self._context, problems, "D475" if self._has_lost_share else "")
 
     async def _poll(self, accept: Accept) -> None:
+        """Submits the files that are ready, and then checks the files of earlier polls."""
         self._line_wait.begin_poll()
         is_empty = await self._empty.is_still_empty()
         survey = None if is_empty else await self._context.thread(self._survey)
@@ -140,7 +148,7 @@ class FileSource:
             self._handover.resume_deletes(pending)
 
     def _list_pending(self, folder: Path) -> list[PendingDelete]:
-        """The files of this source that wait to be deleted."""
+        """Returns the files of this source that wait to be deleted."""
         owned = [file for file in list_pending(folder) if self._share.owns(file.claim_id)]
         return [file for file in owned if self.accepts(folder, file.name)]
 
@@ -163,14 +171,14 @@ class FileSource:
             self._empty.note_empty()
 
     def _survey(self) -> Survey:
-        """All that a poll lists, with one change of threads."""
+        """Makes all listings of a poll, so that they need only one change of threads."""
         folders = self._watched_folders()
         leftover = self._list_each(folders, self._list_leftover)
         return Survey(folders, leftover, scan=None if any(leftover.values()) else self._scan(folders))
 
     @contextmanager
     def _skip_on_error(self, folder: Path) -> Iterator[None]:
-        """A subfolder that cannot be used does not affect the others."""
+        """Records an OSError of a subfolder, so that the others go on. An error of the watched folder is raised."""
         try:
             yield
         except OSError as error:
@@ -179,6 +187,7 @@ class FileSource:
             self._record_blocked(folder.parent, folder.name, error)
 
     def _list_each(self, folders: Sequence[Path], list_files: Callable[[Path], list[T]]) -> dict[Path, list[T]]:
+        """Returns the result of `list_files` for each folder that can be listed."""
         listings = {}
         for folder in folders:
             with self._skip_on_error(folder):
@@ -186,6 +195,7 @@ class FileSource:
         return listings
 
     async def _claim_released(self, trigger: Trigger, present: Listing, ready: Listing) -> dict[Path, list[Path]]:
+        """Claims the files whose marker has arrived, and returns their new paths for each folder."""
         claimed: dict[Path, list[Path]] = {folder: [] for folder in ready if ready[folder]}
         for folder, paths in claimed.items():
             with self._skip_on_error(folder):
@@ -196,6 +206,7 @@ class FileSource:
         return claimed
 
     async def _submit_claimed(self, claimed: Mapping[Path, Sequence[Path]], accept: Accept) -> None:
+        """Submits the claimed files of several folders in the order that the option `order` gives."""
         if not any(claimed.values()):
             return
         runs = await self._context.thread(runs_in_order, claimed, self._options.order, _name_and_time)
@@ -209,7 +220,7 @@ class FileSource:
         self._blocked[display_name(str(path))] = error.strerror or str(error)
 
     def _pass_over(self, folder: Path, name: str, reason: str) -> None:
-        """Records an entry that would be read if it were a file or a folder."""
+        """Records why an entry is not read, for example because it is a link."""
         self._passed_over[display_name(str((folder / name).relative_to(self._folder)))] = reason
 
     async def _submit(self, paths: Sequence[Path], folder: Path, accept: Accept) -> None:
@@ -264,6 +275,7 @@ class FileSource:
         return self._watches(self._options, folder)
 
     def _watches(self, options: FileOptions, folder: Path) -> bool:
+        """Whether a source with these options reads files of this folder."""
         watched = self._folder if options is self._options else self._context.folder / options.folder
         return folder == watched or (options.recursive and watched in folder.parents)
 
@@ -276,13 +288,17 @@ class FileSource:
         return self._share.takes(name) and not self._belongs_to_sibling(folder, name)
 
     def _belongs_to_sibling(self, folder: Path, name: str) -> bool:
-        """Whether only the pattern of another source has the capitals of this name. That source may be paused."""
+        """Whether a file is left to another source, because only that one matches its upper and lower case too.
+
+        This also holds while the other source is paused."""
         return not _fits_match(self._options, name, capitals=True) and any(
             _fits_match(other, name, capitals=True) and self._watches(other, folder) for other in self._siblings
         )
 
     def _find_unread(self, folders: Sequence[Path]) -> dict[str, str]:
-        """The old files that no source reads. The first source of each folder reports them."""
+        """Returns the old files that no source reads, with the reasons.
+
+        Only the first source of a folder finds them."""
         unread: dict[str, str] = {}
         for folder in folders:
             watching = [source for source in self._active.sources if source.watches(folder)]
@@ -296,7 +312,7 @@ class FileSource:
         return unread
 
     def unread_reason(self, folder: Path, name: str) -> Unread | None:
-        """Why this source does not read a file now; None when it will, or when the file is meant to stay."""
+        """Returns why this source does not read a file, or None if it will, or if the file is meant to stay."""
         if any(_leaves(other, name) and self._watches(other, folder) for other in self._siblings):
             return None
         trigger = self._trigger
@@ -333,17 +349,21 @@ class FileSource:
         return self._without_unmounted(folders)
 
     def _record_unreadable(self, error: OSError) -> None:
+        """Records a subfolder that `os.walk` cannot list."""
         if error.filename != str(self._folder):
             self._record_blocked(self._folder, os.path.relpath(error.filename, self._folder), error)
 
     def _require_folder(self) -> None:
+        """Raises OSError if the folder is missing, and Unavailable if it, `done` or `bad` has lost its share."""
         now = self._context.clock.now()
         for folder in (self._folder, self._done.path_at(self._folder, now), self._bad.path_at(self._folder, now)):
             self._context.mounts.require(folder)
         self._folder.stat()
 
     def _without_unmounted(self, folders: Sequence[Path]) -> list[Path]:
-        """Reports the subfolders that have lost their share, also those that have gone with it."""
+        """Returns the folders whose share is mounted, and records the others as problems.
+
+        A subfolder that has vanished with its share is recorded too."""
         mounts = self._context.mounts
         known = filter(self._enters, mounts.list_below(self._folder))
         lost = set()
@@ -364,18 +384,22 @@ class FileSource:
         return not any(self._is_own_folder(level, level.parent) for level in levels)
 
     def _is_own_folder(self, folder: Path, parent: Path) -> bool:
+        """Whether a subfolder is left out, because it is `work`, `done`, `bad` or hidden."""
         hidden = folder.name == "work" or folder.name.startswith(".")
         return hidden or self._done.matches(folder, parent) or self._bad.matches(folder, parent)
 
     def _list_files(self, folder: Path) -> list[FileState]:
+        """Returns the files of a folder that are for this source, settled or not, without marker files."""
         takes = partial(self._takes, folder)
         pass_over = partial(self._pass_over, folder)
         found = claimed_files.scan_folder(folder, self._options.match, takes, pass_over)
         return [item for item in found if not (self._trigger and self._trigger.is_marker(item.name))]
 
     def _scan(self, folders: Sequence[Path]) -> tuple[Listing, Listing]:
-        """Returns all files, and those that can be read: their size and time did not change for `settled`, measured by
-        the clock of the bus, and they overtake no other file."""
+        """Returns two listings: all files, and the files that can be read now.
+
+        A file can be read if its size and time have not changed for `settled`, by the clock of the bus, and if it would
+        overtake no other file."""
         begun = self._context.clock.now()
         present = self._list_each(folders, self._list_files)
         now = self._context.clock.now()  # a listing may be slow: only the time between two of them is certain
@@ -397,6 +421,7 @@ class FileSource:
         }
 
     def _may_be_cut(self, folder: Path, item: FileState) -> bool:
+        """Whether a file ends in the middle of a line, so that its sender may not have finished it."""
         try:
             return ends_within_line(folder / item.name)
         except OSError:  # its sender may hold it locked; after the wait the handover reports it
@@ -404,12 +429,14 @@ class FileSource:
 
 
 def _name_and_time(claimed: Path) -> tuple[str, float]:
+    """Returns the original name and the modification time of a claimed file, by which it is sorted."""
     with suppress(OSError):  # the handover reports a file that cannot be read
         return claimed_files.split_claimed(claimed)[1], claimed.lstat().st_mtime_ns
     return "", 0
 
 
 def _fits_match(options: FileOptions, name: str, *, capitals: bool) -> bool:
+    """Whether a name fits one of the patterns of `match`. With `capitals`, upper and lower case must fit too."""
     return any(file_names.fits(name, pattern, capitals=capitals) for pattern in file_names.as_patterns(options.match))
 
 
@@ -435,7 +462,7 @@ def _has_read_files(options: FileOptions, context: Context, folder: Path) -> boo
 
 
 def explain_unread(folder: Path, sources: Sequence[FileSource], name: str) -> Unread | None:
-    """Why none of these sources reads a file; None when one of them will."""
+    """Returns why none of these sources reads a file, or None if one of them will."""
     reasons = [source.unread_reason(folder, name) for source in sources]
     known = [reason for reason in reasons if reason is not None]
     if len(known) < len(reasons):
@@ -444,6 +471,7 @@ def explain_unread(folder: Path, sources: Sequence[FileSource], name: str) -> Un
 
 
 def open_source(options: FileOptions, context: Context) -> AbstractAsyncContextManager[Source]:
+    """Opens the source that claims its files, or with `after = "leave"` the one that only reads them."""
     check_options(options)
     if options.after != "leave":
         return _open_claiming(options, context)
@@ -454,6 +482,7 @@ def open_source(options: FileOptions, context: Context) -> AbstractAsyncContextM
 
 @asynccontextmanager
 async def _open_claiming(options: FileOptions, context: Context) -> AsyncIterator[FileSource]:
+    """Opens a `FileSource`, and makes it known to the other file sources of this process."""
     active = await context.shared("file sources", lambda: nullcontext(ActiveFiles()))
     source = FileSource(options, context, active)
     active.sources.append(source)
@@ -465,7 +494,7 @@ async def _open_claiming(options: FileOptions, context: Context) -> AsyncIterato
 
 
 def _reach(options: FileOptions) -> Reach:
-    """The source moves and deletes files. An outcome folder counts from the watched folder, or from the base."""
+    """Returns the folders in which the source changes files: the watched one, `done` and `bad`."""
     outcomes = (OutcomeFolder(Path(), options.folder, name, ZoneInfo("UTC")) for name in (options.done, options.bad))
     return Reach(writes=[options.folder, *(str(item.path_at(Path(options.folder), 0)) for item in outcomes)])
 

@@ -19,9 +19,11 @@ from esb import Duration, OptionError
 
 
 class FileOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`match`: a pattern or a list. `settled`: how long the size and time of a file must not change. `trigger`: a
-    marker file that shows that the other files are complete, or `NAME.ok` or `STEM.ok` for one file. `unpack`: each
-    member of an archive becomes a message. `done` and `bad` may contain {today}."""
+    """The options of the source `file`.
+
+    `match` is a pattern or a list of patterns. `settled` is the time for which the size and the time of a file must not
+    change. `trigger` names a marker file that shows that the other files are complete, or is `NAME.ok` or `STEM.ok` for
+    one file. With `unpack` each member of an archive becomes a message. `done` and `bad` may contain {today}."""
 
     folder: str
     match: str | tuple[str, ...] = "*"

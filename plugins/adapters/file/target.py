@@ -49,10 +49,13 @@ from esb import (
 _MAX_INLINE_BYTES: Final = 1_000_000
 """A larger body is written in chunks."""
 _WRITER_ATTRIBUTE: Final = "user.esb.delivery"
+"""The extended attribute that names the delivery which has written a file. It is set with `exists = "wait"`."""
 
 
 class FileTargetOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`exists` decides about a file name that is in use. `append` adds lines to one file; with `roll` a new file begins
+    """The options of the target `file`.
+
+    `exists` decides about a file name that is in use. `append` adds lines to one file; with `roll` a new file begins
     regularly."""
 
     folder: FolderTemplate
@@ -66,7 +69,9 @@ class FileTargetOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class FileTarget:
-    """Writes to a temporary name, fsyncs and renames. A repeated delivery finds its own file and succeeds."""
+    """Writes each delivery as a file that no reader ever sees incomplete.
+
+    The file gets a temporary name, is synced and then renamed. A repeated delivery finds its own file and succeeds."""
 
     def __init__(self, options: FileTargetOptions, folder: Path, context: Context) -> None:
         self._options = options
@@ -76,6 +81,7 @@ class FileTarget:
         self._context = context
 
     async def deliver(self, delivery: Delivery) -> Receipt:
+        """Writes the file and then its marker, and returns when both are on disk. Raises DeliveryError."""
         name = self._paths.data_file(delivery)
         marker = self._paths.marker_file(name)
         receipt = await self._write_data(name, compressed(delivery, self._options.compression, self._context))
@@ -91,10 +97,12 @@ class FileTarget:
         durable_files.create_empty(path, self._mode)
 
     def _make_parents(self, name: str) -> Path:
+        """Creates the folders of a file, and returns the innermost. Raises Unavailable if the share is missing."""
         self._context.mounts.require(self._folder / dirname(name))
         return durable_files.make_parents(self._folder, name, self._mode)
 
     async def _write_data(self, name: str, delivery: Delivery) -> Receipt:
+        """Writes the body under this name, and raises each error of the disk as a DeliveryError."""
         self._record_file(delivery, name)
         try:
             if self._options.exists == "wait":
@@ -125,8 +133,10 @@ class FileTarget:
         return not _read_writer(self._folder / name) and not os.path.lexists(self._folder / marker)
 
     def _link_if_free(self, part: Path, name: str, delivery: Delivery) -> Receipt:
-        """An equal file may be that of the message before, so only its attribute proves the delivery. Raises
-        FileExistsError."""
+        """Gives a temporary file its final name for `exists = "wait"`.
+
+        Raises FileExistsError while the name is in use. A file with the same content may belong to the message before,
+        so only its attribute proves that this delivery has written it."""
         if durable_files.find_copy(part, self._folder, name, number=False) is not None:
             if _read_writer(self._folder / name) == _writer_of(delivery):
                 durable_files.sync_folder(part.parent)
@@ -159,6 +169,7 @@ class FileTarget:
             Path(file.name).unlink(missing_ok=True)
 
     def _write_whole(self, name: str, body: bytes, delivery: Delivery) -> Receipt:
+        """Writes a body that is in memory, and leaves no temporary file behind."""
         part = self._write_part(name, body)
         try:
             return self._rename_part(part, name, delivery)
@@ -166,7 +177,9 @@ class FileTarget:
             part.unlink(missing_ok=True)
 
     def _write_part(self, name: str, body: bytes) -> Path:
-        """The target's own folder nearly always exists, so it is created only when the write misses it."""
+        """Writes the body to a temporary file, and returns its path.
+
+        The target's own folder nearly always exists, so it is created only when the write misses it."""
         if "/" not in name:
             self._context.mounts.require(self._folder)
             with suppress(FileNotFoundError, NotADirectoryError):
@@ -174,7 +187,9 @@ class FileTarget:
         return durable_files.write_part(self._make_parents(name), body, self._mode)
 
     def _set_attributes(self, part: Path, delivery: Delivery) -> None:
-        """The mode comes last, because it may forbid the others."""
+        """Sets the trace context, the writer and the mode of a file.
+
+        The mode comes last, because it may forbid setting the others."""
         write_context(part, delivery.trace_headers)
         if self._options.exists == "wait" and hasattr(os, "setxattr"):
             with suppress(OSError):
@@ -183,7 +198,7 @@ class FileTarget:
             part.chmod(self._mode)
 
     def _rename_part(self, part: Path, name: str, delivery: Delivery) -> Receipt:
-        """Renames a written temporary file to its final name."""
+        """Gives a written temporary file its final name. The option `exists` decides about a name that is in use."""
         self._context.mounts.require(part.parent)  # if the share goes after this, the rename fails
         self._set_attributes(part, delivery)
         if self._options.exists == "wait":
@@ -207,12 +222,14 @@ class FileTarget:
 
 
 def _writer_of(delivery: Delivery) -> bytes:
-    """Has the id of the message too, because a `once` key may be used again."""
+    """Returns the value that marks a file as written by this delivery.
+
+    It includes the id of the message, because the id of a delivery repeats when its `once` key is used again."""
     return f"{delivery.message_id} {delivery.id}".encode()
 
 
 def _read_writer(path: Path) -> bytes:
-    """Empty if there is no file, or it has no such attribute."""
+    """Returns the value that names the writer of a file. It is empty if the file or its attribute is missing."""
     if hasattr(os, "getxattr"):
         with suppress(OSError):
             return os.getxattr(path, _WRITER_ATTRIBUTE, follow_symlinks=False)
@@ -221,6 +238,7 @@ def _read_writer(path: Path) -> bytes:
 
 @asynccontextmanager
 async def open_target(options: FileTargetOptions, context: Context) -> AsyncIterator[FileTarget | AppendingTarget]:
+    """Removes abandoned temporary files, and opens the target that writes whole files or the one that appends."""
     check_options(options)
     folder = context.folder / fixed_folder(options.folder)
     up = way_up(options.folder)

@@ -45,15 +45,18 @@ def find_releases(
 
 
 def _find_marker(folder: Path, names: Sequence[str]) -> FileState | None:
+    """Returns the state of the first of these files that exists, or None."""
     return next((state for name in names if (state := durable_files.read_state(folder, name))), None)
 
 
 def claim_release(
     folder: Path, work: Path, release: Release, on_error: OnError = claimed_files.raise_error
 ) -> list[Path]:
-    """Removes the marker and claims the files of a release. Does nothing if one of the files has changed since the
-    scan. Raises OSError; then `finish_releases` completes the release later. It also claims the files later that cannot
-    be moved now; `on_error` gets their names."""
+    """Removes the marker and claims the files of a release.
+
+    Nothing happens if one of the files has changed since the scan. `on_error` gets the name of each file that cannot be
+    moved now. `finish_releases` claims such files later, and also completes the release if this function raises
+    OSError."""
     if any(durable_files.read_state(folder, item.name) != item for item in release.files):
         return []
     work.mkdir(exist_ok=True)

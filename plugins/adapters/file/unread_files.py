@@ -14,7 +14,7 @@ MAX_NAMES = 100
 
 
 class Unread(Struct, frozen=True):
-    """Why a file is not read, and the age in seconds from which on that is reported."""
+    """The reason why a file is not read. It is reported when the file is `after_s` seconds old."""
 
     reason: str
     after_s: float
@@ -36,7 +36,7 @@ def find_unread(folder: Path, now: float, explain: Callable[[str], Unread | None
 
 
 def _age_s(path: Path, now: float) -> float:
-    """The seconds since a file was written or moved here; less than 0 for anything else."""
+    """Returns the seconds since a file was written or moved here, or -1 for anything but a regular file."""
     try:
         state = path.stat(follow_symlinks=False)
     except OSError:

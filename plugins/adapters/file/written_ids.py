@@ -20,8 +20,10 @@ CREATE INDEX IF NOT EXISTS written_at ON written (at);"""
 
 
 class WrittenIds:
-    """The ids of deliveries that have left the journal of an appended file. A restored store sends them again. They are
-    in an index on disk, created with its first id. The caller holds the lock of the journal. Raises OSError."""
+    """An index on disk with the ids of the deliveries that have left the journal.
+
+    It is needed because a store that is restored from a backup sends old deliveries again. The index is created with
+    its first id. The caller must hold the lock of the journal. The methods raise OSError."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -40,8 +42,10 @@ class WrittenIds:
         self.close()
 
     def written(self, created: Mapping[str, float]) -> set[str]:
-        """The ids that were written, among these. A message that was `created` later is another one: its `once` key,
-        from which the id comes, was used again."""
+        """Returns the ids among the keys of `created` that are in the index.
+
+        Each value is the time at which the message was accepted. A message that was accepted after the write is a new
+        one: its `once` key, from which the id comes, was used again."""
         try:
             state = self._path.lstat()
         except FileNotFoundError:
@@ -69,6 +73,7 @@ class WrittenIds:
 
     @contextmanager
     def _open(self) -> Iterator[sqlite3.Connection]:
+        """Yields the connection within a transaction, and raises the errors of SQLite as OSError."""
         try:
             with self._db or self._connect() as db:
                 yield db
@@ -89,7 +94,9 @@ class WrittenIds:
 
 
 def _in_chunks(digests: list[bytes]) -> Iterator[list[bytes]]:
-    """One statement takes many ids, because the thread waits for the interpreter's lock after each statement."""
+    """Splits digests into chunks that each fit into one statement.
+
+    One statement takes many ids, because the thread waits for the interpreter's lock after each statement."""
     return (digests[start : start + _MAX_PARAMETERS] for start in range(0, len(digests), _MAX_PARAMETERS))
 
 
@@ -98,6 +105,8 @@ def _digest(delivery_id: str) -> bytes:
 
 
 def index_name(name: str) -> str:
-    """The name of the index for a file name. A long one is hashed, because SQLite adds a suffix for its own journal."""
+    """Returns the name of the index for a file name.
+
+    A long name is hashed, because SQLite adds a suffix for its own journal."""
     encoded = name.encode(errors="surrogateescape")
     return f".esb-{name if len(encoded) < 200 else hashlib.sha256(encoded).hexdigest()}.ids"

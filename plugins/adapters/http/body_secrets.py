@@ -23,13 +23,16 @@ _JSON_LIST: Final = msgspec.json.Decoder(list[msgspec.Raw])
 
 
 def check_fields(fields: Mapping[str, Secret]) -> None:
+    """Raises OptionError for a key of `secrets` that is not the path of a field."""
     for name in fields:
         if not _PATH.fullmatch(name):
             raise OptionError("secrets", f'"{name}" is not the path of a field', 'write "login.password"')
 
 
 def read_secrets(fields: Mapping[str, Secret], context: Context, sent: SentSecrets) -> dict[str, str]:
-    """The values by the paths of their fields, which may begin with `body.`. Raises Unauthorized."""
+    """Reads the secrets, adds them to `sent`, and returns them by the paths of their fields.
+
+    A path loses its prefix `body.`. Raises Unauthorized."""
     try:
         values = {name.removeprefix("body."): context.secret(reference) for name, reference in fields.items()}
     except EsbError as error:
@@ -40,7 +43,7 @@ def read_secrets(fields: Mapping[str, Secret], context: Context, sent: SentSecre
 
 
 def write_secrets(body: bytes, media_type: str, values: Mapping[str, str]) -> tuple[bytes, str]:
-    """The body with these fields, and its media type. A field that it has is replaced. Raises Rejected."""
+    """Returns the body with these fields set or replaced, and its media type. Raises Rejected."""
     media = ContentType.parse(media_type)
     try:
         if media.name == URLENCODED:
@@ -62,6 +65,7 @@ def write_secrets(body: bytes, media_type: str, values: Mapping[str, str]) -> tu
 
 
 def _write_form(body: bytes, values: Mapping[str, str], charset: str) -> bytes:
+    """Returns a form with these fields at its end. Its other fields keep their bytes."""
     kept_pairs = [
         pair
         for pair in body.split(b"&")
@@ -71,7 +75,9 @@ def _write_form(body: bytes, values: Mapping[str, str], charset: str) -> bytes:
 
 
 def _write_json(text: bytes, path: Sequence[str], value: str) -> bytes:
-    """All other values stay as they are written. A number in the path is the index of an item."""
+    """Returns JSON with the value at this path.
+
+    All other values stay as they are written. A number in the path is the index of an item."""
     if not path:
         return msgspec.json.encode(value)
     if text.startswith(b"[") and path[0].isdecimal():
@@ -87,7 +93,9 @@ def _write_json(text: bytes, path: Sequence[str], value: str) -> bytes:
 
 
 def _write_xml(body: bytes, values: Mapping[str, str]) -> bytes:
-    """Names count without their prefix. An element that is missing is added at the end of its parent."""
+    """Returns XML with each value in the element or the attribute at its path.
+
+    Names count without their prefix. An element that is missing is added at the end of its parent."""
     from esb_plugins.formats.xml.parser import Parser
     from lxml import etree
 
@@ -112,7 +120,7 @@ def _write_xml(body: bytes, values: Mapping[str, str]) -> bytes:
 
 
 def without_echo(response: Response, sent: SentSecrets) -> Response:
-    """The response with `***` where it repeats a secret of its request, as in the address of a result."""
+    """Returns the response with `***` where it repeats a secret of its request, as in the address of a result."""
     headers = {name: sent.hide_in_content(text.encode()).decode() for name, text in response.headers.items()}
     cookies = tuple(sent.hide_in_content(text.encode()).decode() for text in response.cookies)
     body = sent.hide_in_content(response.body, is_data=response.status < 300)
@@ -127,7 +135,7 @@ class EchoNotice:
         self._has_warned = False
 
     def compare(self, received: Response, passed_on: Response) -> Response:
-        """Returns `passed_on`."""
+        """Warns if hiding a secret has changed the body of a successful response. Returns `passed_on`."""
         if not self._has_warned and received.status < 300 and received.body != passed_on.body:
             self._has_warned = True
             self._context.logger("http").warning(

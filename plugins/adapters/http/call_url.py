@@ -52,18 +52,21 @@ def check_host(url: str, hosts: tuple[str, ...]) -> None:
 
 
 def is_listed(host: str, hosts: Iterable[str]) -> bool:
+    """Whether a host is among `hosts`, literally or by `*.domain`."""
     return any(host == name or (name.startswith("*.") and host.endswith(name[1:])) for name in map(str.lower, hosts))
 
 
 def check_secret_place(url: str, option: str) -> None:
-    """Raises OptionError for a secret in the host, which is looked up and shown."""
+    """Raises OptionError for a secret in the host of a URL, because hosts are sent to DNS and shown in errors."""
     root = ROOT.match(url)
     if root and "{secret:" in root[0]:
         raise OptionError(option, "a secret can be in the path or the query of a URL, but not in its host")
 
 
 def fixed_part(url: str) -> str:
-    """The part of a URL's template that no message changes, without the segment or parameter of its first value."""
+    """Returns the beginning of a URL's template that no message changes.
+
+    It ends before the segment or the parameter with the first value."""
     if (value := _VALUE.search(url)) is None:
         return url
     fixed = url[: value.start()]
@@ -71,11 +74,12 @@ def fixed_part(url: str) -> str:
 
 
 def with_secrets(text: str, quote: str, context: Context, sent: SentSecrets) -> str:
-    """A text of the configuration without values of a message, with its secrets. Raises Unauthorized."""
+    """Fills the secrets into a text of the configuration that has no values of a message. Raises Unauthorized."""
     return str(context.template(text).with_secrets(sent, quote).fill({})) if "secret:" in text else text
 
 
 def has_values(template: str) -> bool:
+    """Whether a template has a placeholder that is not a secret."""
     return _VALUE.search(template) is not None
 
 

@@ -61,7 +61,7 @@ def unpack(response: Response, limit: int, method: str = "", *, keeps_content: b
 
 
 def _inflate(data: bytes, coding: str, limit: int) -> tuple[bytes, bool]:
-    """Returns at most `limit` bytes, and whether these are all."""
+    """Unpacks up to `limit` bytes. Returns them, and whether they are the whole content."""
     body = bytearray()
     try:
         for piece in Decompressor(coding).unpack([data]):
@@ -136,7 +136,7 @@ class ClientSettings(Struct, frozen=True):
     """Whether a response keeps its Content-Encoding."""
 
     def for_strangers(self) -> ClientSettings:
-        """The settings for a server that a redirect names: it gets no client certificate."""
+        """Returns the settings for another server that a redirect names. That server gets no client certificate."""
         return replace(self, cert=None, key=None, trusts_system=True)
 
 
@@ -199,7 +199,7 @@ class Client:
     def build_head(
         self, method: str, origin: Origin, path: str, headers: Mapping[str, str], length: int | None
     ) -> bytes:
-        """The request line and the headers. Raises Rejected when they are invalid."""
+        """Returns the encoded request line and headers. Raises Rejected when they are invalid."""
         if self._settings.proxy is not None and origin.scheme == "http":
             path = f"http://{origin.authority}{path}"
             headers = {**headers, **self._proxy_login()}
@@ -219,7 +219,7 @@ class Client:
     # --- the pool -----------------------------------------------------------------------------------------------
 
     async def acquire(self, origin: Origin, seconds: float) -> ClientConnection:
-        """An idle or a new connection, for several requests in a row. Raises Unavailable."""
+        """Returns an idle or a new connection, which the caller keeps until `release`. Raises Unavailable."""
         return self._pop_idle(origin, asyncio.get_running_loop().time()) or await self._connect(origin, seconds)
 
     def _pop_idle(self, origin: Origin, now: float) -> ClientConnection | None:
@@ -300,12 +300,15 @@ class Client:
         )
 
     def _proxy_login(self) -> dict[str, str]:
+        """Returns the header with the login for the proxy, if there is such a login."""
         if self._settings.proxy_login is None:
             return {}
         return {"Proxy-Authorization": f"Basic {b64encode(self._settings.proxy_login().encode()).decode()}"}
 
     def _tls_context(self, *, for_proxy: bool = False) -> ssl.SSLContext:
-        """A proxy may have a certificate of the system's authorities too, and gets no client certificate."""
+        """Returns the TLS context for the server, or for the proxy.
+
+        A proxy may have a certificate of the system's authorities too, and gets no client certificate."""
         if for_proxy:
             return Tls(ca=self._settings.ca).client(Path(), trusts_system=True)
         tls = Tls(ca=self._settings.ca, cert=self._settings.cert, key=self._settings.key)
@@ -328,7 +331,7 @@ def keep_alive_of(response: Response) -> float:
 
 @lru_cache(256)
 def _default_headers(names: tuple[str, ...]) -> tuple[str, ...]:
-    """The lines of the headers that every request has, without those that these names replace."""
+    """Returns the lines of the default headers that are not among these names."""
     return tuple(line for name, line in _DEFAULT_HEADERS.items() if name not in map(str.lower, names))
 
 

@@ -12,7 +12,7 @@ from esb import Context
 
 
 def read_settings(options: HttpTarget | HttpPoll, context: Context) -> ClientSettings:
-    """The settings that the target and the source `poll` both have."""
+    """Returns the settings for certificates and proxy, which the target and the source `poll` both have."""
     files = (options.ca, options.cert, options.key)
     ca, cert, key = (None if path is None else str(context.folder / path) for path in files)
     login = None if options.proxy_login is None else partial(context.secret, options.proxy_login)

@@ -44,6 +44,7 @@ def normalize_response(received: bytes) -> bytes | None:
 
 
 def _normalize_head(head: bytes) -> bytes:
+    """Returns a head with unfolded lines that end in CRLF, and without a redundant Content-Length."""
     status, *lines = re.split(rb"\r?\n", _FOLD.sub(b" ", head))
     fields = [(name.rstrip().lower(), value) for name, _, value in (line.partition(b":") for line in lines)]
     lengths = {part.strip() for name, value in fields if name == b"content-length" for part in value.split(b",")}
@@ -72,19 +73,21 @@ def shows_its_end(body: bytes) -> bool:
 
 
 class Response(Struct, frozen=True):
-    """A response. Header names are in lower case. `is_complete` is false when the body was truncated or interrupted.
-    `is_unconfirmed`: it counts as complete, but only the end of TCP, not that of TLS, has ended it.
-
-    After `redirects` it has come from `url`. `is_result`: an earlier response has said that the work is done."""
+    """The response of a server. The names of its headers are in lower case."""
 
     status: int
     headers: dict[str, str]
     body: bytes
     is_complete: bool = True
+    """False if the body has broken off, or was cut at the limit."""
     is_unconfirmed: bool = False
+    """Whether the body counts as complete although it has no length and TLS did not end properly."""
     url: str = ""
+    """The address from which the response has come, if redirects were followed."""
     redirects: tuple[str, ...] = ()
+    """A description of each redirect that was followed."""
     is_result: bool = False
+    """Whether a redirect has said that the work is done, so that this response only shows its result."""
     cookies: tuple[str, ...] = ()
     """Each Set-Cookie. Unlike other headers, they cannot be told apart when they are joined (RFC 9110, 5.3)."""
 
@@ -115,6 +118,7 @@ class ClientConnection(asyncio.Protocol):
         self._reset(limit=0, bodyless=False)
 
     def _reset(self, limit: int, bodyless: bool) -> None:
+        """Forgets the last response, and sets the limits for the next one."""
         self._status = 0
         self._headers: dict[str, str] = {}
         self._cookies: tuple[str, ...] = ()
@@ -132,7 +136,7 @@ class ClientConnection(asyncio.Protocol):
         return self.transport is not None and self._response is None and not self.transport.is_closing()
 
     def server_certificate(self) -> bytes | None:
-        """The certificate of the peer in DER; None without TLS."""
+        """Returns the certificate of the peer in DER, or None without TLS."""
         return None if self._tls is None or self.transport is None else self._tls.getpeercert(True)
 
     # --- one exchange -------------------------------------------------------------------------------------------
@@ -185,7 +189,9 @@ class ClientConnection(asyncio.Protocol):
         self._is_sent = True
 
     def _set_timer(self) -> None:
-        """One timer serves many exchanges: it stays when a response arrives, and is set again if it fires too early."""
+        """Sets the timer to the deadline of the current exchange.
+
+        One timer serves many exchanges: it stays when a response arrives, and is set again if it fires too early."""
         self._stop_timer()
         self._timer_due = self._deadline
         self._timer = self._loop.call_at(self._deadline, self._on_timer)
@@ -196,6 +202,7 @@ class ClientConnection(asyncio.Protocol):
             self._timer = None
 
     def _on_timer(self) -> None:
+        """Gives up the current exchange if its deadline has come. For a later exchange it sets the timer again."""
         self._timer = None
         if self._response is None or self._response.done():
             return
@@ -205,6 +212,7 @@ class ClientConnection(asyncio.Protocol):
         self._give_up(f"{self.name} gave no response within {self._timeout_s:g}s", "D451")
 
     def _give_up(self, reason: str, code: str) -> None:
+        """Fails the current exchange, and aborts the connection."""
         self._fail(reason, code)
         self.abort()
 
@@ -284,7 +292,9 @@ class ClientConnection(asyncio.Protocol):
         self.resume_writing()
 
     def _on_peer_close(self, *, is_orderly: bool) -> None:
-        """A body without a length ends with the connection, but not with a reset (RFC 9112, 8 and 9.8)."""
+        """Ends the current exchange after the server has closed the connection.
+
+        A body without a length ends with the connection, but not with a reset (RFC 9112, 8 and 9.8)."""
         future = self._response
         if future is None or future.done():
             return
@@ -301,13 +311,15 @@ class ClientConnection(asyncio.Protocol):
             self._fail(f"{self.name} closed the connection without an answer", "D453")
 
     def _has_end_mark(self) -> bool:
-        """Whether the body is declared as JSON or XML, and begins so: a whole one would show its end."""
+        """Whether the body is JSON or XML by its type and its beginning, so that a complete one would show its end."""
         media = self._headers.get("content-type", "").partition(";")[0].strip().lower()
         is_tree = media.endswith(("/json", "+json", "/xml", "+xml"))
         return is_tree and b"".join(self._body[:1]).lstrip().startswith((b"{", b"[", b"<"))
 
     def _lacks_close_notify(self) -> bool:
-        """The transport reports the end of TCP like the end of TLS. Only after the latter a read gives no error."""
+        """Whether the server has closed the connection without ending TLS properly.
+
+        The transport reports both ends alike, but only after the end of TLS does a read give no error."""
         if self._tls is None or self._needs_close_notify is False:
             return False
         try:
@@ -316,14 +328,17 @@ class ClientConnection(asyncio.Protocol):
             return not isinstance(error, ssl.SSLZeroReturnError)
 
     def _on_tls_alert(self, error: ssl.SSLError) -> None:
-        """Raises Unavailable when the server ends TLS with an alert, for example because it refuses our client
-        certificate (with TLS 1.3 only after the handshake). It has read nothing of the request."""
+        """Fails the exchange with Unavailable when the server ends TLS with an alert.
+
+        For example, it refuses our client certificate, which TLS 1.3 shows only after the handshake. It has read
+        nothing of the request then."""
         future = self._response
         if future is not None and not future.done() and not self._status:
             reason = f"{self.name} ended TLS: {str(error.reason).lower().replace('_', ' ')}"
             future.set_exception(Unavailable(reason, code="D413"))
 
     def _ends_at_close(self) -> bool:
+        """Whether the response has no length, so that only the end of the connection ends its body."""
         return "content-length" not in self._headers and "transfer-encoding" not in self._headers
 
     def pause_writing(self) -> None:
@@ -381,6 +396,7 @@ class ClientConnection(asyncio.Protocol):
             self._finish(reusable=self._parser.should_keep_alive() and self._is_sent)
 
     def _finish(self, *, reusable: bool) -> None:
+        """Completes the exchange with a whole response, and closes a connection that must not carry another request."""
         future = self._response
         if future is None or future.done():
             return

@@ -26,6 +26,7 @@ class Cookies:
         self._names_by_age: dict[tuple[str, str, str], None] = {}
 
     def values(self) -> list[str]:
+        """Returns the values of all cookies, so that records can hide them."""
         return [cookie.value for cookie in self._jar if cookie.value]
 
     def clear(self) -> None:
@@ -33,7 +34,7 @@ class Cookies:
         self._names_by_age.clear()
 
     def add_to(self, headers: Mapping[str, str], url: str) -> Mapping[str, str]:
-        """The headers with the cookies for this URL, after those that they have already."""
+        """Returns the headers with the cookies for this URL, which follow any cookies that they have already."""
         request = Request(url)
         self._jar.add_cookie_header(request)
         if (cookies := request.get_header("Cookie")) is None:

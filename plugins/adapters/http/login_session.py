@@ -1,4 +1,4 @@
-"""Requests with a login of the kind `login`: sends its login call, and repeats a request whose session has ended."""
+"""Sends requests within the session of a login call, and repeats a request whose session has ended."""
 
 from __future__ import annotations
 
@@ -45,19 +45,21 @@ class Attempt(Protocol):
     """The login of one request."""
 
     def beside_headers(self) -> tuple[Mapping[str, str], Mapping[str, str], Sequence[str]]:
-        """The parameters for the query, the fields for the body, and the secret values of the session."""
+        """Returns the parameters for the query, the fields for the body, and the secret values of the session."""
         ...
 
     def is_refused(self, status: int, headers: Mapping[str, str], read_body: Callable[[], Any], /) -> bool:
-        """Takes the cookies of the response. Whether it says that the session has ended, which is then forgotten."""
+        """Returns whether a response says that the session has ended, and then forgets that session.
+
+        It also stores the cookies of the response."""
         ...
 
     async def renew(self, headers: Mapping[str, str], /) -> Mapping[str, str]:
-        """The headers of the request with a new session. Raises Unauthorized or Unavailable."""
+        """Returns the headers of the request with a new session. Raises Unauthorized or Unavailable."""
         ...
 
     def refusal(self, status: int, body: bytes, /) -> Exception:
-        """The error for a refused request."""
+        """Returns the error for a refused request."""
         ...
 
 
@@ -68,14 +70,18 @@ class CallAuth(Protocol):
     @property
     def keeps_cookies(self) -> bool: ...
 
-    def set_call_client(self, send: SendCall, /) -> None: ...
+    def set_call_client(self, send: SendCall, /) -> None:
+        """Sets the function that sends the login call."""
+        ...
 
     def attempt(self, headers: Mapping[str, str], /) -> Attempt | None:
-        """None for a request without this login, such as one after a redirect to another host."""
+        """Returns the login of a request with these headers.
+
+        It is None for a request without this login, such as one after a redirect to another host."""
         ...
 
     def hidden_values(self) -> Sequence[str]:
-        """The tokens and cookies of the last sessions."""
+        """Returns the tokens and cookies of the last sessions, so that records can hide them."""
         ...
 
 
@@ -92,8 +98,10 @@ class LoginSession:
         login.set_call_client(self._send_login_call)
 
     async def send(self, send: Callable[[Request], Awaitable[Response]], request: Request) -> Response:
-        """A refused request was not carried out, so it is sent once more with a new session. Raises Unauthorized when
-        the refusal stays."""
+        """Sends a request within the session, and returns its response.
+
+        A refused request was not carried out, so it is sent once more with a new session. Raises Unauthorized when the
+        refusal stays."""
         attempt = self.login.attempt(request.headers)
         if attempt is None:
             return await send(request)
@@ -132,7 +140,9 @@ class LoginSession:
         return await send(request)
 
     def _without_session(self, attempt: Attempt, response: Response) -> Response:
-        """A response may repeat the query or the body, as in the address of its next page."""
+        """Returns the response with the secret values of the session hidden.
+
+        A response may repeat the query or the body, as in the address of its next page."""
         query, fields, values = attempt.beside_headers()
         sent = SentSecrets()
         for value in values:
@@ -141,18 +151,20 @@ class LoginSession:
         return self._echoes.compare(response, without_echo(response, sent)) if sent else response
 
     def _note_response(self, attempt: Attempt, response: Response) -> bool:
+        """Shows a response to the login, and returns whether it says that the session has ended."""
         return attempt.is_refused(response.status, response.headers, partial(self._tree_of, response))
 
     async def _send_login_call(
         self, method: str, url: str, headers: Mapping[str, str], body: bytes
     ) -> tuple[int, Mapping[str, str], bytes, Any]:
+        """Sends the login call, and returns status, headers, body and tree of its response. Raises DeliveryError."""
         response = await self._client.send(method, url, headers, body, seconds=self._login_timeout_s)
         if not response.is_complete and response.status < 400:
             raise Unavailable("the response broke off, or is longer than 1 MB")
         return response.status, response.headers, response.body, self._tree_of(response)
 
     def _tree_of(self, response: Response) -> Any:
-        """The tree of JSON or XML, else the text."""
+        """Returns the tree of a body in JSON or XML, and the text of any other."""
         try:
             return parse_body(response, media_type_of(response), self._codecs)
         except MessageError:
@@ -160,6 +172,6 @@ class LoginSession:
 
 
 def open_login_session(client: Client, auth: object, context: Context) -> LoginSession | None:
-    """None for a login of another kind."""
+    """Returns the session for an `auth` that has one, or None for a login of another kind."""
     login = getattr(auth, "session", auth)
     return LoginSession(client, login, context) if isinstance(login, CallAuth) else None

@@ -21,14 +21,16 @@ _OFFER: Final = re.compile(r"(?:^|,)\s*(NTLM|Negotiate)(?: +([A-Za-z0-9+/]+=*))?
 
 
 def offers(response: Response) -> dict[str, str]:
-    """The schemes `NTLM` and `Negotiate` as far as a response offers them, each with its token or ""."""
+    """Returns which of the schemes `NTLM` and `Negotiate` a response offers, each with its token or ""."""
     challenges = _OFFER.findall(response.headers.get("www-authenticate", ""))
     return {"NTLM" if name.upper() == "NTLM" else "Negotiate": token for name, token in challenges}
 
 
 class Handshake:
-    """One login. `certificate` is that of the server in DER, or None without TLS. Under the scheme `Negotiate` the
-    messages are the same, as they are from a Windows client without Kerberos."""
+    """Makes the tokens of one login.
+
+    `certificate` is the server's certificate in DER, or None without TLS. Under the scheme `Negotiate` the tokens are
+    the same, as they are from a Windows client without Kerberos."""
 
     def __init__(self, user: str, password: str, host: str, certificate: bytes | None) -> None:
         self._context = spnego.client(
@@ -42,11 +44,11 @@ class Handshake:
         )
 
     def begin(self) -> str:
-        """The first token."""
+        """Returns the first token, which asks the server for a challenge."""
         return b64encode(self._context.step() or b"").decode()
 
     def answer(self, challenge: str) -> str:
-        """The token that proves the password. Raises Unauthorized when the challenge is not one of NTLM."""
+        """Returns the token that proves the password. Raises Unauthorized when the challenge is not one of NTLM."""
         try:
             return b64encode(self._context.step(b64decode(challenge)) or b"").decode()
         except (SpnegoError, ValueError, KeyError, struct.error) as error:

@@ -17,6 +17,7 @@ HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 FRAMING_HEADERS: Final = frozenset(
     {"connection", "content-length", "keep-alive", "proxy-connection", "te", "trailer", "transfer-encoding", "upgrade"}
 )
+"""The headers that are about one connection or the framing of one body, and so are never passed on."""
 
 SignatureForm = Literal["standard", "github", "stripe", "slack", "plain"]
 _FORM_OF_HEADER: Final[Mapping[str, SignatureForm]] = {
@@ -29,9 +30,11 @@ _FORM_OF_HEADER: Final[Mapping[str, SignatureForm]] = {
 
 
 class Verify(Struct, frozen=True, forbid_unknown_fields=True):
-    """`hmac` is the shared secret. `previous` is the old secret, which stays valid while the secret is changed.
-    `header` names the header with the signature and sets its format. `tolerance` limits how old, or how far in the
-    future, a signed time may be. `id` finds the id of the event in `header` or `body`."""
+    """The option `verify`, which demands the signature of a webhook.
+
+    `hmac` is the shared secret. `previous` is the old secret, which stays valid while the secret is changed. `header`
+    names the header with the signature and sets its format. `tolerance` limits how old, or how far in the future, a
+    signed time may be. `id` finds the id of the event in `header` or `body`."""
 
     hmac: Secret
     previous: Secret | None = None
@@ -41,14 +44,17 @@ class Verify(Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def form(self) -> SignatureForm:
+        """The format of the signature, which follows from the name of its header."""
         return _FORM_OF_HEADER.get(self.header.lower(), "plain")
 
 
 class HttpSource(Struct, frozen=True, forbid_unknown_fields=True):
-    """`http` has methods and path; `{name}` in the path becomes `source.path.name`. `verify` requires a webhook
-    signature. `form` reads an HTML form: "fields" makes a JSON object of its fields, "file" takes the uploaded file as
-    the body. A body that declares another encoding than `charset` is rejected. `max_body` limits the unpacked body for
-    this route. A caller needs all `scopes`. With `keep = "undelivered"` requests are answered in memory."""
+    """The options of the source `http`.
+
+    `http` has methods and path; `{name}` in the path becomes `source.path.name`. `verify` requires a webhook signature.
+    `form` reads an HTML form: "fields" makes a JSON object of its fields, "file" takes the uploaded file as the body. A
+    body that declares another encoding than `charset` is rejected. `max_body` limits the unpacked body for this route.
+    A caller needs all `scopes`. With `keep = "undelivered"` requests are answered in memory."""
 
     http: str
     listener: str = "default"

@@ -62,6 +62,7 @@ REPLY_HEADERS: Final[tuple[str, ...]] = (
     "link",
     "content-range",
 )
+"""The headers of a response that its reply always keeps."""
 
 
 def media_type_of(response: Response) -> str:
@@ -131,8 +132,9 @@ def classify_response(response: Response, auth_status: tuple[int, ...] = (401,))
 
 
 def _name_status(status: int) -> str:
-    """The status of an outage has its standard phrase. Other phrases differ between versions of Python, and would
-    divide the groups of dead letters."""
+    """Returns a status for the text of an error, with its standard phrase if it means an outage.
+
+    Other phrases differ between versions of Python, and would divide the groups of dead letters."""
     return f"{status} {HTTPStatus(status).phrase}" if status == 429 or 500 <= status <= 508 else str(status)
 
 
@@ -201,6 +203,7 @@ class ResponseRules(Protocol):
 
 
 def _accepts(ok: Program, reply: object) -> bool:
+    """Whether `ok` is true for a 200 with this body."""
     try:
         return ok.truth({"status": 200, "reply": reply}) is True
     except ExpressionError:
@@ -229,14 +232,14 @@ class OutcomeClassifier:
         return self._ok is not None and not (_accepts(self._ok, {}) or _accepts(self._ok, ""))
 
     def of_status(self, status: int) -> OutcomeClass:
-        """The outcome by `classes`, `auth_status` and the status itself."""
+        """Returns the outcome by `classes`, `auth_status` and the status itself, without any expression."""
         return self._classes.get(str(status)) or classify(status, self._auth_status)
 
     def check_response(self, response: Response, auth: Auth | None, *, repeats_key: bool = False) -> Receipt:
         """Returns a receipt when the response means "delivered". Raises the DeliveryError of any other outcome.
 
-        `repeats_key`: the target may be working on an earlier request with this Idempotency-Key, and says so with 409.
-        """
+        `repeats_key` says that an earlier request had the same Idempotency-Key. A 409 then means that the target may
+        still be working on that request."""
         try:
             outcome = self.outcome_of(response, repeats_key=repeats_key)
             if outcome == "delivered":
@@ -255,7 +258,9 @@ class OutcomeClassifier:
         return str(status) in self._classes or (self._ok is not None and str(status) in self._ok.text)
 
     def read_reason(self, response: Response) -> str | None:
-        """The text of `reason`. None when it fails or has no text: the core takes the beginning of the answer then."""
+        """Evaluates the option `reason`, which finds the target's own words for a failure.
+
+        Returns None if it fails or gives no text. The bus then shows the beginning of the response."""
         if self._reason is None:
             return None
         try:
@@ -286,8 +291,10 @@ class OutcomeClassifier:
         return outcome
 
     def _note_unused_ok(self, response: Response, ok: Program) -> None:
-        """An `ok` that is true for a refusal may be meant for it, as for "already exists". One that accepts an empty
-        body is true for most refusals, so it counts only with a status that can mean "done already"."""
+        """Gives a notice if `ok` would accept a refusal, to which it is not applied.
+
+        An `ok` that is true for a refusal may be meant for it, as for "already exists". One that accepts an empty body
+        is true for most refusals, so it counts only with a status that can mean "done already"."""
         may_be_meant = self.recognises_result() or (response.status in _DONE_ALREADY and not self._only_reads)
         if may_be_meant and self._classify_by_expression(response, ok, "permanent") == "delivered":
             remedy = f"name the statuses that it is for, such as status in [200, {response.status}] && (...)"
@@ -305,7 +312,9 @@ class OutcomeClassifier:
                 raise Rejected(reason, evidence=evidence, code="D443") from error
 
     def _evaluate(self, program: Program, response: Response, outcome: OutcomeClass) -> bool:
-        """Raises ExpressionError, and MaybeSent when the expression needs more of a success than has come."""
+        """Returns whether an expression is true for a response.
+
+        Raises ExpressionError, and MaybeSent if it reads the body of a success that has not come completely."""
         uses_reply = "reply" in program.text
         if uses_reply and not response.is_complete and outcome == "delivered":
             reason = f"answered {response.status}, but {describe_incomplete(response)}"
@@ -333,8 +342,9 @@ class OutcomeClassifier:
         return outcome
 
     def _parse_reply(self, response: Response, program: Program) -> Any:
-        """Returns the response body for `ok`: the tree of valid JSON or XML, or else text. JSON that is called text is
-        a tree only if `ok` reads its fields."""
+        """Returns the variable `reply` for an expression: the tree of valid JSON or XML, or else the text.
+
+        JSON that is declared as text is a tree only if the expression reads its fields."""
         declared = response.headers.get("content-type", "")
         media = media_type_of(response) if _READS_FIELDS.search(program.text) else declared
         try:

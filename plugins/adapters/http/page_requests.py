@@ -21,7 +21,7 @@ _UNSTORED_HEADERS = ("set-cookie", "authorization", "www-authenticate", NUMBER_H
 
 
 def for_page(delivery: Delivery, own_call: str) -> Delivery:
-    """The delivery with the method and the URL of its page. Raises Rejected for a page on another host."""
+    """Returns the delivery with the method and the URL of its page. Raises Rejected for a page on another host."""
     if not delivery.page:
         return delivery
     page = _decode_page(delivery.page)
@@ -34,7 +34,9 @@ def for_page(delivery: Delivery, own_call: str) -> Delivery:
 
 
 def _with_own_secrets(address: str, own_url: str) -> str:
-    """A stored response has `***` for each secret of its request. The target's own URL has them at the same places."""
+    """Puts the secrets back into the address of a next page.
+
+    A stored response has `***` for each secret of its request. The target's own URL has them at the same places."""
     if _HIDDEN not in address:
         return address
     path, mark, query = address.partition("?")
@@ -52,8 +54,9 @@ def _with_own_secrets(address: str, own_url: str) -> str:
 def page_receipt(
     delivery: Delivery, response: Response, check: Callable[[Response], Receipt], *, takes_part: bool
 ) -> Receipt:
-    """The receipt for a step or a route that uses the response. `check` raises the error of a failure. With
-    `takes_part` a further page is not reported."""
+    """Returns the receipt for a step or a route that uses the response, and notes in it a further page.
+
+    `check` raises the error of a failure. With `takes_part` a further page is not noted."""
     page = _decode_page(delivery.page) if delivery.page else None
     if page is not None and response.status in page.end and not is_limited(response):
         return Receipt(note=f"{response.status} behind the last page", reply=Reply(status=response.status))

@@ -1,4 +1,4 @@
-"""Pagination of an API: the address of the next page, and the source message ids of the items."""
+"""The saved position of a poll, the address of an API's next page, and the source message ids of its items."""
 
 from __future__ import annotations
 
@@ -102,8 +102,7 @@ def next_address(url: str, address: Any) -> str:
 
 
 def parse_response(response: Response, codecs: Mapping[str, Codec]) -> Any:
-    """Decodes a response: a tree for JSON and XML, or else text; None for
-    an empty response. Raises Rejected."""
+    """Returns the tree of JSON or XML, the text of any other body, and None for an empty one. Raises Rejected."""
     if not response.body.strip():
         return None
     media = media_type_of(response)

@@ -57,5 +57,5 @@ def read_request(line: str) -> tuple[str, str, str, str]:
 
 
 def hop_by_hop(headers: Mapping[str, str]) -> frozenset[str]:
-    """The names of the headers that are about one connection (RFC 9110, 7.6.1)."""
+    """Returns the names of the headers that are about one connection (RFC 9110, 7.6.1)."""
     return FRAMING_HEADERS.union(map(str.strip, headers.get("connection", "").lower().split(",")))

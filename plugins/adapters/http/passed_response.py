@@ -31,7 +31,9 @@ _MAX_LOGGED_NAMES: Final = 200
 
 
 class ResponseHeaders:
-    """The option `response_headers`. Without it the log names each unusual header that is left out, once."""
+    """Passes the headers that the option `response_headers` lists on to the caller.
+
+    Without that option the log names each unusual header that is left out, once."""
 
     def __init__(self, patterns: Sequence[str] | None, context: Context) -> None:
         self._patterns = patterns
@@ -39,7 +41,7 @@ class ResponseHeaders:
         self._logged_names: set[str] = set()
 
     def add(self, receipt: Receipt, response: Response, delivery: Delivery) -> Receipt:
-        """The receipt with the listed headers in its reply. The record of the attempt names the others."""
+        """Returns the receipt with the listed headers in its reply. The record of the attempt names the others."""
         if (reply := receipt.reply) is None:
             return receipt
         others = response.headers.keys() - reply.headers.keys() - hop_by_hop(response.headers) - _OF_SERVER
@@ -69,8 +71,9 @@ class ResponseHeaders:
 
 
 def passed_receipt(response: Response, method: str, base: str, prefix: str) -> Receipt:
-    """The receipt with the response as its reply, whatever the status is. The caller knows the URL `base` of the target
-    as `prefix`."""
+    """Returns a receipt with the whole response as its reply, whatever the status is.
+
+    In the headers with a location, the target's URL `base` is replaced by `prefix`, under which the caller knows it."""
     received = {name: value if value.isascii() else _as_text(value) for name, value in response.headers.items()}
     if not response.is_complete:
         return _bad_gateway(f"answered {response.status}, but {describe_incomplete(response)}")
@@ -91,7 +94,9 @@ def passed_receipt(response: Response, method: str, base: str, prefix: str) -> R
 
 
 def _as_text(value: str) -> str:
-    """The client reads a header as Latin-1, and the server writes it as UTF-8."""
+    """Decodes a header as UTF-8 where that is possible, so that the caller gets the same bytes.
+
+    The client reads a header as Latin-1, and the server writes it as UTF-8."""
     try:
         return value.encode("latin-1").decode()
     except UnicodeError:
@@ -108,7 +113,9 @@ def _for_caller(address: str, base: str, prefix: str) -> str:
 
 
 def _bad_gateway(reason: str) -> Receipt:
-    """The backend has answered, so the request is not sent again."""
+    """Returns a receipt that gives the caller a 502.
+
+    An error would send the request again, although the backend has answered it."""
     problem = {"type": "urn:esb:D454", "title": "no usable response", "status": 502, "code": "D454", "detail": reason}
     reply = Reply(status=502, body=msgspec.json.encode(problem), media_type="application/problem+json")
     return Receipt(note=reason, reply=reply)

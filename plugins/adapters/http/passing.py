@@ -32,24 +32,28 @@ _OVERRIDING: Final = re.compile(r"forwarded|x-(forwarded|original|rewrite|real|h
 
 
 def headers_of_caller(headers: Mapping[str, str]) -> dict[str, str]:
-    """The headers for a request that is passed on. A gateway names itself in Via (RFC 9110, 7.6.3)."""
+    """Returns the caller's headers that always go on with its request, and adds esb to Via (RFC 9110, 7.6.3)."""
     via = ", ".join(filter(None, [headers.get("via"), "1.1 esb"]))
     return {name: value for name, value in headers.items() if _OF_CALLER.fullmatch(name)} | {"via": via}
 
 
 def logs_connection_in(passed: Mapping[str, str]) -> bool:
-    """Whether a server may take the next request of the connection for one of the same user (RFC 4559, 6)."""
+    """Whether these headers log in the whole connection, as NTLM does (RFC 4559, 6).
+
+    The server would take the next request on it for one of the same user."""
     logins = (text.lower() for name, text in passed.items() if name.lower() == "authorization")
     return any(login.startswith(("ntlm ", "negotiate ")) for login in logins)
 
 
 def coding_of(declared: str, begin: bytes) -> str:
-    """The Content-Encoding of a message, if its body is still packed so; else ""."""
+    """Returns the declared Content-Encoding if the beginning of the body shows that it is still packed, or else ""."""
     return declared.strip() if begin.startswith(_MAGIC_BYTES.get(declared.strip().lower(), ())) else ""
 
 
 def header_filter(patterns: Sequence[str], context: Context, *, passes_requests: bool = False) -> HeaderFilter:
-    """Some headers pass only where the option has their whole name."""
+    """Returns the filter for `pass_headers`.
+
+    Logins and other risky headers pass only by their whole name, not by a pattern."""
     listed_names = {pattern.lower() for pattern in patterns}
 
     def refusal(header: PassedHeader) -> str:

@@ -18,7 +18,7 @@ _STATUS_OF_MOVE: Final = {"yes": 200, "no": 422, "later": 503}
 
 
 async def _read_http_message(reader: asyncio.StreamReader) -> tuple[bytes, bytes]:
-    """The head and the body of a request or a response."""
+    """Reads a request or a response, and returns its head and its body."""
     head = await reader.readuntil(b"\r\n\r\n")
     length = re.search(rb"(?i)content-length: *(\d+)", head)
     return head, await reader.readexactly(int(length[1]) if length else 0)
@@ -31,7 +31,7 @@ def _http_message(first_line: bytes, body: bytes = b"") -> bytes:
 
 @asynccontextmanager
 async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
-    """A server that answers each move with a status."""
+    """Plays a server that answers each request as the script says. Yields the options of the target."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while True:
@@ -48,7 +48,7 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
 
 @asynccontextmanager
 async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
-    """A client that posts each message on a new connection."""
+    """Plays a client that posts each message on a new connection."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
         host, port = probe.getsockname()
     answers: list[bytes] = []
@@ -76,7 +76,7 @@ async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
 
 @asynccontextmanager
 async def poll_peer(folder: Path) -> AsyncIterator[SourcePeer]:
-    """An API with numbered items. An item is acknowledged when a request asks only for later ones."""
+    """Plays an API with numbered items. An item is acknowledged when a request asks only for later ones."""
     items: list[tuple[bytes, asyncio.Event]] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -27,7 +27,7 @@ def is_limited(response: Response) -> bool:
 
 
 def seconds_to_wait(response: Response, now: float) -> float | None:
-    """The time of Retry-After, or else the time until a used-up limit ends. None if the response names neither."""
+    """Returns the seconds of Retry-After, or else until a used-up limit ends, or None if neither is named."""
     if (after := retry_after(response.headers.get("retry-after", ""), now)) is not None:
         return after
     prefix = _used_up_prefix(response)
@@ -40,6 +40,7 @@ def seconds_to_wait(response: Response, now: float) -> float | None:
 
 
 def _used_up_prefix(response: Response) -> str:
+    """Returns the prefix of the headers of a limit with no request remaining, or ""."""
     return next((name for name in _HEADER_PREFIXES if response.headers.get(f"{name}-remaining", "").strip() == "0"), "")
 
 

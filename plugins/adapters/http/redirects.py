@@ -23,8 +23,9 @@ from esb import DeliveryError, MaybeSent, Receipt, Rejected, SentSecrets, is_log
 MAX_REDIRECTS: Final = 10
 REDIRECT_STATUSES: Final = frozenset({301, 302, 303, 307, 308})
 _TO_RESULT: Final = (302, 303)
-"""The server may have done the work, and then names its result. The other statuses ask for the same request at another
-address: a GET after 301, which browsers send, would lose the message."""
+"""The statuses with which a server that has done the work may name its result.
+
+The others ask for the same request at another address: a GET after 301, which browsers send, would lose the message."""
 _READING_METHODS: Final = ("GET", "HEAD")
 _PAGE_TYPES: Final = ("text/html", "application/xhtml+xml")
 _PASSWORD_FIELD: Final = re.compile(rb"""<input\b[^<>]{0,500}?\btype\s*=\s*["']?password""", re.IGNORECASE)
@@ -51,7 +52,7 @@ class Call(Struct, frozen=True, kw_only=True):
 
 
 def next_call(call: Call, response: Response, hosts: Collection[str]) -> Call:
-    """The request that a redirect asks for. Raises ValueError with the reason for not sending it."""
+    """Returns the request that a redirect asks for. Raises ValueError with the reason for not sending it."""
     url = _resolve(call.url, response.headers["location"])
     origin = split_url(call.url)[0]
     new_origin = split_url(url)[0]
@@ -80,6 +81,7 @@ def next_call(call: Call, response: Response, hosts: Collection[str]) -> Call:
 
 
 def _may_be_done(call: Call, response: Response) -> bool:
+    """Whether the server may have carried out a write before it sent this redirect."""
     return response.status in _TO_RESULT and call.method not in _READING_METHODS
 
 
@@ -105,14 +107,16 @@ def _has_moved(call: Call, url: str) -> bool:
 
 
 def _gains_slash(old: str, new: str) -> bool:
-    """Servlet containers add a slash to the root of an application, before the application sees the request."""
+    """Whether the new URL only adds a slash to the path of the old one.
+
+    Servlet containers add a slash to the root of an application, before the application sees the request."""
     before = urlsplit(old)
     after = urlsplit(new)
     return (f"{before.path}/", before.query) == (after.path.partition(";")[0], after.query)
 
 
 def _segments(url: str) -> list[str]:
-    """The parts of the path, without the differences that servers add or remove: case, escapes, slashes, sessions."""
+    """Returns the parts of a path without the details that servers change: case, escapes, slashes and sessions."""
     return [unquote(part).partition(";")[0].lower() for part in urlsplit(url).path.split("/") if part]
 
 
@@ -133,7 +137,7 @@ def check_no_web_page(response: Response) -> None:
 
 
 def _resolve(base: str, location: str) -> str:
-    """Servers send blanks and UTF-8 in a Location as they are."""
+    """Returns the absolute URL of a Location. Blanks and UTF-8 are escaped, because servers send them as they are."""
     return urljoin(base, quote(location.strip().encode("latin-1"), safe=punctuation)).partition("#")[0]
 
 
@@ -142,12 +146,12 @@ def _is_same_origin(one: Origin, other: Origin) -> bool:
 
 
 def _is_about_body(name: str) -> bool:
-    """The GET of a result has no body, and is no repeat of the request."""
+    """Whether a header is left out of the GET for a result, which has no body and does not repeat the request."""
     return name.startswith(("content-", "ce-", "if-")) or name.endswith(("idempotency-key", "soapaction", "digest"))
 
 
 def _describe_redirect(call: Call, response: Response) -> str:
-    """A redirect for people. Its query is left out, since that of a download is often a key."""
+    """Describes a redirect for people. The query is left out, because in a download it is often a key."""
     address = call.secrets.hide(response.headers["location"]).partition("?")[0]
     return f"{response.status} to {one_line(address, 200)}"
 
@@ -165,10 +169,13 @@ class Redirects:
         self._statuses = REDIRECT_STATUSES - set(map(int, classified))
 
     def applies_to(self, response: Response) -> bool:
+        """Whether a response is a redirect that is to be followed."""
         return response.status in self._statuses and bool(response.headers.get("location", "").strip())
 
     async def follow(self, call: Call, response: Response, steps: list[str]) -> Response:
-        """Returns the last response. `steps` gets a description of each redirect. Raises DeliveryError."""
+        """Follows redirects, and returns the last response.
+
+        `steps` gets a description of each. Raises DeliveryError."""
         hosts = (*self._hosts, split_url(call.url)[0].host)
         seen = {(call.method, call.url)}
         is_result = False
@@ -191,6 +198,7 @@ class Redirects:
         return replace(response, url=call.url, redirects=tuple(steps), is_result=is_result)
 
     async def _send(self, call: Call) -> Response:
+        """Sends a redirected request in the time that is left. Another origin gets it from the plain client."""
         check_chosen_host(call.url)
         body, size = (b"", 0) if call.body is None else await call.body()
         seconds = max(call.deadline - asyncio.get_running_loop().time(), 0.001)
@@ -201,7 +209,7 @@ class Redirects:
 
 
 def with_redirects(receipt: Receipt, response: Response) -> Receipt:
-    """The receipt with the redirects in its note."""
+    """Returns the receipt with the redirects in its note."""
     return replace(receipt, note=", ".join([*response.redirects, receipt.note])[:1000])
 
 

@@ -1,4 +1,4 @@
-"""Requests to servers that keep a state between them: in cookies, or in a connection that NTLM has logged in."""
+"""Sends requests to servers that keep a state between them: in cookies, or in a connection that NTLM has logged in."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class NtlmAuth(Protocol):
     """A login of `[auth.NAME]` with `ntlm`. It has no headers."""
 
     def credentials(self) -> tuple[str, str]:
-        """The user and the password. Raises Unauthorized."""
+        """Returns the user and the password. Raises Unauthorized."""
         ...
 
 
@@ -60,6 +60,7 @@ class Session:
         self._scheme = "NTLM"
 
     def cookie_values(self) -> list[str]:
+        """Returns the tokens and cookies of the session, so that records can hide them."""
         fetched = [] if self._login_session is None else self._login_session.login.hidden_values()
         return [*fetched, *([] if self._cookies is None else self._cookies.values())]
 
@@ -74,7 +75,9 @@ class Session:
         seconds: float = 30.0,
         limit: int = 1_000_000,
     ) -> Response:
-        """As `Client.send`. A refused login ends the session: only the cookies of that response stay."""
+        """Sends a request like `Client.send`, within the session.
+
+        A refused login ends the session: only the cookies of that response stay."""
         if self._ntlm_login is not None and not isinstance(body, bytes):
             body = b"".join([chunk async for chunk in body])
         deadline = asyncio.get_running_loop().time() + seconds
@@ -94,7 +97,9 @@ class Session:
         return has_password and (is_first or self._last_status == 401)
 
     async def _send_as_login(self, send: Callable[[], Awaitable[Response]]) -> Response:
-        """A 401 counts as a refused login, and is returned. Raises Unauthorized if the password must not be sent."""
+        """Sends a request that carries a password, and lets the bus count it as a login.
+
+        A 401 counts as a refused login, and is returned. Raises Unauthorized if the password must not be sent."""
         response = None
         try:
             async with self._context.logging_in():
@@ -108,6 +113,7 @@ class Session:
         return response
 
     async def _send(self, request: Request) -> Response:
+        """Sends a request on a connection of the pool. NTLM logs that connection in first, and again after a 401."""
         connection = await self._acquire(request)
 
         async def log_in(login: NtlmAuth) -> Response:
@@ -133,10 +139,12 @@ class Session:
         return await self._client.acquire(parse_url(request.url)[0], request.seconds_left)
 
     def _jar_of(self, request: Request) -> Cookies | None:
+        """Returns the cookies for a request. A caller whose login is passed on has a separate jar."""
         login = frozenset(item for item in request.headers.items() if item[0].lower() in self._passed_logins)
         return self._jar_of_login(login) if login else self._cookies
 
     def _note_final_response(self, response: Response, request: Request) -> Response:
+        """Remembers the status of a request's last response, and returns that response. A 401 drops older cookies."""
         self._last_status = response.status
         jar = self._jar_of(request) if response.status == 401 else None
         if jar is not None and self._takes_cookies:
@@ -145,6 +153,9 @@ class Session:
         return response
 
     async def _exchange(self, connection: ClientConnection, request: Request, authorization: str = "") -> Response:
+        """Sends one request with its cookies on this connection, and stores the cookies of the response.
+
+        An `authorization` replaces that header of the request."""
         headers = request.headers
         jar = self._jar_of(request)
         if authorization:
@@ -169,8 +180,10 @@ class Session:
     async def _log_in_by_ntlm(
         self, login: NtlmAuth, connection: ClientConnection, request: Request
     ) -> tuple[Response, bool]:
-        """The response, and False when the server wants the other scheme. The first message has the whole request too:
-        a server that needs no login carries it out."""
+        """Logs a connection in, and sends the request with that login.
+
+        Returns the response, and False if the server wants the other scheme. The first message of the handshake has the
+        whole request too: a server that needs no login carries it out."""
         from esb_plugins.adapters.http.ntlm import Handshake, offers
 
         scheme = self._scheme
@@ -196,8 +209,9 @@ class Session:
 async def open_session(
     client: Client, cookies: bool | str, context: Context, *, takes_cookies: bool = True, passed: Sequence[str] = ()
 ) -> Session | None:
-    """None for a component without cookies, NTLM and a login call. `cookies` is the option: all components that give it
-    the same name share one jar."""
+    """Returns the session of a component, or None if it has neither cookies, NTLM nor a login call.
+
+    `cookies` is the option: all components that give it the same name share one jar."""
     login = context.auth if isinstance(context.auth, NtlmAuth) else None
     calls = open_login_session(client, context.auth, context)
     if not cookies or (calls is not None and calls.login.keeps_cookies):

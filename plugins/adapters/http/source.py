@@ -1,4 +1,4 @@
-"""The source `http`: checks its options and adds the route to a listener. route_handler.py handles the requests."""
+"""Declares the source `http`, checks its options and adds its route to a listener."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ def check_options(options: HttpSource) -> None:
 
 
 def traits_of(options: HttpSource) -> list[Trait]:
+    """Returns the traits that tell the bus and its checks how a source with these options behaves."""
     traits: list[Trait] = [*_TRAITS, "passes requests"] if options.http.rstrip().endswith("...}") else _TRAITS
     traits = traits if options.keep == "all" else [*traits, "unstored"]
     if options.verify is None:
@@ -35,7 +36,7 @@ def traits_of(options: HttpSource) -> list[Trait]:
 
 
 def source_fields(options: HttpSource) -> list[str]:
-    """The fields of `source`, with each parameter of the path. Raises OptionError."""
+    """Returns the fields that expressions find in `source`, with each parameter of the path. Raises OptionError."""
     parameters = [f"path.{name}" for name in parse_pattern(options.http).parameters]
     upload = {None: [], "fields": ["name"], "file": ["name", "fields", "left_out"]}[options.form]
     return [*(parameters or ["path"]), *upload, "query", "peer", "key", "method", "url"]
@@ -51,6 +52,7 @@ def exclusive_names(options: HttpSource) -> list[str]:
 
 @asynccontextmanager
 async def open_source(options: HttpSource, context: Context) -> AsyncIterator[Source]:
+    """Adds the route to its listener for the block. Afterwards its path is answered with 503."""
     from esb_plugins.adapters.http.serving.openapi_document import RouteDescription
     from esb_plugins.adapters.http.serving.route_handler import RouteHandler
 

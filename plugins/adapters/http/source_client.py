@@ -24,6 +24,8 @@ _PACKED: Final = re.compile(r"\b(?:br|zstd|compress|gzip|deflate)\b", re.IGNOREC
 
 
 class RequestOptions(Protocol):
+    """The options of a source that its client reads."""
+
     @property
     def headers(self) -> Mapping[str, str]: ...
     @property
@@ -33,15 +35,17 @@ class RequestOptions(Protocol):
 
 
 def fill_header(template: Text, scope: Mapping[str, Any]) -> str:
-    """The value of a header, with its secrets. Raises Unauthorized and MessageError."""
+    """Returns the value of a header with its values and secrets. Raises Unauthorized or MessageError."""
     if "secret:" in template.text:
         template = template.with_secrets(SentSecrets(), "header")
     return str(template.fill(scope, "header"))
 
 
 class SourceClient:
-    """`address` is the template of the URL. `plain` has no cookies and no client certificate. `fields` are the
-    secrets of the body."""
+    """Sends the requests of a source with their secrets, and follows redirects.
+
+    `address` is the template of the URL. `plain` has no cookies and no client certificate. `fields` are the secrets of
+    the body."""
 
     def __init__(
         self,
@@ -65,7 +69,9 @@ class SourceClient:
     async def send(
         self, method: str, url: str, headers: Mapping[str, str], body: bytes = b"", *, seconds: float, limit: int
     ) -> Response:
-        """As `Client.send`. Also raises Rejected for a success that is not the whole, or cannot be unpacked."""
+        """Sends a request like `Client.send`, and returns the response without the secrets.
+
+        It also raises Rejected for a success that has only a part of the content, or cannot be unpacked."""
         sent = SentSecrets()
         deadline = asyncio.get_running_loop().time() + seconds
         for template, quote in self._secret_templates:
@@ -104,10 +110,12 @@ class SourceClient:
         return self._require_whole(response)
 
     async def _login_names(self) -> tuple[str, ...]:
+        """Returns the names of the headers with the login, which a redirect must not take to another server."""
         auth = self._context.auth
         return () if auth is None or isinstance(auth, NtlmAuth) else tuple(await auth.headers())
 
     def _require_whole(self, response: Response) -> Response:
+        """Returns the response. Raises Rejected if it is still packed, or is a part that nobody has asked for."""
         if response.body and response.status < 300 and _PACKED.search(response.headers.get("content-encoding", "")):
             coding = response.headers["content-encoding"]
             raise Rejected(f"the answer is packed with {coding:.40}, which esb cannot unpack", code="D533")
@@ -118,8 +126,9 @@ class SourceClient:
 
 
 def _with_references(response: Response, sent: SentSecrets, url: str) -> Response:
-    """The response with the reference in place of each secret of the URL, so that its link to the next page works. One
-    that could be data counts only behind the same characters as in `url`, such as `key=`."""
+    """Replaces each secret of the URL in a response by its reference, so that a link to the next page works.
+
+    A secret that could also be ordinary data is replaced only after the same characters as in `url`, such as `key=`."""
     for reference, value in sent.in_url.items():
         secret = SentSecrets()
         secret.add(unquote(value))

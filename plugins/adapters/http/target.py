@@ -112,7 +112,7 @@ class HttpCaller:
         self._configured_names = {name.lower(): name for name in options.headers if name.lower() != id_header}
 
     async def deliver(self, delivery: Delivery) -> Receipt:
-        """Returns when the response means "delivered". Raises the DeliveryError of any other outcome."""
+        """Sends a delivery, and returns when the response means "delivered". Raises DeliveryError otherwise."""
         if self._options.passes_requests:
             return await self._pass_request(delivery)
         delivery = for_page(delivery, self._options.http)
@@ -125,7 +125,10 @@ class HttpCaller:
         return self._to_receipt(delivery, response)
 
     async def _pass_request(self, delivery: Delivery) -> Receipt:
-        """Sends the request of a caller. Any response is its result, unless nobody waits who could act on an error."""
+        """Passes the request of a caller on.
+
+        A waiting caller gets any response, also an error. If nobody waits, the response is judged as for other
+        deliveries."""
         method, prefix, rest, query = read_request(delivery.passed_request)
         base = split_call(delivery.values.get("http", self._options.http))[1]
         url = base.rstrip("/") + rest if rest else base
@@ -137,6 +140,7 @@ class HttpCaller:
         return passed_receipt(response, method, base, prefix)
 
     def _to_receipt(self, delivery: Delivery, response: Response) -> Receipt:
+        """Returns the receipt of a success, and records if it is not the expected document. Raises DeliveryError."""
         receipt = self._classify(delivery, response)
         if response.status < 300 and not self._options.passes_requests:
             reason = self._check_document(delivery, response)
@@ -145,7 +149,7 @@ class HttpCaller:
         return receipt
 
     def _check_document(self, delivery: Delivery, response: Response) -> str:
-        """Says why the response is not the expected document. Each host is a partner of its own."""
+        """Returns why the response is not the expected document, or "". Each host is compared only with itself."""
         call = self._options.http
         root = ROOT.match(split_call(delivery.values.get("http", call))[1]) if self._has_host_from_message else None
         partner = self._context.documents.partner(self._context.name, call, root[0] if root else "")
@@ -153,6 +157,9 @@ class HttpCaller:
         return partner.check_response(response.body, response.headers.get("content-type", ""), is_unread=not is_read)
 
     def _classify(self, delivery: Delivery, response: Response) -> Receipt:
+        """Returns the receipt of a success, and raises the DeliveryError of any other outcome.
+
+        A failure after a redirect to the result does not lead to a retry."""
         repeats_key = self._sends_key and delivery.maybe_sent and delivery.attempt <= MAX_IN_PROGRESS_ATTEMPTS
         if not response.redirects:
             return self._classifier.check_response(response, self._auth, repeats_key=repeats_key)
@@ -222,7 +229,7 @@ class HttpCaller:
         return passed.remark
 
     async def _build_body(self, delivery: Delivery, headers: dict[str, str]) -> tuple[Body, int]:
-        """The body and its size. `headers` gets its type."""
+        """Returns the body of the request and its size, and adds its type and its encoding to `headers`."""
         options = self._options
         if options.upload is not None:
             form, size, headers["Content-Type"] = await as_form(options.upload, delivery)
@@ -247,7 +254,9 @@ class HttpCaller:
         return body, size
 
     def _declare_coding(self, coding: str, headers: dict[str, str]) -> None:
-        """A body that has come packed, as from Kafka, cannot be read without this header."""
+        """Adds the header Content-Encoding, or gives a notice if the format of the configuration leaves it out.
+
+        A body that has come packed, as from Kafka, cannot be read without this header."""
         if coding and (self._header_filter or self._context.config_format.applies("packed_request")):
             headers["Content-Encoding"] = coding
         elif coding:
@@ -274,6 +283,7 @@ class HttpCaller:
         return response
 
     def _build_headers(self, delivery: Delivery, method: str) -> dict[str, str]:
+        """Returns the headers of the request, without the login and without the headers of `pass_headers`."""
         headers: dict[str, str] = {}
         has_type = method not in BODILESS
         if self._options.passes_requests:
@@ -358,7 +368,9 @@ def _only_reads(options: HttpTarget) -> bool:
 
 
 def _traits(options: HttpTarget) -> list[Trait]:
-    """A POST may be a search or a write."""
+    """Returns the traits that follow from the method.
+
+    A plain POST gets neither "reads" nor "writes", because it may be a search or a write."""
     if options.passes_requests:
         return ["http", "passes requests"]
     if _only_reads(options):
@@ -368,6 +380,7 @@ def _traits(options: HttpTarget) -> list[Trait]:
 
 @asynccontextmanager
 async def open_target(options: HttpTarget, context: Context) -> AsyncIterator[HttpCaller]:
+    """Opens the target with two clients: one for its server, and one without logins for redirects to others."""
     check_options(options)
     classifier = OutcomeClassifier(options, context, only_reads=_only_reads(options))
     settings = replace(
@@ -398,6 +411,7 @@ async def ping(options: HttpTarget, context: Context) -> tuple[bool, str]:
 
 
 def _choose_builder(options: HttpTarget) -> Callable[[HttpTarget, Context], Callable[[Delivery], BuiltRequest]] | None:
+    """Returns the function that shows a request without sending it, or None if the body is sent as it is."""
     upload = options.upload
     if upload is not None:
         return lambda options, context: partial(show_form, upload)
@@ -405,7 +419,7 @@ def _choose_builder(options: HttpTarget) -> Callable[[HttpTarget, Context], Call
 
 
 def _response_reader(options: HttpTarget, context: Context) -> Callable[[Reply, Delivery], Receipt]:
-    """Judges the answer of a test by its status, `classes`, `later` and `ok`."""
+    """Returns the function that judges the answer of a test by its status, `classes`, `later` and `ok`."""
     classifier = OutcomeClassifier(options, context, only_reads=_only_reads(options))
 
     def read(reply: Reply, delivery: Delivery) -> Receipt:

@@ -30,7 +30,9 @@ _METHOD_AND_URL: Final = re.compile(r"(\*|[A-Z]+) +(\S.*)", re.DOTALL)
 
 
 class HttpTarget(Struct, frozen=True, forbid_unknown_fields=True):
-    """`http` is method and URL; values in it are percent-encoded. `ok` decides from `status` and `reply` whether the
+    """The options of the target `http`.
+
+    `http` is method and URL; values in it are percent-encoded. `ok` decides from `status` and `reply` whether the
     delivery was accepted, and `later` whether it is tried again. `classes` and `auth_status` give a status its meaning.
     `hosts` lists the allowed hosts of a URL whose host comes from the message. `cookies` is true, or names a jar.
     `secrets` has the secrets for the body, by the paths of their fields."""
@@ -67,6 +69,7 @@ class HttpTarget(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def calls(options: HttpTarget, context: Context) -> list[Remote]:
+    """Returns the servers to which the target connects: the host of its URL, and its proxy."""
     return [Remote.of_url(options.http.partition(" ")[2]), *Remote.of_proxy(options.proxy)]
 
 
@@ -102,7 +105,7 @@ def check_options(options: HttpTarget) -> None:
 
 
 def option_warnings(options: HttpTarget) -> Iterator[OptionError]:
-    """Warns of a POST for which any document behind a redirect counts as its result, and of idle options."""
+    """Warns of options without effect, and of a POST for which any document behind a redirect counts as its result."""
     if options.passes_requests:
         yield from _idle_when_passing(options)
     if "{" in _PLACEHOLDER.sub("{}", options.http).partition("#")[2]:
@@ -114,6 +117,7 @@ def option_warnings(options: HttpTarget) -> Iterator[OptionError]:
 
 
 def _idle_when_passing(options: HttpTarget) -> Iterator[OptionError]:
+    """Warns of the options that have no effect with the method `*`."""
     if options.cookies:
         message = "with the method * cookies keeps no cookie of a response, because all callers would share its session"
         yield OptionError("cookies", message, 'remove it, and write pass_headers = ["cookie"]', code="W309")
@@ -127,6 +131,7 @@ def _idle_when_passing(options: HttpTarget) -> Iterator[OptionError]:
 
 
 def _check_passing(options: HttpTarget) -> None:
+    """Raises OptionError for the options that the method `*` does not allow."""
     if "?" in options.http or "#" in options.http:
         raise OptionError("http", "with the method * the query is that of the caller", "end the URL with its path")
     for name in ("ok", "later", "classes", "reason", "redirects", "upload", "cloudevents", "secrets"):
@@ -135,6 +140,7 @@ def _check_passing(options: HttpTarget) -> None:
 
 
 def _check_body(options: HttpTarget, *, has_body: bool) -> None:
+    """Raises OptionError if the method, `upload`, `cloudevents` and `secrets` do not fit together."""
     if options.upload is not None and (not has_body or "content-type" in map(str.lower, options.headers)):
         raise OptionError("upload", "an upload needs a method with a body, and sets the Content-Type itself")
     if options.cloudevents and (options.upload is not None or not has_body):

@@ -1,4 +1,4 @@
-"""The body of a request: a file in a form, and the media type of a body that declares none."""
+"""Builds the form with which a body is uploaded as a file, and finds the media type of a body that declares none."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ _BEGINS: Final = (
 
 
 class Upload(Struct, frozen=True, forbid_unknown_fields=True):
-    """`name` is the name of the file, `field` the name of its form field. `fields` are the other fields of the form."""
+    """The option `upload`, which sends the body as a file in a form.
+
+    `name` is the name of the file, `field` the name of its form field. `fields` are the other fields of the form."""
 
     name: Template
     field: str = "file"
@@ -30,7 +32,7 @@ class Upload(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def as_form(upload: Upload, delivery: Delivery) -> tuple[bytes | AsyncIterator[bytes], int, str]:
-    """The form, its size and its media type. A large body is streamed. Raises Rejected."""
+    """Returns the form for a delivery, its size and its media type. A large body is streamed. Raises Rejected."""
     name = delivery.values["upload.name"]
     values = delivery.values
     if not name:
@@ -57,7 +59,7 @@ async def as_form(upload: Upload, delivery: Delivery) -> tuple[bytes | AsyncIter
 
 
 def show_form(upload: Upload, delivery: Delivery) -> BuiltRequest:
-    """The fields of the form. The field of the file has its name; its content is the body of the delivery."""
+    """Returns the fields of the form without building it. The field of the file shows the name of the file."""
     fields = {key: delivery.values[f"upload.fields.{key}"] for key in upload.fields}
     return BuiltRequest(fields={**fields, upload.field: delivery.values["upload.name"]})
 

@@ -1,1 +1,16 @@
-"""The source `poll`, which asks an API at an interval. Read `poll_options.py`, `poll.py` and `poller.py` first."""
+"""The source `poll`, which asks an API at an interval and makes a message of each item.
+
+Read in this order:
+
+1. `poll_options.py` and `poll.py`: the options, and the declaration of the source.
+2. `poll_rounds.py`: starts a poll at each interval.
+3. `poller.py`: goes through the pages of one poll, and moves the position (`Progress` in `../paging.py`).
+4. `page_fetcher.py`: requests a page, whose address and body come from `poll_request.py`.
+5. `page_reader.py`: finds the items of the page, and the next page.
+6. `handover.py`: gives the items to the bus. The position is committed with the last one.
+
+The other modules have one topic each:
+
+- The source remembers how far it has read: `poll_state.py`, `poll_window.py`, `poll_position.py`.
+- A page is not the expected document: `poll_documents.py` recognises it, and `poll_doubts.py` plans the repeats.
+"""

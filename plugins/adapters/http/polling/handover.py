@@ -14,8 +14,9 @@ MAX_BATCH_ITEMS: Final = 200
 
 
 async def accept_all(accept: Accept, messages: Sequence[Incoming], context: Context) -> None:
-    """Returns when all messages are on disk or finally refused. The last one, with the checkpoint, is submitted
-    after the others."""
+    """Submits the messages of a page, and returns when all are on disk or finally refused.
+
+    The last one carries the checkpoint, so it is submitted after the others."""
     for begin in range(0, len(messages) - 1, MAX_BATCH_ITEMS):
         waiting: Sequence[Incoming] = messages[begin : min(begin + MAX_BATCH_ITEMS, len(messages) - 1)]
         while waiting:

@@ -42,8 +42,10 @@ class PageFetcher:
     async def fetch(
         self, url: str, scope: Mapping[str, Any], progress: Progress, *, is_announced: bool
     ) -> Response | None:
-        """Sends the request for a page. Returns None if there is no page, or no changed one. Raises the DeliveryError
-        of any other outcome."""
+        """Requests a page, and returns its response, or None if the page does not exist or has not changed.
+
+        `is_announced` says that the page before has promised this one. Raises the DeliveryError of any other
+        outcome."""
         headers = {"Accept": "application/json"}
         headers |= {name: fill_header(text, scope) for name, text in self._headers.items()}
         if not progress.url and progress.tagged == url and progress.tag:
@@ -79,7 +81,10 @@ class PageFetcher:
         return response
 
     def _is_behind_last_page(self, status: int, *, is_announced: bool) -> bool:
-        """The default of `end` does not apply to a page that the one before has announced. Format 1 warns."""
+        """Whether a status means that there are no more pages.
+
+        The default of `end` does not apply to a page that the one before has announced. With `esb = 1` it still
+        applies, with a warning."""
         options = self._options
         config_format = self._context.config_format
         if status not in self._end_statuses or not is_announced or options.end is not None or options.partial:
@@ -90,7 +95,9 @@ class PageFetcher:
         return True
 
     def _method_and_body(self, url: str, scope: Mapping[str, Any], progress: Progress) -> tuple[str, bytes]:
-        """All pages of a poll have the same body, with the state at its beginning."""
+        """Returns the method and the body of the request for a page.
+
+        All pages of a poll have the same body, with the state at its beginning."""
         options = self._options
         is_link = options.next is not None and progress.url
         if not (options.next_method == "POST" if is_link else options.is_post):
@@ -98,7 +105,10 @@ class PageFetcher:
         return "POST", self._requests.body(url, {**scope, "state": progress.begun})
 
     async def _send_confirmed(self, method: str, url: str, headers: dict[str, str], body: bytes) -> Response:
-        """Requests a page twice when nothing shows that it is whole: a cut does not hit the same byte again."""
+        """Sends a request, and sends it again if nothing shows that the response is whole.
+
+        Two equal responses count as whole, because a connection does not break at the same byte twice. Raises Rejected
+        if they differ."""
         seconds = self._context.timeout
         limit = int(self._options.max_reply)
         send = partial(self._client.send, method, url, headers, body, seconds=seconds, limit=limit)

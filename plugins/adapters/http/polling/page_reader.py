@@ -74,6 +74,7 @@ class PageReader:
     def _build_page(
         self, url: str, response: Response, scope: Mapping[str, Any], items: Sequence[Any], progress: Progress
     ) -> Page:
+        """Returns the page with a message body for each item, and with the address of the next page."""
         json = self._codecs["json"]
         bodies = [response.body for _ in items] if self.items_program is None else [json.encode(item) for item in items]
         digests = digests_of(bodies)
@@ -95,7 +96,9 @@ class PageReader:
         return Page(items, bodies, digests, next_url)
 
     def _warn_of_repeat(self, digests: Sequence[str], progress: Progress, *, is_last: bool) -> None:
-        """A full page that comes twice may be the last one, but the API may also ignore or limit the parameter."""
+        """Logs once that a full page equals the one before.
+
+        A full page that comes twice may be the last one, but the API may also ignore or limit the parameter."""
         self._longest_page = max(self._longest_page, len(digests))
         is_repeat = is_last and digests and digests == progress.last_page
         if is_repeat and len(digests) == self._longest_page and not self._has_seen_repeat:
@@ -148,6 +151,7 @@ class PageReader:
             self._context.logger("http").warning("%s: the answer has no items: %s", self._context.name, error)
 
     def _next_url(self, url: str, scope: Mapping[str, Any]) -> str:
+        """Returns the address that the option `cursor` or `next` finds, or "" on the last page. Raises Rejected."""
         if self._cursor is not None:
             cursor = pointer_to_next(self._cursor, scope)
             return "" if cursor is None else self._requests.address(url, cursor)
@@ -159,7 +163,9 @@ class PageReader:
             return ""
 
     def _check_last_page(self, response: Response) -> None:
-        """Raises Rejected when the last page that the options find has a further one. Format 1 warns."""
+        """Raises Rejected if a response shows a further page that the options do not find.
+
+        With `esb = 1` a plain poll only gets a warning."""
         options = self._options
         config_format = self._context.config_format
         is_paged = options.next is not None or options.page is not None

@@ -1,4 +1,4 @@
-"""The source `poll`: polls an HTTP API. poller.py sends the requests.
+"""Declares and opens the source `poll`, which asks an HTTP API at an interval.
 
 The client is imported when it is needed, because this module is loaded with the source `http` too."""
 
@@ -18,6 +18,7 @@ from esb import Component, Context, Reach, Remote, Sample, Source
 
 @asynccontextmanager
 async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Source]:
+    """Opens the source with two clients: one for the API, and one without logins for redirects to other servers."""
     from esb_plugins.adapters.http.client import Client, post_form
     from esb_plugins.adapters.http.client_settings import read_settings
     from esb_plugins.adapters.http.polling.poll_rounds import PollRounds

@@ -29,7 +29,9 @@ _GIVEN_UP: Final = "given up "
 
 
 class UnexpectedPage(Struct, frozen=True):
-    """`form` is the same for pages that differ only in dates and ids. An operator confirms it by this name."""
+    """A page that is not the expected document, such as an error with the status 200.
+
+    `form` is the same for pages that differ only in dates and ids. An operator confirms it by this name."""
 
     form: str
     reason: str
@@ -52,7 +54,7 @@ class PollDocuments:
         return self._context.documents.is_waived(self._config_path)
 
     def find_unexpected(self, response: Response, tree: Any, *, has_items: bool) -> UnexpectedPage | None:
-        """Learns from an expected page, and describes any other."""
+        """Describes a page that is not the expected document. From any other page it learns, and returns None."""
         media_type = response.headers.get("content-type", "")
         reason = self._partner.check_response(response.body, media_type) if response.body else ""
         names = ""
@@ -86,7 +88,7 @@ class PollDocuments:
             raise Rejected(page.reason, evidence=response.body[:MAX_EVIDENCE_BYTES], code="D543")
 
     async def read_confirmed(self) -> set[str]:
-        """The forms that an operator has confirmed since the last poll."""
+        """Returns the forms that an operator has confirmed as empty since the last poll."""
         keys = await self._context.problems.list_keys()
         return {key.removeprefix(_ACKNOWLEDGED) for key in keys if key.startswith(_ACKNOWLEDGED)}
 
@@ -106,6 +108,7 @@ class PollDocuments:
                 await problems.report(_GIVEN_UP + form, "degraded", "may lack items", self._advise_reset(form, values))
 
     def _advise_reset(self, form: str, values: Mapping[str, str]) -> str:
+        """Returns the text with the command by which an operator can repeat a poll that was given up."""
         words = ["esb", "sources", "reset", self._context.name.removeprefix("route.")]
         for name, value in values.items():
             words += ["--set", f"{name}={value}"]
@@ -113,13 +116,15 @@ class PollDocuments:
 
 
 def _quote_names(fields: Iterable[tuple[str, Any]]) -> str:
-    """Shows no values, because no erasure reaches a stored problem."""
+    """Names the new fields for the text of a problem. Values are left out, because no erasure reaches that text."""
     names = ", ".join(sorted(name for name, _ in fields))
     return f"; the new names are {quoted(names, MAX_SHOWN_CHARACTERS)}"
 
 
 def _describe_fields(fields: Iterable[tuple[str, Any]]) -> Iterator[str]:
-    """Texts and codes belong to the form, because an error often has the same names as an empty page."""
+    """Yields each field as a text without its times and ids. These texts make up the form of a page.
+
+    Texts and codes belong to the form, because an error often has the same names as an empty page."""
     for name, value in fields:
         if isinstance(value, dict):
             yield from _describe_fields(value.items())
@@ -137,4 +142,5 @@ def _without_numbers(text: str) -> str:
 
 
 def _may_vary(word: str) -> bool:
+    """Whether a word may be a time or an id, which differs between pages of one form."""
     return any(map(str.isdigit, word)) and not _LETTERED_CODE.fullmatch(word)

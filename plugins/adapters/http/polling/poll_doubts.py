@@ -1,4 +1,4 @@
-"""When a poll that got an unexpected page is repeated, and when it is given up. Pure functions.
+"""Decides when a poll that got an unexpected page is repeated, and when it is given up. Pure functions.
 
 Such a page may be an error, or the API's way to say "empty". So the source reads on, and asks again later."""
 
@@ -14,9 +14,9 @@ from msgspec.structs import replace
 MAX_REPEATS: Final = 10
 MAX_WAIT_S: Final = 12 * 3600
 MAX_AGE_S: Final = 5 * 86400
-"""Below the seven days for which the ids of the accepted items are known."""
+"""The time for which a poll is repeated. It is below the seven days for which the ids of accepted items are known."""
 MAX_POLLS: Final = 200
-"""The polls are a part of each checkpoint."""
+"""The most polls that wait for a repeat. They are limited because each checkpoint contains them."""
 MAX_LAST_PAGES: Final = 3
 """Only the newest polls keep the digests of their last page. An API with more such polls does not repeat that page."""
 
@@ -34,11 +34,14 @@ def with_poll(doubts: Doubts, poll: DoubtedPoll) -> Doubts:
 
 
 def _beginning(position: Progress) -> object:
+    """Returns the state or the time at which a poll began, which identifies that poll."""
     return position.begun if position.window is None else position.window.start
 
 
 def is_due(poll: DoubtedPoll, now: float, every: float) -> bool:
-    """The wait doubles with each repeat. It ends at once when the API first gives an expected page again."""
+    """Whether a poll is to be repeated now.
+
+    The wait doubles with each repeat. It ends at once when the API first gives an expected page again."""
     if poll.api == "is back":
         return True
     wait = min(every * 2.0**poll.repeats, MAX_WAIT_S)
@@ -56,7 +59,9 @@ def after_expected_page(doubts: Doubts) -> Doubts:
 
 
 def after_repeat(doubts: Doubts, poll: DoubtedPoll, rest: DoubtedPoll | None, now: float) -> Doubts:
-    """Replaces a poll by the `rest` that is still unread. An outage of any length gives up none."""
+    """Returns the doubts after a repeat: the poll is replaced by its unread `rest`, or removed if there is none.
+
+    A poll is given up only after the API has worked again, so no outage is too long."""
     if rest is None:
         return _without_poll(doubts, poll)
     api = "unknown" if poll.api == "unknown" else "was back"
@@ -66,7 +71,9 @@ def after_repeat(doubts: Doubts, poll: DoubtedPoll, rest: DoubtedPoll | None, no
 
 
 def give_up(doubts: Doubts, poll: DoubtedPoll) -> Doubts:
-    """Keeps only the position at which the first such poll of each form began."""
+    """Ends the repeats of a poll.
+
+    For each form the position of the first such poll is kept, so that an operator can reset the source to it."""
     given_up = dict(doubts.given_up)
     if len(given_up) < MAX_POLLS:
         values = {name: str(value) for name, value in poll.position.begun.items()}
@@ -81,7 +88,7 @@ def _without_poll(doubts: Doubts, poll: DoubtedPoll) -> Doubts:
 
 
 def list_forms(doubts: Doubts) -> set[str]:
-    """The forms of the pages behind which items may be missing."""
+    """Returns the forms of the pages behind which items may be missing."""
     return {poll.form for poll in doubts.polls}.union(doubts.given_up)
 
 

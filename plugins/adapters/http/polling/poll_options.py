@@ -36,7 +36,7 @@ class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
     end: tuple[int, ...] | None = None
     """The statuses of a page behind the last one."""
     state: dict[str, Expression] = {}
-    """Computed after each page and saved with its last item."""
+    """The values that the source remembers. They are computed after each page, and saved with its last item."""
     start: dict[str, str | int | float | bool] = {}
     """The first values of `state`."""
     pages: int = 1000
@@ -48,7 +48,7 @@ class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
     proxy: str | None = None
     proxy_login: Secret | None = None
     cookies: bool | str = False
-    """True, or the name of a jar."""
+    """Whether cookies are kept, or the name of a jar that several components share."""
     close_notify: bool | None = None
     """Whether a response without a length is complete only when the server ends TLS properly. By default it
     also is when a second request gives the same bytes."""
@@ -72,11 +72,12 @@ class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def request_texts(self) -> str:
+        """All templates of the request in one text, in which a variable can be searched."""
         return " ".join((self.poll, self.body or "", *self.headers.values()))
 
     @property
     def sends_window_end(self) -> bool:
-        """Whether a later repeat of a request leaves out the items that have come since."""
+        """Whether the request has `period.end`, so that a later repeat leaves out the items that have come since."""
         return "period.end" in _USES_WINDOW.findall(self.request_texts)
 
     @property
@@ -101,6 +102,7 @@ def check_options(options: HttpPoll) -> None:
 
 
 def _check_body(options: HttpPoll) -> None:
+    """Raises OptionError if the method, `body`, `secrets` and `page` do not fit together."""
     if options.secrets:
         from esb_plugins.adapters.http.body_secrets import check_fields  # loads the client
 
@@ -112,6 +114,7 @@ def _check_body(options: HttpPoll) -> None:
 
 
 def _check_window(options: HttpPoll) -> None:
+    """Raises OptionError if `period` is invalid, is set but not used, or is used but not set."""
     texts = options.request_texts
     if (window := options.period) is None:
         if _USES_WINDOW.search(texts):

@@ -47,7 +47,7 @@ def read_progress(options: HttpPoll, checkpoint: bytes | None, reset: bytes | No
 
 
 def _parse_value(name: str, text: str, known: dict[str, Any]) -> Any:
-    """Returns a typed text as a value of the kind that the state has."""
+    """Converts the text of a reset to a value of the kind that the state has. Raises ValueError."""
     if name not in known:
         raise ValueError(f'the state has no "{name:.40}"; it has {", ".join(known) or "no values"}')
     current = known[name]
@@ -62,7 +62,7 @@ def _parse_value(name: str, text: str, known: dict[str, Any]) -> Any:
 
 
 def describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
-    """Returns the state, and the page behind the last one that had items."""
+    """Describes the position for an operator: the state, the start of the window, and the page to go on with."""
     progress = read_progress(options, checkpoint, reset)
     page = {"following page": progress.url} if progress.url else {}
     start = progress.window_start if progress.window is None else f"{as_time(progress.window.start):%FT%TZ}"

@@ -1,4 +1,4 @@
-"""The body of a poll by POST, and the place of a page's number or cursor in a request. Pure."""
+"""Builds the body of a poll by POST, and puts the number or the cursor of a page into its request."""
 
 from __future__ import annotations
 
@@ -28,13 +28,16 @@ _ESCAPES_BY_HAND: Final = {
 
 
 def _quoting_of(body: str) -> str:
+    """Returns how the values in a body are escaped, which its first characters show."""
     if body.startswith("<"):
         return "html"
     return "json" if _JSON_TEXT.match(body) else "url"
 
 
 def body_warnings(options: HttpPoll) -> Iterator[OptionError]:
-    """The general rule for double escapes cannot know the quoting, which follows from the text of the body."""
+    """Warns of a value in the body that would be escaped twice.
+
+    The general rule for double escapes cannot know the quoting, which follows from the text of the body."""
     body = (options.body or "").strip()
     if escape := _ESCAPES_BY_HAND[_quoting_of(body)].search(body):
         text = f"esb escapes this value itself, so {escape[1]}() is escaped a second time"
@@ -42,7 +45,9 @@ def body_warnings(options: HttpPoll) -> Iterator[OptionError]:
 
 
 class PollRequests:
-    """A page is known by its address. If its number or cursor belongs into the body, the address has it as JSON in its
+    """Builds the address and the body of the request for each page.
+
+    A page is known by its address. If its number or cursor belongs into the body, the address has it as JSON in its
     fragment, which is never sent."""
 
     def __init__(self, options: HttpPoll, context: Context) -> None:
@@ -56,7 +61,7 @@ class PollRequests:
         self.media_type = "application/json" if self._is_single_value else _MEDIA_TYPES[self._quote]
 
     def address(self, url: str, value: Any) -> str:
-        """The address of the page with this number or cursor. Raises Rejected."""
+        """Returns the address of the page with this number or cursor. Raises Rejected."""
         if self._field is not None:
             return f"{url.partition('#')[0]}#{quote(self._codecs['json'].encode(value))}"
         if isinstance(value, (list, Mapping)):
@@ -64,12 +69,12 @@ class PollRequests:
         return with_parameter(url, self._parameter, str(value))
 
     def number(self, url: str) -> int | None:
-        """The number of the page with this address."""
+        """Returns the number of the page with this address, or None if it has no number."""
         value = page_number(url, self._parameter) if self._field is None else self._read_fragment(url)
         return value if isinstance(value, int) else None
 
     def body(self, url: str, scope: Mapping[str, Any]) -> bytes:
-        """The body of the request for a page. Raises MessageError."""
+        """Returns the body of the request for a page. Raises MessageError."""
         json = self._codecs["json"]
         field = self._field
         value = self._read_fragment(url)
@@ -84,5 +89,6 @@ class PollRequests:
         return codec.encode(field.put(decoded.tree, value), decoded.memory)
 
     def _read_fragment(self, url: str) -> Any:
+        """Returns the number or the cursor that `address` has put into the fragment, or None."""
         fragment = "" if self._field is None else url.partition("#")[2]
         return self._codecs["json"].decode(unquote(fragment).encode()).tree if fragment else None

@@ -39,6 +39,8 @@ class PollRounds:
         self._is_first_window = True
 
     async def run(self, accept: Accept) -> None:
+        """Polls from the saved position until it is cancelled, and reports the health of the source after each
+        round."""
         checkpoint = await self._context.checkpoint()
         reset = await self._context.checkpoint("reset")
         self._poller.progress = read_progress(self._options, checkpoint, reset)

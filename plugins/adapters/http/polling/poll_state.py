@@ -64,8 +64,10 @@ def state_after_empty_page(
 
 
 def _reliable_variables(scope: Mapping[str, Any], items: Program | None, *, has_had_items: bool) -> tuple[str, ...]:
-    """The variables of an empty page that may move the state. A response without the list may be an error with the
-    usual headers, or `items` may be misspelt."""
+    """Returns the names of the variables by which an empty page may move the state.
+
+    A response without the list is trusted less: it may be an error with the usual headers, or `items` may be
+    misspelt."""
     if reports_errors(scope["body"]):
         return ()
     try:
@@ -83,7 +85,7 @@ def went_back(state: Mapping[str, Any], begun: Mapping[str, Any]) -> list[str]:
 
 
 def kind_of(value: Any) -> str:
-    """Returns "number", "time" or ""."""
+    """Returns how a value is ordered: as a "number", as a "time", or "" if it has no order."""
     rank = _rank(value)
     return "" if rank is None else rank[0]
 
@@ -115,6 +117,7 @@ def _latest_value(values: Sequence[Any], current: Any, begun: Any) -> Any:
 
 
 def _is_lower(rank: tuple[str, Any], other: tuple[str, Any] | None) -> bool:
+    """Whether two ranks are of the same kind, and the first is lower."""
     return other is not None and rank[0] == other[0] and rank[1] < other[1]
 
 

@@ -14,8 +14,10 @@ from esb import Duration
 
 
 class WindowOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """The first window begins at `start`, a day or a time. A window ends `delay` before now, reaches `overlap` back
-    into the one before, and adds `longest` at most."""
+    """The option `period`.
+
+    The first window begins at `start`, a day or a time. A window ends `delay` before now, reaches `overlap` back into
+    the one before, and adds `longest` at most."""
 
     start: Any = None
     overlap: Duration = Duration(0)
@@ -24,7 +26,7 @@ class WindowOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Window(Struct, frozen=True):
-    """Everything before `start` is accepted. `end` is None between two polls."""
+    """The span of time that a poll asks for. Everything before `start` is accepted. `end` is None between two polls."""
 
     start: int
     end: int | None = None
@@ -36,20 +38,22 @@ class Window(Struct, frozen=True):
     """The value of `start` when the source was started. The clock of a running bus does not jump."""
 
     def closed(self, options: WindowOptions) -> Window:
-        """The position after the last page. If our clock is ahead, the API could not know the rest of the window."""
+        """Returns the position after the last page of this window.
+
+        If our clock is ahead, the next window begins at the time of the API, which could not know later items."""
         if self.end is None:
             return self
         known = self.end if self.api_time is None else min(self.end, self.api_time - int(options.delay))
         return replace(self, start=max(known, self.earliest), end=None)
 
     def variables(self, options: WindowOptions) -> dict[str, datetime]:
-        """The variable `period` of templates."""
+        """Returns the variable `period` for the templates of the request."""
         start = max(self.start - int(options.overlap), self.earliest)
         return {"start": as_time(start), "end": as_time(self.start if self.end is None else self.end)}
 
 
 def first_window(start: Any, options: WindowOptions, zone: tzinfo, now: float) -> Window:
-    """The position before the first poll: at `start`, or else now."""
+    """Returns the position before the first poll: at `start`, or else now."""
     if start is None:
         return Window(int(now - options.delay))
     seconds = parse_time(start, zone)
@@ -57,7 +61,7 @@ def first_window(start: Any, options: WindowOptions, zone: tzinfo, now: float) -
 
 
 def opened(window: Window, options: WindowOptions, now: float) -> Window:
-    """The window of a new poll. It has no end if no time has passed, or if the clock is behind."""
+    """Returns the window of a new poll. It has no end if no time has passed, or if the clock is behind."""
     end = int(now - options.delay)
     if options.longest is not None:
         end = min(end, window.start + int(options.longest))
@@ -65,8 +69,10 @@ def opened(window: Window, options: WindowOptions, now: float) -> Window:
 
 
 def after_clock_change(window: Window, options: WindowOptions, now: float) -> Window:
-    """The position to go on from. A position in the future that no API has confirmed comes from a clock that was ahead:
-    the windows of that run were requested before their time."""
+    """Returns the position to go on from, which is an earlier one if the clock was set back.
+
+    A position in the future that no API has confirmed comes from a clock that was ahead: the windows of that run were
+    requested before their time."""
     if window.end is not None or window.api_time is not None or window.start <= now:
         return window
     return replace(window, start=max(min(window.before_run, int(now - options.delay)), window.earliest))

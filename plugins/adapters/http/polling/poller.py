@@ -1,4 +1,4 @@
-"""Requests an API page by page, and creates a message from each item."""
+"""Goes through the pages of one poll, and commits the position of the source with their items."""
 
 from __future__ import annotations
 
@@ -27,7 +27,9 @@ from esb import Accept, Context, DeliveryError, Incoming, MessageError, Rejected
 MAX_GROWTH_S: Final = 86400
 """Without `longest`, a window with an unexpected page grows up to this length."""
 MAX_EQUAL_STATES: Final = 3
-"""An unexpected page moves the state when it has given the same new one so often. The time in an error differs."""
+"""How often unexpected pages must give the same new state before it is taken.
+
+An error with the current time gives another state each time."""
 
 
 class HttpPoller:
@@ -51,6 +53,7 @@ class HttpPoller:
         # An item with its own position is the same item in every page and poll.
         self._is_known_by_content = self._has_positions or (options.has_overlap and self._items_program is not None)
         self._offered_states: list[Mapping[str, Any]] = []
+        """The states that the latest unexpected pages have given."""
         self.every = context.every or 60.0
         self._restarts = 0
         self._regular_progress: Progress | None = None
@@ -58,11 +61,12 @@ class HttpPoller:
         self.current_forms: set[str] = set()
         """The forms of the unexpected pages since the latest regular poll began."""
         self.is_window_unread = False
+        """Whether no item of the current window was accepted, so that the window may still get a later end."""
         self.begins_again = False
         """Whether the latest poll has gone back to its beginning, so that its window is not complete."""
 
     def with_closed_window(self, progress: Progress) -> Progress:
-        """The position behind a complete poll."""
+        """Returns the position after a complete poll, from which the next window begins."""
         if progress.window is None or self._options.period is None:
             return progress
         return replace(progress, window=progress.window.closed(self._options.period))
@@ -73,6 +77,7 @@ class HttpPoller:
         self.progress = progress
 
     def _encode_checkpoint(self, progress: Progress) -> bytes:
+        """Encodes a position for the store. A repeat must not move the source, so it saves the regular position."""
         return self._json.encode(to_builtins(self._regular_progress or progress, builtin_types=(Decimal,)))
 
     async def poll(self, accept: Accept) -> None:
@@ -134,6 +139,7 @@ class HttpPoller:
         return None if is_complete else replace(poll, position=replace(reached, doubts=Doubts()))
 
     async def _read_pages(self, accept: Accept) -> None:
+        """Fetches, reads and commits page after page, up to the last one or the limit `pages`."""
         scope: dict[str, Any] = {"state": dict(self.progress.state)}
         if self.progress.window is not None and self._options.period is not None:
             scope["period"] = self.progress.window.variables(self._options.period)
@@ -199,6 +205,7 @@ class HttpPoller:
         return (new.tagged, new.tag, new.tagged_items) == (old.tagged, old.tag, old.tagged_items)
 
     def _unseen_next_url(self, page: Page, url: str, seen_urls: set[str]) -> str:
+        """Returns the address of the next page, or "" if there is none or this poll has read it already."""
         if page.next_url == url and self._options.cursor is not None and not page.items:
             return ""  # some APIs repeat their last cursor when there is nothing more
         if page.next_url in seen_urls:
@@ -227,7 +234,10 @@ class HttpPoller:
             await self.save(replace(self.progress, window=replace(window, end=None)))
 
     async def _pass_unexpected(self, page: Page, scope: Mapping[str, Any], *, has_next: bool) -> bool:
-        """Returns whether the position moves past an unexpected page. The poll is then saved for a repeat."""
+        """Handles an unexpected page, and returns whether the poll moves past it.
+
+        If it does, the poll is saved for a repeat, or given up where a repeat would bring duplicates. Otherwise the
+        next poll begins where this one did."""
         assert page.unexpected is not None
         progress = self.progress
         is_repeat = self._regular_progress is not None
@@ -256,8 +266,10 @@ class HttpPoller:
         return True
 
     def _should_restart(self, page: UnexpectedPage, *, has_next: bool) -> bool:
-        """Whether a poll that cannot be repeated later begins again after an unexpected later page. There is a bound
-        only if the page may be a usual one: it leads on, or no poll with items has ever ended without it."""
+        """Whether a poll that cannot be repeated later begins again after an unexpected later page.
+
+        Restarts are limited only if the page may be a usual one: it has a next page, or no poll with items has ever
+        ended without it."""
         if not self.progress.url or page.form in self.progress.doubts.given_up:
             return False
         may_be_usual = has_next or not self.progress.first
@@ -276,7 +288,9 @@ class HttpPoller:
         return self.is_window_unread and (has_room or is_endless)
 
     def _count_after(self, page: Page, next_url: str) -> int:
-        """A position from another node may be below the counts that this store knows. So a complete poll moves on to a
+        """Returns the count of pages after this page, which is a part of the source message ids.
+
+        A position from another node may be below the counts that this store knows. So a complete poll moves on to a
         number that no node has used."""
         count = self.progress.count + bool(page.items)
         is_complete = count > self.progress.first and not next_url and page.problem is None
@@ -284,6 +298,7 @@ class HttpPoller:
         return max(count, unused)
 
     def _state_after(self, page: Page, scope: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Returns the values of `state` after this page."""
         before = self.progress
         if page.items:
             return state_after(self._state_programs, scope, page.items, before.begun)
@@ -318,6 +333,7 @@ class HttpPoller:
         return self._options.pages
 
     def _warn_of_going_back(self, progress: Progress) -> None:
+        """Logs once that a value of the state is lower than at the beginning of its poll."""
         if self._has_gone_back:
             return
         if names := went_back(progress.state, progress.begun):

@@ -1,4 +1,6 @@
-"""The response to an accepted message that has no reply. It is the usual one, so its head is written as one text."""
+"""Builds the response to an accepted message that has no reply.
+
+This is the most frequent response, so its head is written as one text."""
 
 from __future__ import annotations
 
@@ -26,7 +28,7 @@ _HEADS: Final = {
 
 
 class OwnHeaders:
-    """The `headers` of a source's `reply`. It is false without any."""
+    """Fills the `headers` of a source's `reply` for each request. The object is false if there are none."""
 
     def __init__(self, context: Context) -> None:
         self._headers = ReplyHeaders(context.reply_headers, context)
@@ -36,13 +38,15 @@ class OwnHeaders:
         return bool(self._headers)
 
     def fill(self, incoming: Incoming, uid: str = "") -> dict[str, str]:
-        """Raises MessageError. Call it before `accept` too, so that a request that lacks a value is not stored."""
+        """Returns the headers with the values of this request and the message id `uid`.
+
+        Raises MessageError. Call it before `accept` too, so that a request that lacks a value is not stored."""
         now = datetime.fromtimestamp(self._context.clock.now(), ZoneInfo(self._context.time_zone))
         message = {"header": CaselessHeaders(incoming.headers), "source": incoming.about, "message": {"id": uid}}
         return self._headers.fill({**message, "now": now, "today": now.date()})
 
     def add(self, incoming: Incoming, accepted: Accepted, bus_headers: dict[str, str]) -> None:
-        """Adds the headers to `more`. The message is stored, so a failure must not refuse it."""
+        """Adds the headers to `bus_headers`. A failure is only logged, because the message is stored already."""
         try:
             bus_headers.update(self.fill(incoming, accepted.id))
         except MessageError as error:
@@ -52,8 +56,9 @@ class OwnHeaders:
 def acknowledge(
     request: web.BaseRequest, status: int, accepted: Accepted, bus_headers: Mapping[str, str]
 ) -> web.StreamResponse:
-    """Returns the response with the id of a message. aiohttp writes it unless the connection stays open in HTTP/1.1.
-    `more` are headers of the bus."""
+    """Returns the response that tells a sender the id of its message.
+
+    For a connection that stays open in HTTP/1.1 the bytes are built here. aiohttp builds all other responses."""
     body = _json({"id": accepted.id, "duplicate": accepted.duplicate})
     has_location = status == 202 and not (bus_headers and "location" in map(str.lower, bus_headers))
     query = f"?variant={accepted.variant}" if accepted.variant else ""

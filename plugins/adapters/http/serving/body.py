@@ -21,8 +21,10 @@ MIN_BYTES_PER_S: Final = 10_000
 
 
 class BodyLimits(Struct, frozen=True):
-    """`size` is the maximum in bytes, decompressed. `seconds` is the time limit, which MIN_BYTES_PER_S extends.
-    Without `unpacks` a compressed body stays as it is."""
+    """The limits for reading the body of one request.
+
+    `size` is the maximum in bytes, decompressed. `seconds` is the time limit, which MIN_BYTES_PER_S extends. Without
+    `unpacks` a compressed body stays as it is."""
 
     size: int
     seconds: float
@@ -30,6 +32,7 @@ class BodyLimits(Struct, frozen=True):
 
 
 def check_size(size: int, limit: int) -> None:
+    """Raises RequestRefused if a size is over the limit."""
     if size > limit:
         raise RequestRefused("A313", f"at most {limit} bytes are taken")
 
@@ -94,6 +97,7 @@ async def peek(body: bytes | AsyncIterator[bytes]) -> tuple[bytes, bytes | Async
 
 
 async def _put_back(first: bytes, rest: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+    """Yields a piece that was read already, and then the rest of its stream."""
     try:
         yield first
         async for piece in rest:
@@ -116,6 +120,7 @@ async def collect(body: bytes | AsyncGenerator[bytes, None]) -> bytes:
 async def _replay_and_continue(
     buffered: list[bytes], pieces: AsyncGenerator[bytes, None]
 ) -> AsyncGenerator[bytes, None]:
+    """Yields the buffered pieces and then the others. A refusal becomes BodyBroken, because `accept` is reading."""
     try:
         async with aclosing(pieces):
             while buffered:
@@ -129,6 +134,7 @@ async def _replay_and_continue(
 async def _read_pieces(
     request: web.BaseRequest, limits: BodyLimits, decompressor: Decompressor | None
 ) -> AsyncGenerator[bytes, None]:
+    """Yields the unpacked body as it arrives. Raises RequestRefused if it is too large, too slow or damaged."""
     loop = asyncio.get_running_loop()
     started = loop.time()
     received_bytes = unpacked_bytes = 0
@@ -153,6 +159,7 @@ async def _read_pieces(
 
 
 async def _read_piece(request: web.BaseRequest, timeout: float) -> bytes:
+    """Returns the next bytes of the body, or none at its end. Raises RequestRefused."""
     try:
         async with asyncio.timeout(timeout):
             return await request.content.readany()

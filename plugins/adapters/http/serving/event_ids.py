@@ -1,4 +1,4 @@
-"""The id of a webhook's event, which stays the same when the sender tries again."""
+"""Finds the id of a webhook's event, which stays the same when the sender tries again."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ MAX_KEY_CHARS: Final = 255
 
 
 def _parse_json(body: bytes) -> Any:
+    """Returns the tree of a body, or None if it is not JSON."""
     try:
         return msgspec.json.decode(body)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -24,12 +25,15 @@ def _parse_json(body: bytes) -> Any:
 
 
 def _read_field(body: bytes, name: str) -> Any:
+    """Returns a field of a JSON object, or None."""
     tree = _parse_json(body)
     return tree.get(name) if isinstance(tree, dict) else None
 
 
 def _find_stripe_id(headers: Mapping[str, str], body: bytes) -> Any:
-    """Other senders sign in the same way. Their `id` may be that of an order, whose next change is no retry."""
+    """Returns the field `id`, if it begins with `evt_` like the events of Stripe.
+
+    Other senders sign in the same way. Their `id` may be that of an order, whose next change is no retry."""
     event_id = _read_field(body, "id")
     if event_id is None or str(event_id).startswith("evt_"):
         return event_id
@@ -41,20 +45,25 @@ def _find_stripe_id(headers: Mapping[str, str], body: bytes) -> Any:
 
 
 def _find_shopify_id(headers: Mapping[str, str], body: bytes) -> Any:
-    """The id of an event is that of the merchant's action, which may concern several topics and objects."""
+    """Returns the id of the event with the topic and a digest of the body, or else the id of the webhook.
+
+    The id of an event alone names the merchant's action, which may concern several topics and objects."""
     if event := headers.get("x-shopify-event-id"):
         return [event, headers.get("x-shopify-topic"), hashlib.sha256(body).hexdigest()]
     return headers.get("x-shopify-webhook-id")
 
 
 def _find_xero_id(headers: Mapping[str, str], body: bytes) -> Any:
-    """Events have no ids, but sequence numbers. `entropy` is random."""
+    """Returns the body without its random field `entropy`. The events of Xero have sequence numbers, but no ids."""
     tree = _parse_json(body)
     return {name: value for name, value in tree.items() if name != "entropy"} if isinstance(tree, dict) else None
 
 
 def _find_intuit_id(headers: Mapping[str, str], body: bytes) -> Any:
-    """CloudEvents come as a list, each with its id. The older form is the same for two changes within a second."""
+    """Returns the body, and for the older form also the header `intuit-t-id`.
+
+    CloudEvents come as a list, each with its id. A body in the older form is the same for two changes within a
+    second."""
     tree = _parse_json(body)
     return [tree, headers.get("intuit-t-id")] if isinstance(tree, dict) else tree
 
@@ -69,12 +78,13 @@ _FINDERS: Final[Mapping[str, Callable[[Mapping[str, str], bytes], Any]]] = {
     "x-xero-signature": _find_xero_id,
     "intuit-signature": _find_intuit_id,
 }
-"""By the header of the signature."""
+"""The function that finds the id for each known sender, by the header of that sender's signature."""
 _REWRITING_SENDERS: Final = ("stripe-signature", "x-slack-signature", "x-xero-signature")
 """The senders whose retry may have another body. For any other, that may be a second event under the same id."""
 
 
 def has_event_id(rule: Verify) -> bool:
+    """Whether esb knows where the id is: by the option `id`, or because it knows the sender."""
     return rule.id is not None or rule.header.lower() in _FINDERS
 
 
@@ -90,7 +100,7 @@ class EventIds:
         self.may_differ = rule.id is None and rule.header.lower() in _REWRITING_SENDERS
 
     def find(self, headers: Mapping[str, str], body: bytes) -> str | None:
-        """None for a request without an id. A list, an object or a long text is replaced by its digest."""
+        """Returns the id of a request's event, or None. A list, an object or a long text is replaced by its digest."""
         value = None
         if self._id_expression is not None:
             with suppress(ExpressionError):

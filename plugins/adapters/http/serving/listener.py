@@ -34,14 +34,21 @@ class StatusHandler(Protocol):
     route: str
     login: Login
 
-    def refuses_head(self, handler: object) -> bool: ...
+    def refuses_head(self, handler: object) -> bool:
+        """Whether `handler` belongs to this source, and must not get a HEAD in place of a GET."""
+        ...
 
-    async def find_message(self, uid: str, variant: str) -> Any: ...
-    def status_response(self, uid: str, found: Any) -> web.Response: ...
+    async def find_message(self, uid: str, variant: str) -> Any:
+        """Returns the status of a message of any route, or None for an unknown one."""
+        ...
+
+    def status_response(self, uid: str, found: Any) -> web.Response:
+        """Returns the response with a status that `find_message` has found."""
+        ...
 
 
 class TlsFiles(Protocol):
-    """`tls` of `[listener.NAME]`."""
+    """The files that `tls` of `[listener.NAME]` names."""
 
     @property
     def cert(self) -> str: ...
@@ -52,7 +59,7 @@ class TlsFiles(Protocol):
 
 
 class ListenerSettings(Protocol):
-    """`[listener.NAME]` of the configuration."""
+    """The section `[listener.NAME]` of the configuration."""
 
     @property
     def bind(self) -> str: ...
@@ -77,8 +84,10 @@ class ListenerSettings(Protocol):
 
 
 class Listener:
-    """Listens from the first `start` until it is closed. Requests for a stopped route are answered with 503. `port` is
-    the actual port while it listens."""
+    """Serves one port for all routes that share it.
+
+    Listens from the first `start` until it is closed. Requests for a stopped route are answered with 503. `port` is the
+    actual port while it listens."""
 
     def __init__(self, settings: ListenerSettings, folder: Path, clock: Clock) -> None:
         self.settings = settings
@@ -149,6 +158,7 @@ class Listener:
         await self._server.shutdown(CLOSE_TIMEOUT_S)
 
     async def _bind(self) -> asyncio.Server:
+        """Opens the port or the Unix socket, with TLS if that is configured. Raises OSError."""
         loop = asyncio.get_running_loop()
         options: dict[str, Any] = {"backlog": 512}
         if self.settings.tls is not None:
@@ -174,6 +184,7 @@ class Listener:
         return bound
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
+        """Passes a request to its route. Without a route it answers with a status, the OpenAPI document or an error."""
         if request.version not in (HttpVersion10, HttpVersion11):
             response = RequestRefused("A316", "only HTTP/1.0 and 1.1 are spoken here").response()
             response.force_close()
@@ -195,7 +206,9 @@ class Listener:
         return RequestRefused("A310").response()
 
     def _match(self, method: str, path: str) -> tuple[Handler, dict[str, str]] | set[str]:
-        """As `Router.match`. A HEAD without a route of its own goes to that of the GET (RFC 9110, 9.3.2)."""
+        """Returns the handler with its parameters, or else the methods that the path allows.
+
+        A HEAD without a route of its own goes to the route of the GET (RFC 9110, 9.3.2)."""
         match = self._router.match(method, path)
         if isinstance(match, tuple):
             return match
@@ -214,7 +227,9 @@ class Listener:
         return build_response(200, _json(build_document(visible)), "application/json", {"Cache-Control": "no-store"})
 
     async def _status_response(self, request: web.BaseRequest, uid: str) -> web.Response:
-        """Only the route of the message sees the credentials: another one could pass them on to its provider."""
+        """Returns the status of a message to the caller that has sent it, and 404 to any other.
+
+        Only the route of the message sees the credentials: another one could pass them on to its provider."""
         handlers = list(self.status_handlers.values())
         try:
             status = await handlers[0].find_message(uid, request.query.get("variant", "")) if handlers else None
@@ -233,6 +248,7 @@ class Listener:
 
 
 async def _respond_stopped(request: web.BaseRequest, parameters: dict[str, str]) -> web.Response:
+    """Answers a request for a stopped route with 503."""
     response = error_response(Closing("the route is stopped"))
     response.force_close()
     return response
@@ -248,4 +264,5 @@ def split_bind(bind: str) -> tuple[str | None, int]:
 
 
 def open_listener(settings: ListenerSettings, folder: Path, clock: Clock) -> AbstractAsyncContextManager[Listener]:
+    """Returns a listener that is closed at the end of its block. It listens only after `start`."""
     return aclosing(Listener(settings, folder, clock))

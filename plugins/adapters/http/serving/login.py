@@ -1,4 +1,4 @@
-"""The login of a request to a listener, for the sources `http` and `soap`."""
+"""Checks the login of a request to a listener, for the sources `http` and `soap`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _BASIC_CHALLENGE: Final = 'Basic realm="esb", charset="UTF-8"'
 
 
 class Login:
-    """The `auth` and the `scopes` of one source."""
+    """Checks callers against the `auth` and the `scopes` of one source."""
 
     def __init__(self, context: Context, scopes: Sequence[str]) -> None:
         self._context = context
@@ -29,7 +29,9 @@ class Login:
         return self._context.auth is not None
 
     async def caller(self, credentials: Credentials, *, is_tentative: bool = False) -> Caller:
-        """Raises RequestRefused, and Busy when the login cannot be checked now."""
+        """Returns the caller to whom the credentials belong.
+
+        Raises RequestRefused, and Busy when the login cannot be checked now."""
         try:
             return await self._context.authenticate(credentials, self._scopes, is_tentative=is_tentative)
         except Unauthorized as error:
@@ -43,14 +45,16 @@ class Login:
             raise _too_many_refusals(error) from error
 
     async def report(self, address: str, refusal: Problem | None, user: str | None = None) -> None:
-        """`Context.report_login`. Raises RequestRefused."""
+        """Reports a login that the source has checked itself. Raises RequestRefused after too many refusals."""
         try:
             await self._context.report_login(address, refusal, user)
         except TooManyRefusals as error:
             raise _too_many_refusals(error) from error
 
     def _challenge(self, credentials: Credentials, error: Unauthorized) -> str:
-        """Clients of OAuth 2 fetch a new token when they read `invalid_token` (RFC 6750, 3.1)."""
+        """Returns the header WWW-Authenticate for a refused login.
+
+        Clients of OAuth 2 fetch a new token when they read `invalid_token` (RFC 6750, 3.1)."""
         schemes: Mapping[str, object] = getattr(self._context.auth, "security_schemes", dict)()
         if "basic" in schemes:
             return _BASIC_CHALLENGE
@@ -63,7 +67,7 @@ def _too_many_refusals(error: TooManyRefusals) -> RequestRefused:
 
 
 def credentials_of(request: web.BaseRequest, headers: Mapping[str, str]) -> Credentials:
-    """`headers` are those of the request, with names in lower case."""
+    """Returns all parts of a request that can identify its caller. The names in `headers` must be in lower case."""
     connection = cast("ServerConnection", request.protocol)
     return Credentials(
         headers=headers,
@@ -75,7 +79,9 @@ def credentials_of(request: web.BaseRequest, headers: Mapping[str, str]) -> Cred
 
 
 async def find_admitting(logins: Sequence[Login], credentials: Credentials) -> tuple[dict[Login, Caller], Busy | None]:
-    """The caller of a request at each source that admits it, and the error of a source that cannot tell now. A login
+    """Tries credentials at several sources.
+
+    Returns the caller at each source that admits them, and the error of a source that cannot check them now. A login
     that no source knows counts as one refusal."""
     outcomes = await asyncio.gather(*(_try_login(login, credentials) for login in logins))
     results = dict(zip(logins, outcomes, strict=True))
@@ -93,6 +99,7 @@ async def find_admitting(logins: Sequence[Login], credentials: Credentials) -> t
 
 
 async def _try_login(login: Login, credentials: Credentials) -> Caller | RequestRefused | Busy:
+    """Returns the caller or the error of a login, without counting a refusal."""
     try:
         return await login.caller(credentials, is_tentative=True)
     except (RequestRefused, Busy) as error:

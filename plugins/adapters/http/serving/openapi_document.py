@@ -77,7 +77,9 @@ _END_HEADERS: Final = {
 def with_login(
     operation: Mapping[str, Any], schemes: Mapping[str, Any], scopes: Sequence[str], problem: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """The operation of a source with `auth`. The login of a plugin has no scheme, and is only named in words."""
+    """Returns the operation with its ways to log in, and with the responses to a refused login.
+
+    The login of a plugin has no scheme, and is only named in words."""
     responses = {**operation["responses"], "401": {"description": "No valid login", "content": problem}}
     responses["429"] = {
         "description": "Too many refused logins: send it again after `Retry-After`",
@@ -92,7 +94,7 @@ def with_login(
 
 
 def with_terms(operation: Mapping[str, Any], accepted: AcceptedFormat, problem: Mapping[str, Any]) -> dict[str, Any]:
-    """The operation with its limits and its versions. `problem` is the content of a refusal."""
+    """Returns the operation with its limits and its deprecated versions. `problem` is the content of a refusal."""
     headers: dict[str, Any] = {}
     responses = dict(operation["responses"])
     sentences = []
@@ -126,6 +128,7 @@ def with_terms(operation: Mapping[str, Any], accepted: AcceptedFormat, problem: 
 
 
 def _describe_end(version: Version) -> str:
+    """Returns the sentence that says when a version is deprecated and when it ends."""
     until = "" if version.sunset is None else f", and accepted until {version.sunset}"
     subject = f"A body of {version.name}" if version.name else "This operation"
     return f"{subject} is deprecated from {version.deprecated} on{until}."
@@ -133,8 +136,9 @@ def _describe_end(version: Version) -> str:
 
 @dataclass(eq=False, repr=False)
 class RouteDescription:
-    """The part of one route. It reveals nothing that a sender would not learn by sending: not the name, the owner or
-    the targets of the route."""
+    """Describes one route for the OpenAPI document.
+
+    It reveals nothing that a sender would not learn by sending: not the name, the owner or the targets of the route."""
 
     _options: HttpSource
     pattern: Pattern
@@ -150,7 +154,7 @@ class RouteDescription:
         return self._context.accepted_format().schemas
 
     def security_schemes(self) -> Mapping[str, Any]:
-        """The ways to log in, by name."""
+        """Returns the ways to log in, by name."""
         return dict(getattr(self._context.auth, "security_schemes", dict)())
 
     def operation(self, method: str, parameters: list[dict[str, Any]], path: str) -> dict[str, Any]:
@@ -168,6 +172,7 @@ class RouteDescription:
         return with_terms(operation, self._context.accepted_format(), _PROBLEM_CONTENT)
 
     def _describe_body(self) -> dict[str, Any]:
+        """Returns the `requestBody` of the route, with a schema for each media type that it takes."""
         accepted = self._context.accepted_format()
         media = ContentType.parse(accepted.media_type).name or "*/*"
         description = {"description": f"Must conform to the contract {accepted.contract}"} if accepted.contract else {}

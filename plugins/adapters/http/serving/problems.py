@@ -40,6 +40,7 @@ _CHALLENGES: Final = {"A312": "Bearer", "A318": "Signature"}
 def build_problem(
     code: str, status: int, title: str, detail: str = "", errors: tuple[Problem, ...] = (), **more: Any
 ) -> bytes:
+    """Returns the body of an error response. `more` are further fields for it."""
     fields: dict[str, Any] = {"type": f"urn:esb:{code}", "title": title, "status": status, "code": code, **more}
     if detail and detail != title:
         fields["detail"] = detail
@@ -49,6 +50,7 @@ def build_problem(
 
 
 def _describe_finding(error: Problem) -> dict[str, Any]:
+    """Returns an entry of the list `errors`, without empty fields."""
     fields = {
         "code": error.code,
         "message": error.message,
@@ -97,8 +99,8 @@ def build_response(status: int, body: bytes, media: str, headers: Mapping[str, s
 def error_response(error: Exception, *, has_key: bool = False) -> web.Response:
     """Returns the response for an error that `accept` raised. A 5xx asks the sender to send the message again.
 
-    `has_key`: the request has an Idempotency-Key. Its sender would take a 409 for "in progress", and repeat it.
-    """
+    `has_key` says that the request has an Idempotency-Key. A conflict is then a 422, because its sender would take a
+    409 for "in progress", and repeat the request."""
     match error:
         case BodyBroken():
             return error.refused.response()

@@ -80,6 +80,7 @@ def _verify_standard(
 
 
 def _decode_secret(secret: str) -> bytes:
+    """Returns the key of a secret of Standard Webhooks. A secret that is not base64 is the key itself."""
     try:
         return b64decode(secret.removeprefix("whsec_"), validate=True)
     except NotBase64:
@@ -101,6 +102,7 @@ def _hex_digest(secret: bytes, signed: bytes) -> str:
 
 
 def _check_timestamp(timestamp: str, now: float, tolerance: float) -> None:
+    """Raises RequestRefused unless a signed time is within `tolerance` seconds of now."""
     if not _TIME.fullmatch(timestamp):
         raise RequestRefused("A318", "the signed time is missing or is no number")
     if abs(now - int(timestamp)) > tolerance:
@@ -134,6 +136,7 @@ def lowercase_headers(request: web.BaseRequest) -> dict[str, str]:
 
 
 def _decode_header(value: str) -> str:
+    """Returns a value that is valid UTF-8 as it is, and decodes any other as Latin-1."""
     try:
         value.encode()
     except UnicodeEncodeError:

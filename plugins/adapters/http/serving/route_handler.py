@@ -125,7 +125,9 @@ def check_no_form(form: str, begin: bytes, accepted: str) -> None:
 
 
 class RouteHandler:
-    """A route on a listener. It never answers with a 5xx after the commit, because the sender would then send again."""
+    """Serves one route on a listener.
+
+    It never answers with a 5xx after the commit, because the sender would then send again."""
 
     def __init__(self, options: HttpSource, context: Context, listener: Listener) -> None:
         self._options = options
@@ -186,7 +188,9 @@ class RouteHandler:
         return response
 
     def refuses_head(self, handler: object) -> bool:
-        """Whether this is the route of the handler, and its GET has an effect, which a link checker must not cause."""
+        """Whether `handler` belongs to this route, and must not get a HEAD in place of a GET.
+
+        That is so if the GET has an effect, which a link checker must not cause."""
         return handler == self.handle and not self._context.accepted_format().answers_head
 
     async def find_message(self, uid: str, variant: str) -> Any:
@@ -306,14 +310,16 @@ class RouteHandler:
         return bool(accepted.media_type or accepted.has_own_reader or options.form or options.verify or options.charset)
 
     def _passed_request(self, request: web.BaseRequest) -> str:
-        """The line from which a target can repeat a request below a prefix. Raises RequestRefused."""
+        """Returns the line from which a target can repeat a request below a prefix. Raises RequestRefused."""
         try:
             return write_request(request.method, request.rel_url.raw_path_qs, len(self._pattern.segments))
         except ValueError as error:
             raise RequestRefused("A316", str(error)) from error
 
     async def _convert_form(self, content_type: str, body: bytes) -> tuple[bytes, str, dict[str, Any]]:
-        """Reads large forms in a thread, and one at a time, so that other requests go on and memory is bounded."""
+        """Converts a form by `_read_form`.
+
+        Large forms are read in a thread, and one at a time, so that other requests go on and memory is bounded."""
         if len(body) <= MAX_INLINE_FORM_BYTES:
             return self._read_form(content_type, body)
         async with self._large_form_lock:
@@ -332,7 +338,9 @@ class RouteHandler:
         return file.content, file.media_type, {"name": file.file or "", "fields": fields, "left_out": left_out}
 
     async def _verify(self, rule: Verify, headers: Mapping[str, str], body: bytes, address: str) -> str | None:
-        """`verify_signature`. A wrong signature is a refused login."""
+        """Verifies the signature of a request, and returns it if it covers a time.
+
+        A wrong signature is reported as a refused login, and raises RequestRefused."""
         try:
             return verify_signature(
                 rule, secrets=self._read_secrets(rule), headers=headers, body=body, now=self._context.clock.now()
@@ -358,7 +366,7 @@ async def _accept_stream(incoming: Incoming, accept: Accept) -> Accepted:
 
 
 async def start_listener(listener: Listener, context: Context) -> None:
-    """Returns when the listener has its port. Until then the source is reported as down."""
+    """Starts the listener, and tries again until it has its port. Meanwhile the source is reported as down."""
     while True:
         try:
             await listener.start()

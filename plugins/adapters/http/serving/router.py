@@ -30,6 +30,7 @@ class Pattern(Struct, frozen=True):
 
     @property
     def parameters(self) -> list[str]:
+        """The names of all parameters, in the order of the path."""
         return [part[0] for part in self.segments if isinstance(part, tuple)] + ([self.rest] if self.rest else [])
 
     @property
@@ -75,6 +76,7 @@ def parse_pattern(text: str) -> Pattern:
 
 
 def _parse_segment(part: str) -> str | tuple[str]:
+    """Returns a literal segment as a text, and the name of a parameter in a tuple. Raises OptionError."""
     match = _PARAMETER.fullmatch(part)
     if match is not None:
         return (match[1],)
@@ -144,7 +146,7 @@ class Router(Generic[T]):
         return allowed
 
     def _shapes(self, segments: list[str]) -> Iterator[Shape]:
-        """The shapes that a path can have, in the order of precedence: whole paths come before prefixes."""
+        """Yields the shapes that a path can have, in the order of precedence: whole paths come before prefixes."""
         path_masks = self._masks.get(len(segments), [])
         for masks, end in (path_masks, ()), (self._prefix_masks, (...,)):
             for mask in masks:

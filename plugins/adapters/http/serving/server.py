@@ -98,6 +98,7 @@ class ServerConnection(web.RequestHandler):
             self._timer = None
 
     def _on_head_timeout(self) -> None:
+        """Refuses a head that has begun and not ended in time. A connection that has sent nothing is only closed."""
         self._timer = None
         if self._head_bytes:
             self._refuse("A317")
@@ -162,6 +163,7 @@ class ServerConnection(web.RequestHandler):
 
 
 def _is_request(message: object) -> bool:
+    """Whether an entry in the queue of aiohttp is a request, and not an error of its parser."""
     return isinstance(message, RawRequestMessage)
 
 
