@@ -1,7 +1,6 @@
-"""Three habits put two thoughts into one statement. Their counts in `esb/` and `plugins/` may only fall."""
+"""Three habits put two thoughts into one statement. `esb/` and `plugins/` have none of them."""
 
 import ast
-from collections import Counter
 from collections.abc import Iterator
 
 import pytest
@@ -10,8 +9,6 @@ from support.source_rules import Source, apply_rule, list_sources
 JOINED = "joined assignments"
 BURIED = "`:=` within and, or, or an argument"
 HEAD = "conditions in the head of a for"
-LIMITS = {JOINED: 2176, BURIED: 628, HEAD: 235}
-"""Lower a limit when its count has fallen, and never raise one."""
 
 
 def find_habits(source: Source) -> Iterator[str]:
@@ -43,16 +40,8 @@ def find_buried(node: ast.AST, *, is_operand: bool) -> Iterator[str]:
         yield from find_buried(child, is_operand=is_operand)
 
 
-@pytest.mark.parametrize("habit", LIMITS)
-def test_a_dense_habit_does_not_spread(habit):
-    findings = apply_rule(find_habits, list_sources())
-    counts = Counter(found for of_file in findings.values() for found in of_file)
-    assert counts[habit] <= LIMITS[habit]
-
-
-def test_the_way_of_a_message_has_no_dense_habit():
-    way = tuple(f"esb/engine/{folder}/" for folder in ("ingress", "routing", "delivery", "store/outbox"))
-    assert [name for name in apply_rule(find_habits, list_sources()) if name.startswith(way)] == []
+def test_the_source_has_no_dense_habit():
+    assert apply_rule(find_habits, list_sources()) == {}
 
 
 @pytest.mark.parametrize(
