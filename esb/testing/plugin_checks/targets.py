@@ -24,6 +24,7 @@ from esb.message.message import Delivery, Headers, Message
 from esb.plugin.samples import Move, Script
 from esb.plugin.targets import BatchTarget, Receipt
 from esb.testing.no_connections import refuse_connections
+from esb.testing.plugin_checks.delivery_ids import WatchedDelivery, compare_attempts
 from esb.testing.plugin_checks.findings import NotTried, Violation
 from esb.testing.plugin_checks.trial import ENDS, LOGIN, NO_SERVER, NotOpened, Trial
 from esb.testing.plugin_checks.waiting import END_S, QUIET_S, WORK_S, wait_until
@@ -69,6 +70,11 @@ class Session:
     @property
     def concurrency(self) -> int:
         return 1 if self._trial.component.blocking else int(self._spec.concurrency)
+
+    @property
+    def arrived(self) -> list[bytes]:
+        """The messages that the peer has recorded so far."""
+        return [message for message, _ in self.script.seen]
 
     def new_delivery(self) -> Delivery:
         """The next delivery, with a body of the sample and an id of its own."""
@@ -191,8 +197,8 @@ async def check_target(trial: Trial) -> None:
         async with open_target_session(trial) as session:
             seen.append(_spell(await session.deliver(seconds=WORK_S if trial.sample.target_peer else END_S)))
         await trial.mark_resources()
-    with report.rule("a repeat with the same id is accepted too"):
-        await _try_repeat(trial)
+    with report.rule("a repeat with the same id is accepted too") as seen:
+        seen.append(await _try_repeat(trial))
     with report.rule("a peer that cannot be reached is Unavailable"):
         await _try_unreachable(trial)
     if trial.request.server:
@@ -248,16 +254,22 @@ async def _check_moves(trial: Trial) -> None:
         await _try_login(trial)
 
 
-async def _try_repeat(trial: Trial) -> None:
+async def _try_repeat(trial: Trial) -> str:
+    """Delivers one message twice. For a target that declares "by id", describes the id that its peer got."""
     async with open_target_session(trial) as session:
         seconds = WORK_S if trial.sample.target_peer else 1.0
-        delivery = session.new_delivery()
+        plain = session.new_delivery()
+        delivery = WatchedDelivery.of(plain)
         if error := await session.deliver(delivery, seconds):
             raise NotTried(f"the first attempt ends as {type(error).__name__}")
+        first = session.arrived
         repeat = replace(delivery, attempt=2, maybe_sent=True, exchange=Exchange())
         error = await session.deliver(repeat, seconds)
         if isinstance(error, Rejected):
             raise Violation(_spell(error))
+        if trial.component.idempotent != "by id":
+            return ""
+        return compare_attempts(plain.id, first, session.arrived[len(first) :], is_read=bool(delivery.id_reads))
 
 
 async def _deliver_one(opening: AbstractAsyncContextManager[Session], seconds: float) -> BaseException | None:
