@@ -40,7 +40,7 @@ def test_a_value_may_become_a_text_but_not_vanish(given, read, loss):
 @pytest.mark.parametrize(
     ("kind", "old", "new", "rule", "said"),
     [
-        ("codec", ' or re.search(r"[\\r\\n]", value)', "", "ANY TREE", "is gone"),
+        ("codec", "KEY.fullmatch(key) and VALUE.fullmatch(value)", "KEY.fullmatch(key)", "ANY TREE", "is gone"),
         ("step", 'self._field: "mine"', 'self._field: message.body["id"]', "lacks a value", "KeyError"),
     ],
 )

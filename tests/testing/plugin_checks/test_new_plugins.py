@@ -45,7 +45,6 @@ def test_a_new_plugin_keeps_every_rule(tmp_path: Path, kind: str, monkeypatch: p
     expected = {
         "source": ["its protocol has no acknowledgement", *[NO_REDELIVERY] * 3, NO_SERVER, NO_SERVER, NO_LOGIN],
         "target": [NO_SERVER, NO_LOGIN],
-        "codec": ["its sample names no parts"],
     }
     assert [item["said"] for item in findings if not item["tried"]] == expected.get(kind, [])
 
