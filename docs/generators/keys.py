@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import sys
 import types
 import typing
@@ -32,7 +33,7 @@ from esb.config.tools.words import read_words
 from esb.network.tls import Tls
 from esb.plugin import option_types as units
 from esb.plugin.component import Component
-from esb.plugin.extras import install_hint
+from esb.plugin.extras import EXTRAS
 from esb.plugin.registry import Registry, load_plugins
 
 _UNITS: Final = {
@@ -213,7 +214,7 @@ def _format_components(items: Sequence[Component[Any]]) -> str:
     parts = []
     for item, own in zip(items, rows, strict=True):
         parts.append(f"### {_KINDS[item.kind]} `{item.name}`")
-        parts += [f"Needs `{install_hint(extra)}`." for extra in sorted(set(item.needs.values()))]
+        parts += [f"Needs `pip install {shlex.join(EXTRAS[extra])}`." for extra in sorted(set(item.needs.values()))]
         own = [row for row in own if row not in shared]
         parts.append(_format_table(own) if own else "All its keys are in the shared table below.")
     if shared:

@@ -7,6 +7,9 @@ from __future__ import annotations
 
 import re
 import shlex
+import shutil
+import sys
+from importlib.machinery import PathFinder
 from typing import Final
 
 EXTRAS: Final = {
@@ -42,4 +45,14 @@ def install_hint(package: str, module: str = "") -> str:
     Another word may be the name of a stranger's package: then the hint names only the missing `module`."""
     if package not in EXTRAS and not _REQUIREMENT.fullmatch(package):
         return f"install the package that has the module {module or package}"
-    return f"pip install {shlex.join(EXTRAS.get(package, (package,)))}"
+    return shlex.join([*_install_command(), *EXTRAS.get(package, (package,))])
+
+
+def _install_command() -> list[str]:
+    """Names esb's own Python, because the `pip` on the PATH may belong to another. uv creates environments without
+    pip, and the Docker image removes it."""
+    if PathFinder.find_spec("pip"):  # importlib.util would run a hook of setuptools, which unloads distutils
+        return [sys.executable, "-m", "pip", "install"]
+    if shutil.which("uv"):
+        return ["uv", "pip", "install", "--python", sys.executable]
+    return ["pip", "--python", sys.executable, "install"]

@@ -13,6 +13,7 @@ from support.small_configs import BEGIN, HEAD, errors, lint_messages, loaded, re
 
 from esb.config.specs.components import OutcomeSpec, ReplySpec
 from esb.plugin.component import Component
+from esb.plugin.extras import install_hint
 from esb.plugin.option_types import Duration, Rate
 from esb.plugin.registry import PluginFile, Registry, load_plugins
 
@@ -107,7 +108,7 @@ def test_a_missing_extra_is_reported_with_the_line_to_type() -> None:
         needs={"no_such_module": "sftp"},
     )  # fmt: skip
     assert errors(HEAD + '[target.x]\nsftp = "host"\n', plugins=with_component(sftp)) == [
-        "5:1 E204 target \"x\": \"sftp\" needs a package that is not installed; pip install 'asyncssh>=2.21' 'bcrypt>=4'"
+        f'5:1 E204 target "x": "sftp" needs a package that is not installed; {install_hint("sftp")}'
     ]
 
 

@@ -12,6 +12,7 @@ from support.small_configs import HEAD, lint_messages, loaded, registry
 
 from esb.errors import ConfigError
 from esb.plugin.component import Component
+from esb.plugin.extras import install_hint
 from esb.plugin.registry import PluginFile, Registry
 
 OUT = '[target.out]\nmemory = "out"\n'
@@ -68,9 +69,7 @@ def test_a_package_that_is_not_installed_stops_its_route() -> None:
         open=lambda options, context: nullcontext(None), needs={"no_such_module": "sftp"},
     )  # fmt: skip
     config = loaded(f'{HEAD}{OUT}{GOOD}[route.needs]\nfrom = {{ sftp = "x" }}\nto = ["out"]\n', plugins=without(sftp))
-    assert config.stopped_routes == {
-        "needs": "sftp needs the package no_such_module: pip install 'asyncssh>=2.21' 'bcrypt>=4'"
-    }
+    assert config.stopped_routes == {"needs": f"sftp needs the package no_such_module: {install_hint('sftp')}"}
 
 
 def test_a_mistake_beside_a_refused_plugin_is_an_error_of_the_configuration() -> None:

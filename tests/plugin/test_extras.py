@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 import tomllib
 
 import pytest
@@ -40,7 +41,19 @@ def test_every_shipped_component_needs_only_extras() -> None:
     ],
 )
 def test_an_extra_or_a_requirement_with_a_version_gives_a_command(package: str, hint: str) -> None:
-    assert install_hint(package, "faxmodem") == hint
+    assert install_hint(package, "faxmodem") == f"{sys.executable} -m {hint}"
+
+
+@pytest.mark.parametrize(
+    ("program", "command"),
+    [("pip", "pip --python '/my bus/python' install"), ("uv", "uv pip install --python '/my bus/python'")],
+)
+def test_an_environment_without_pip_is_named_to_another_installer(program, command, tmp_path, monkeypatch) -> None:
+    (tmp_path / program).touch(mode=0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(sys, "path", [str(tmp_path)])
+    monkeypatch.setattr(sys, "executable", "/my bus/python")
+    assert install_hint("yaml") == f"{command} 'pyyaml>=6'"
 
 
 @pytest.mark.parametrize("package", ["fax", "", "esb", "esb[fax]", "ESB[fax]>=0.3", "esb >=0.3", "fax>=2 --pre"])

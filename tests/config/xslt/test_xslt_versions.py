@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from support.stylesheets import XSL, checked, config, module, sheet, transformed, value_of
 
+from esb.plugin.extras import install_hint
+
 SKUS = value_of("//Sku")
 JOINED = '<xsl:value-of select="//Sku" separator=","/>'
 SCRIPT = '<ms:script implements-prefix="cs" language="C#">public string Up(string a) { return a; }</ms:script>'
@@ -56,7 +58,7 @@ async def test_format_1_keeps_the_result_of_a_stylesheet_that_only_says_2_and_wa
 @pytest.mark.parametrize(("body", "format"), [(SKUS, 2), (JOINED, 2), (value_of("for $a in * return 1"), 1)])
 async def test_without_the_extra_a_later_stylesheet_is_an_error(tmp_path: Path, body: str, format: int) -> None:
     [found] = await findings(tmp_path, sheet(body, "2.0"), format)
-    assert found.startswith("error E204") and "extra xslt; pip install 'saxonche>=" in found
+    assert found.startswith("error E204") and f"extra xslt; {install_hint('xslt')}" in found
 
 
 @pytest.mark.slow

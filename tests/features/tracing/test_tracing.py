@@ -24,6 +24,7 @@ from support.waiting import block_until, until
 from esb import Accepted, Incoming, Invalid, Position, Problem
 from esb.config.loader import load
 from esb.engine.bus import Bus, open_bus
+from esb.plugin.extras import install_hint
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_harness, write_config
 
@@ -282,10 +283,7 @@ def test_check_names_the_missing_extra(tmp_path: Path, receiver: Receiver, monke
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk", None)
     output = command_bus.CommandBus(tmp_path, config_text(receiver, TO_FILES)).call("check")
     assert output.exit_code == 2
-    assert (
-        "E204 tracing needs a package that is not installed; pip install 'opentelemetry-exporter-otlp-proto-http>=1.38' 'opentelemetry-sdk>=1.38' 'requests>=2.32.5' 'urllib3>=2'"
-        in output.output
-    )
+    assert f"E204 tracing needs a package that is not installed; {install_hint('otel')}" in output.output
 
 
 async def test_a_traced_batch_has_its_spans_and_its_position(tmp_path: Path, receiver: Receiver) -> None:
