@@ -176,10 +176,12 @@ wheel: $(DEV)
 	$(PY) -m build --no-isolation --wheel --outdir dist . --quiet
 
 # Everything that an installation without a network needs: docs/tasks/install-offline.md.
+# pip would choose wheels for the glibc of this machine, and does not derive older platforms from manylinux_2_28.
 wheelhouse: LOCK := .ci/requirements-extras.lock
+wheelhouse: PLATFORMS = $(patsubst %,manylinux%_$(shell uname -m),$(addprefix _2_,$(shell seq 28 -1 5)) 2014)
 wheelhouse: $(RUN)
 	rm -rf dist/wheelhouse
-	$(PY) -m pip download --disable-pip-version-check --only-binary :all: --require-hashes -r $(LOCK) -d dist/wheelhouse
+	$(PY) -m pip download --disable-pip-version-check --only-binary :all: $(PLATFORMS:%=--platform %) --require-hashes -r $(LOCK) -d dist/wheelhouse
 	$(PY) -m pip wheel --disable-pip-version-check --no-deps --no-build-isolation -w dist/wheelhouse .
 	cp $(LOCK) dist/wheelhouse/requirements.lock
 	tar -c --exclude deploy/secrets README.md CHANGELOG.md SECURITY.md LICENSE docker-compose.yml deploy docs | tar -x -C dist/wheelhouse
