@@ -2,16 +2,20 @@
 # Start it with `docker compose up --build`. docs/tasks/deployment.md says what it needs first.
 # More by profile: embedded (a bus without a broker), rabbit-cluster (a bus on three RabbitMQ nodes), prometheus (with our
 # alerts). deploy/compose/routes.toml has `homes = true`, which a group of several nodes needs.
+
+# The whole folder, because the mount of a single file keeps its old content when git or an editor replaces the file.
+x-project: &project ./deploy/compose:/etc/esb:ro
+
 x-bus: &bus
   image: esb:local
   pull_policy: never
   restart: unless-stopped
   read_only: true
-  tmpfs: ["/tmp:size=64m,mode=1777"]
+  command: ["esb", "run", "-f", "/etc/esb/routes.toml"]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   healthcheck: &bus-health
-    test: ["CMD", "esb", "status", "--running", "-f", "/bus/routes.toml"]
+    test: ["CMD", "esb", "status", "--running", "-f", "/etc/esb/routes.toml"]
     interval: 10s
     timeout: 5s
     start_period: 20s
@@ -62,12 +66,9 @@ services:
     <<: *bus
     # The control API and the web page listen under this name.
     hostname: esb
-    command: ["esb", "run", "-f", "/bus/routes.toml"]
     secrets: [esb_admin_key, rabbitmq_password]
     depends_on: {rabbitmq: {condition: service_healthy}}
-    volumes:
-      - ./deploy/compose/routes.toml:/bus/routes.toml:ro
-      - data:/bus/var
+    volumes: [*project, "data:/bus/var", "tmp:/tmp"]
     ports: ["127.0.0.1:8080:8080", "127.0.0.1:9090:9090"]
   shop:
     <<: *target
@@ -94,31 +95,24 @@ services:
   esb-embedded:
     <<: *bus
     profiles: [embedded]
-    hostname: esb
-    command: ["esb", "run", "-f", "/bus/routes.toml"]
-    environment: {ESB_ENV: embedded}
+    hostname: esb-embedded
+    # Each bus has one node, which is called esb whatever its host name is.
+    environment: {ESB_ENV: embedded, ESB_NODE: esb}
     secrets: [esb_admin_key]
-    volumes:
-      - ./deploy/compose/routes.toml:/bus/routes.toml:ro
-      - ./deploy/compose/routes.embedded.toml:/bus/routes.embedded.toml:ro
-      - data-embedded:/bus/var
+    volumes: [*project, "data-embedded:/bus/var", "tmp-embedded:/tmp"]
     ports: ["127.0.0.1:8081:8080", "127.0.0.1:9092:9090"]
 
   esb-cluster:
     <<: *bus
     profiles: [rabbit-cluster]
-    hostname: esb
-    command: ["esb", "run", "-f", "/bus/routes.toml"]
-    environment: {ESB_ENV: cluster}
+    hostname: esb-cluster
+    environment: {ESB_ENV: cluster, ESB_NODE: esb}
     secrets: [esb_admin_key, rabbitmq_password]
     depends_on:
       rabbit-1: {condition: service_healthy}
       rabbit-2: {condition: service_healthy}
       rabbit-3: {condition: service_healthy}
-    volumes:
-      - ./deploy/compose/routes.toml:/bus/routes.toml:ro
-      - ./deploy/compose/routes.cluster.toml:/bus/routes.cluster.toml:ro
-      - data-cluster:/bus/var
+    volumes: [*project, "data-cluster:/bus/var", "tmp-cluster:/tmp"]
     ports: ["127.0.0.1:8082:8080", "127.0.0.1:9093:9090"]
   rabbit-1:
     <<: *rabbit-node
@@ -154,4 +148,15 @@ services:
 secrets:
   esb_admin_key: {file: ./deploy/secrets/admin_key}
   rabbitmq_password: {file: ./deploy/secrets/rabbitmq_password}
-volumes: {data: {}, data-embedded: {}, data-cluster: {}, rabbitmq: {}, rabbit-1: {}, rabbit-2: {}, rabbit-3: {}, prometheus: {}}
+volumes:
+  data: {}
+  data-embedded: {}
+  data-cluster: {}
+  tmp: {}
+  tmp-embedded: {}
+  tmp-cluster: {}
+  rabbitmq: {}
+  rabbit-1: {}
+  rabbit-2: {}
+  rabbit-3: {}
+  prometheus: {}

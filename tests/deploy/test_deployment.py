@@ -16,6 +16,7 @@ import subprocess
 import sys
 import tomllib
 import venv
+from importlib.metadata import distributions
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +35,7 @@ from support.waiting import until
 
 from esb.admin.monitoring.metrics import Metrics
 from esb.cli import esb
+from esb.config.file_paths import SYSTEM_WIDE
 from esb.config.loader import load
 from esb.features.alerts.gauges import Details, alarm_gauges
 from esb.plugin.extras import EXTRAS
@@ -249,17 +251,30 @@ def test_a_bus_of_the_compose_file_fits_the_command_line_its_configuration_and_t
     check = parsed(service["healthcheck"]["test"][1:])
     assert (check.params["file"], check.params["running"]) == (file, True)
     mounted = {item.split(":")[1]: item.split(":")[0] for item in service["volumes"]}
-    table = load(ROOT / mounted[str(file)], load_plugins())
+    assert (file, mounted[str(file.parent)]) == (SYSTEM_WIDE, "./deploy/compose"), "git replaces single files"
+    assert mounted["/tmp"] in COMPOSE["volumes"], "a download may be larger than the memory"
+    table = COMPOSE_CONFIG
     assert f"{file.parent / table.bus.data}" in mounted
     assert f"{file.parent / table.bus.data}" == last("VOLUME")
     inside = {port.rpartition(":")[2] for port in service["ports"]}
-    assert (table.bus.http, table.bus.admin, inside) == ("0.0.0.0:8080", "esb:9090", {"8080", "9090"})
+    assert (table.bus.http, inside) == ("0.0.0.0:8080", {"8080", "9090"})
     assert f"{settings_of(name)['page_url'].removeprefix('http://')}:9090" in service["ports"]
-    assert str(table.bus.admin).rpartition(":")[0] == service["hostname"]
+    assert settings_of(name)["admin"] == f"{service['hostname']}:9090"
     used = {table.bus.admin_key} | ({table.bus.broker_password} if broker_of(name) != "embedded" else set())
     read = {table.secrets[str(reference).removeprefix("secret:")] for reference in used}
     assert read == {f"file:/run/secrets/{secret}" for secret in service["secrets"]}
     assert secs(service["stop_grace_period"]) > float(table.bus.drain)
+
+
+def test_no_two_services_share_a_host_name() -> None:
+    assert [service.get("hostname", name) for name, service in SERVICES.items()] == list(SERVICES)
+
+
+@pytest.mark.parametrize("name", BUSES)
+def test_a_bus_keeps_the_volume_and_the_node_name_of_earlier_releases(name: str) -> None:
+    service = SERVICES[name]
+    assert f"data{name.removeprefix('esb')}:/bus/var" in service["volumes"]
+    assert service.get("environment", {}).get("ESB_NODE", service["hostname"]) == "esb"
 
 
 def test_the_targets_of_the_configuration_are_services_of_the_file() -> None:
@@ -273,10 +288,9 @@ def test_the_targets_of_the_configuration_are_services_of_the_file() -> None:
 
 def settings_of(name: str) -> dict[str, Any]:
     """The `[bus]` of a service, from the mounted file of its environment if it has one."""
-    mounted = {item.split(":")[1]: item.split(":")[0] for item in SERVICES[name]["volumes"]}
     environment = SERVICES[name].get("environment", {}).get("ESB_ENV")
-    file = mounted[f"/bus/routes.{environment}.toml" if environment else "/bus/routes.toml"]
-    return tomllib.loads((ROOT / file).read_text())["bus"]
+    file = f"routes.{environment}.toml" if environment else "routes.toml"
+    return tomllib.loads((ROOT / "deploy" / "compose" / file).read_text())["bus"]
 
 
 def broker_of(name: str) -> str:
@@ -323,7 +337,7 @@ def test_no_secret_stands_in_the_file_in_a_command_or_in_the_environment_of_a_bu
     """A variable that must be set (`:?`) would be asked for by every service, also by those that do without."""
     for name, service in SERVICES.items():
         assert "${" not in str(service.get("command")).replace("$${", ""), name
-        assert name not in BUSES or service.get("environment", {}).keys() <= {"ESB_ENV"}
+        assert name not in BUSES or service.get("environment", {}).keys() <= {"ESB_ENV", "ESB_NODE"}
         for variable, value in service.get("environment", {}).items():
             if re.search("PASS|COOKIE|KEY", variable):
                 assert re.fullmatch(r"\$\{\w+:-\}", value), variable
@@ -365,10 +379,11 @@ def test_rabbitmq_starts_with_the_password_of_the_file_or_not_at_all(
 def moved(folder: Path, addresses: dict[str, str]) -> None:
     """The configuration of the compose file, at this machine's addresses, with its secrets in a folder of the test."""
     for file in (ROOT / "deploy" / "compose").glob("*.toml"):
-        text = file.read_text().replace("/run/secrets/", f"{folder}/secrets/")
+        text = file.read_text().replace("/run/secrets/", f"{folder}/secrets/").replace("/bus/", f"{folder}/")
         for pattern, address in addresses.items():
             text = re.sub(pattern, address, text)
         (folder / file.name).write_text(text)
+    _copied(ROOT / "deploy" / "compose" / "lookups", folder / "lookups")
     (folder / "secrets").mkdir()
 
 
@@ -378,7 +393,7 @@ async def test_a_bus_of_the_compose_file_routes_orders_and_has_its_page_behind_t
 ) -> None:
     """It has only the command, the variables and the secrets of its service."""
     service, port, page, peer = SERVICES[name], free_port(), f"127.0.0.1:{free_port()}", Peer()
-    own = {'"compose"': f'"{name}"', "0.0.0.0:8080": f"127.0.0.1:{port}", r"(esb|127\.0\.0\.1):909\d\b": page}
+    own = {'"compose"': f'"{name}"', "0.0.0.0:8080": f"127.0.0.1:{port}", r"(esb[\w-]*|127\.0\.0\.1):909\d\b": page}
     moved(tmp_path, {**own, r"http://\w+:900\d": peer.address, r"rabbit(mq|-\d):5672": f"127.0.0.1:{broker.port}"})
     secrets = {"esb_admin_key": "k" * 64, "rabbitmq_password": "a/b c$%41"}
     for secret in service["secrets"]:
@@ -388,7 +403,7 @@ async def test_a_bus_of_the_compose_file_routes_orders_and_has_its_page_behind_t
     request.addfinalizer(broker.delete_queues)
     broker.set_permissions("esb", ".*", ".*", ".*")
     run, check = (
-        [word.replace("/bus/", f"{tmp_path}/") for word in words]
+        [word.replace("/etc/esb/", f"{tmp_path}/") for word in words]
         for words in (service["command"][1:], service["healthcheck"]["test"][2:])
     )
     variables = service.get("environment", {})
@@ -513,6 +528,19 @@ def unit(file: str = "esb.service") -> dict[str, list[str]]:
     return found
 
 
+def test_the_page_copies_the_whole_project_without_its_store_and_secrets(tmp_path: Path) -> None:
+    wanted = {"routes.toml", "routes.prod.toml", "lookups/plants.csv", "contracts/var/order.xsd", "adapters/fax.py"}
+    for name in (*wanted, "var/esb.db", "secrets/admin", ".git/config"):
+        (tmp_path / "shop" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "shop" / name).touch(mode=0o600)
+    copy = tmp_path / "etc"
+    copy.mkdir()
+    (line,) = re.findall(r"(?m)^tar .*", (ROOT / "docs/tasks/deployment.md").read_text())
+    subprocess.run(line.replace("/etc/esb", "etc"), shell=True, cwd=tmp_path, check=True, umask=0o022)
+    modes = {str(path.relative_to(copy)): path.stat().st_mode & 0o777 for path in copy.rglob("*") if path.is_file()}
+    assert modes == dict.fromkeys(wanted, 0o640)
+
+
 def test_devices_are_hidden_until_the_drop_in_allows_serial_lines() -> None:
     serial = unit("esb-serial.conf")
     assert (unit()["PrivateDevices"], serial["PrivateDevices"]) == (["yes"], ["no"])
@@ -626,6 +654,7 @@ def test_the_wheelhouse_is_made_and_installed_as_the_page_says(tmp_path: Path) -
     clean, download, wheel, lock, papers = done.stdout.splitlines()
     assert clean == "rm -rf dist/wheelhouse"
     assert {"download", "--require-hashes", ":all:", EXTRAS_LOCK, "dist/wheelhouse"} <= set(download.split())
+    assert max(map(int, re.findall(r"--platform manylinux_2_(\d+)", download))) == 28
     assert {"wheel", "--no-deps", "dist/wheelhouse"} <= set(wheel.split())
     assert lock == f"cp {EXTRAS_LOCK} dist/wheelhouse/requirements.lock"
     for name in ("deploy", "docs"):
@@ -651,6 +680,19 @@ def test_the_wheelhouse_is_made_and_installed_as_the_page_says(tmp_path: Path) -
     _, locked, own = typed.splitlines()
     assert "--no-index --find-links wheelhouse --require-hashes -r wheelhouse/requirements.lock" in locked
     assert "--no-index --no-deps wheelhouse/esb-*.whl" in own
+
+
+@pytest.mark.slow
+def test_the_page_names_each_library_that_offers_no_permissive_licence() -> None:
+    shipped = dict(pins(EXTRAS_LOCK))
+    copyleft = set()
+    for metadata in (item.metadata for item in distributions()):
+        name = metadata["Name"].lower().replace("_", "-")
+        licence = str([metadata.get_all(key) for key in ("License-Expression", "License", "Classifier")])
+        if name in shipped and not re.search(r"\b(MIT|BSD|Apache|PSF)\b", licence):
+            copyleft.add(name)
+    section = (ROOT / "docs/tasks/install-offline.md").read_text().partition("## Licences")[2]
+    assert {"asyncssh", "ldap3"} <= copyleft <= set(re.findall(r"`([\w-]+)`", section))
 
 
 def test_no_file_that_deploys_names_a_package_index() -> None:
