@@ -34,7 +34,7 @@ def write_manual(folder: Path, pages: dict[str, str]) -> Path:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("questions", "first", "least"),
-    [(EVERYDAY_QUESTIONS, 3, 12), (OTHER_QUESTIONS, 3, 27), (NEWCOMER_QUESTIONS, 2, 94), (FIRST_DAY_QUESTIONS, 1, 27)],
+    [(EVERYDAY_QUESTIONS, 3, 12), (OTHER_QUESTIONS, 3, 27), (NEWCOMER_QUESTIONS, 2, 94), (FIRST_DAY_QUESTIONS, 1, 28)],
 )
 @pytest.mark.soak(ci_step=3)
 def test_one_of_the_first_hits_answers_a_question(questions: dict[str, str], first: int, least: int) -> None:

@@ -161,6 +161,7 @@ FIRST_DAY_QUESTIONS = {
     "read files from a folder": r"/(files|file-to-file-json|csv-folder-to-http)\.md",
     "write a file": r"/(files|file-to-file-json)\.md",
     "how do I install esb": r"/install\.md",
+    "stop esb": r"#stop-esb",
     "start the bus": r"/(tutorial|deployment)\.md",
     "my first route": r"/(tutorial|routes)\.md",
     "receive an HTTP request": r"/(http|http-request-reply)\.md",
