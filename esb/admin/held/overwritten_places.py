@@ -153,4 +153,6 @@ def are_known(writes: Collection[Write]) -> bool:
 
 
 def _without_doubts(writes: Sequence[Write], target: str, age: Age) -> list[Write]:
-    return [it if it.detail else it._replace(key=ANY_KEY) for it in writes] or [Write(target, ANY_KEY, age)]
+    """Also drops the rows, because these writes stay in memory for as long as their item is held."""
+    kept = [write._replace(key=write.key if write.detail else ANY_KEY, row=b"") for write in writes]
+    return kept or [Write(target, ANY_KEY, age)]

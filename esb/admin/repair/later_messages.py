@@ -72,7 +72,7 @@ class LaterMessages:
             return item
         if guard.takes_lists(item.target) and not self._command.is_whole:  # `reenter` keeps a later list
             return item
-        found = _find_newer_than(db, guard, family, item)
+        found = _find_newer_than(db, guard, family, item, self._command)
         if found is None:
             return item
         if not found.doubt:
@@ -188,7 +188,7 @@ def _skip_dependents(
 
 
 def _find_newer_than(
-    db: sqlite3.Connection, guard: NewerValues, family: Family, item: DeliveryDifference
+    db: sqlite3.Connection, guard: NewerValues, family: Family, item: DeliveryDifference, command: Command
 ) -> Outdated | None:
     if item.kind == "same" and item.sent and item.sent.position is None:
         return next(iter(guard.find(db, [item.sent.delivery.row]).values()), None)
@@ -197,11 +197,20 @@ def _find_newer_than(
     message = wanted.member.message
     is_row = message.row == family.head.message.row and message.uid != family.head.message.uid
     planned = Planned(wanted.target, wanted.line_key, wanted.body, wanted.delivery.values)
-    return find_newer(db, guard, message.row, planned, part=message.part if is_row else None)
+    was_delivered = item.sent is not None and item.sent.state == "delivered"
+    is_correction = was_delivered and item.kind == "different" and not command.is_whole
+    part = message.part if is_row else None
+    return find_newer(db, guard, message.row, planned, part=part, is_correction=is_correction)
 
 
 def find_newer(
-    db: sqlite3.Connection, guard: NewerValues, row: int, planned: Planned, part: int | None = None
+    db: sqlite3.Connection,
+    guard: NewerValues,
+    row: int,
+    planned: Planned,
+    *,
+    part: int | None = None,
+    is_correction: bool = False,
 ) -> Outdated | None:
     """The newer value that a planned delivery of the message in this row would overwrite."""
-    return next(iter(guard.find_planned(db, {row: ("", [planned])}, part=part)), None)
+    return next(iter(guard.find_planned(db, {row: ("", [planned])}, part=part, is_correction=is_correction)), None)

@@ -142,6 +142,23 @@ async def test_only_the_same_fields_prevent_the_correction_of_a_delivered_patch(
         assert bool(found) == is_passed
 
 
+async def test_an_upsert_agrees_with_a_later_one_only_until_that_is_pruned(tmp_path):
+    async with open_shop(tmp_path, SQL) as shop:
+
+        def agrees(db):
+            guard = NewerValues(shop.harness.bus.config)
+            [write] = guard.records.of_output("x", {}, json.dumps(OLD).encode(), age=(1, 0))
+            guard.index.load(db, [write])
+            return guard.index.agrees_with_later(db, write)
+
+        await shop.send(OLD, "400")
+        await shop.send({"sku": "A1", "n": OLD["n"]})
+        await shop.watch()
+        assert await shop.store.query(agrees)
+        await shop.prune()
+        assert not await shop.store.query(agrees)
+
+
 async def test_only_a_write_that_has_arrived_is_a_reason_to_discard(tmp_path):
     async with open_shop(tmp_path, PUT) as shop:
         await shop.send(OLD, "400")

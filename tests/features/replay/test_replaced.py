@@ -4,15 +4,11 @@ import sqlite3
 from contextlib import asynccontextmanager, closing
 
 import pytest
-from support.waiting import until
+from support.changed_replays import replay, warnings_of_changes
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held
-from esb.admin.held.failed_deliveries import Planning
-from esb.admin.repair.commands import CHANGED
 from esb.features.replay.changed import list_changed
-from esb.features.replay.handlers import show_replay, start_replay
-from esb.features.replay.planned_commands import _try_stores
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow
@@ -45,24 +41,6 @@ async def open_shop(folder, text, *files):
                 await harness.send("r", "\n".join(["id,pieces", *rows.split(), ""]))
                 await harness.settled()
             yield harness, db
-
-
-async def warnings_of_changes(harness):
-    planning = Planning(harness.bus.config, harness.bus.registry, command=CHANGED)
-    _, _, warnings = await _try_stores(planning, planning.config, {"kind": "delivered", "all": True, "changed": True})
-    return warnings
-
-
-async def replay(harness, **fields):
-    control = create_control_bus(harness.bus)
-    await start_replay(control, {"kind": "delivered", "all": True, "name": "one", **fields})
-
-    async def has_ended():
-        await harness.advance(0.5)
-        return (await show_replay(control, {"name": "one"}))["phase"] != "running"
-
-    await until(has_ended)
-    return await show_replay(control, {"name": "one"})
 
 
 @pytest.mark.soak(ci_step=7)

@@ -182,8 +182,11 @@ class NewerValues:
             delivery = deliveries[row]
             original = original_of(originals_of(delivery.parent), delivery.part) if delivery.part else None
             verdicts = self.index.judge_loaded(db, own, ignored=behind if are_new else _unless_delivered(delivery))
+            is_correction = delivery.state == "delivered" and row in with_other_content
+            if is_correction:
+                verdicts = self._clear_agreeing(db, own, verdicts)
             verdicts = add_others(own, verdicts, others)
-            if delivery.state == "delivered" and row in with_other_content:
+            if is_correction:
                 verdicts = _as_correction(verdicts)
             if _are_equal(verdicts):
                 behind.remove(row)
@@ -206,6 +209,16 @@ class NewerValues:
                 behind.remove(row)
         doubted = {} if are_new else self.find_left_behind(db, rows) | self._find_uncorrected_deliveries(db, rows)
         return doubted | {row: it for row, it in outdated.items() if not (it.is_weak and row in doubted)}
+
+    def _clear_agreeing(
+        self, db: sqlite3.Connection, writes: Sequence[Write], verdicts: Sequence[Verdict]
+    ) -> list[Verdict]:
+        """Returns the verdicts without the doubts about columns that have the same values in all later writes."""
+        cleared = []
+        for write, verdict in zip(writes, verdicts, strict=True):
+            is_harmless = verdict.kind == "unknown" and self.index.agrees_with_later(db, write)
+            cleared.append(NEWER if is_harmless else verdict)
+        return cleared
 
     def _find_uncorrected_deliveries(self, db: sqlite3.Connection, rows: Sequence[int]) -> dict[int, Outdated]:
         if not self._is_strict_anywhere:
@@ -325,12 +338,14 @@ class NewerValues:
         *,
         part: int | None = None,
         marked: Collection[int] = (),
+        is_correction: bool = False,
     ) -> list[Outdated]:
         """Returns the outdated ones among messages.
 
         `plans` has, by the row of each, its id and the deliveries that it would get. With `part` they are those of the
         row with that number, in a part of many rows. The messages in the rows `marked` have the mark of
-        `outdated_marks.py`, which decides where the index does not.
+        `outdated_marks.py`, which decides where the index does not. With `is_correction` the plans replace delivered
+        contents, and are judged as `find` judges those.
         """
         age_of = age_reader(db)
         writes: dict[str, list[Write]] = {}
@@ -341,7 +356,8 @@ class NewerValues:
             for target, order_key, body, values in outputs:
                 own = self.records.of_output(target, values, body, age, order_key)
                 if own and self._is_guarded(target, order_key):
-                    own = self.records.targets[target].widen(own)
+                    if not is_correction:
+                        own = self.records.targets[target].widen(own)
                     writes[uid] += [it._replace(age=(*it.age, sys.maxsize)) for it in own]  # its parts are not newer
                     if self.records.config.targets[target].is_unordered:  # its delivery is judged by `strict`
                         with_others.add(uid)
@@ -351,7 +367,10 @@ class NewerValues:
         others = self.others.judge(db, chain.from_iterable(writes.values()))
         findings = []
         for row, (uid, _) in plans.items():
-            verdicts = add_others(writes[uid], self.index.judge_loaded(db, writes[uid], ignored=()), others)
+            verdicts = self.index.judge_loaded(db, writes[uid], ignored=())
+            if is_correction:
+                verdicts = self._clear_agreeing(db, writes[uid], verdicts)
+            verdicts = add_others(writes[uid], verdicts, others)
             if not select_value(db, _IS_UNSENT, (row,)):
                 verdicts = _as_correction(verdicts)
             finding = _sum_up(uid, verdicts, is_held=uid not in with_others)

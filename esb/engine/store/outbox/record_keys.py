@@ -73,6 +73,13 @@ class Write(NamedTuple):
     """An order key that is not the `key`. Deliveries that cannot be read by this configuration are known by it."""
     content: str = ""
     """A digest of all that is written. Empty where that is not known."""
+    row: bytes = b""
+    """The JSON with the `columns` of an upsert."""
+
+    def agrees_with(self, other: Write) -> bool:
+        """Whether two upserts have the same value in each column that both write."""
+        shared = self.columns & other.columns
+        return _spell_cells(self.row, shared) == _spell_cells(other.row, shared)
 
 
 class TargetRecords:
@@ -252,6 +259,7 @@ class TargetRecords:
             line=blank.line,
             former_key=blank.former_key,
             content=_digest_content(placeholders, repr(sorted(cells.items())).encode()),
+            row=row if columns else b"",
         )
 
     @cached_property
@@ -318,6 +326,11 @@ class RecordKeys:
         )
         left_out = _read_left_out(db, delivery, records.list_key)
         return [write for write in writes if write.key not in left_out]
+
+
+def _spell_cells(row: bytes, columns: Collection[str]) -> set[tuple[str, str]]:
+    """Returns these columns with their values as texts, because `1` and `true` are equal in Python."""
+    return {(name.lower(), repr(value)) for name, value in _decode_row(row).items() if name.lower() in columns}
 
 
 def _digest_content(placeholders: str, body: bytes) -> str:

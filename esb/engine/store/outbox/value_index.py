@@ -247,6 +247,20 @@ class ValueIndex:
                 break
         return is_equal
 
+    def agrees_with_later(self, db: sqlite3.Connection, write: Write) -> bool:
+        """Whether a loaded upsert leaves all later values as they are, although it shares columns with them.
+
+        The index has no values, so this is False once a later body is pruned.
+        """
+        if not write.row:
+            return False
+        if any(any(self._targets[name].list_later(write)) for name in self._list_neighbours(write.target)):
+            return False
+        values = self._targets[write.target]
+        met = (entry for key, entry in values.list_later(write) if _compare(write, key, entry) != "none")
+        upserts = (values.read_upsert(db, entry) for entry in met)
+        return all(later is not None and write.agrees_with(later) for later in upserts)
+
     def count_read(self) -> int:
         """Returns how many deliveries were read."""
         return sum(len(values.read_rows) for values in self._targets.values())
@@ -265,6 +279,8 @@ class _TargetValues:
         self._entries: dict[str, list[Entry]] = {}
         """The same for the deliveries in `read_rows`."""
         self.read_rows: set[int] = set()
+        self._upserts: dict[int, dict[str, Write]] = {}
+        """The results of `read_upsert`, by delivery and content. A part of many rows is read only once."""
         self._unread: defaultdict[str, list[int]] = defaultdict(list)
         """By order key: deliveries that are read when their key is asked for."""
         self._keys: set[str] | None = set()
@@ -309,6 +325,16 @@ class _TargetValues:
             for entries in (self._stored, self._entries):
                 for entry in takewhile(lambda it: it.age > age, reversed(entries.get(key, ()))):
                     yield key, entry
+
+    def read_upsert(self, db: sqlite3.Connection, entry: Entry) -> Write | None:
+        """Returns the upsert that an entry stands for, if it has arrived and its body is still stored."""
+        if not (entry.has_ended and entry.content):
+            return None
+        if entry.delivery not in self._upserts:
+            deliveries = iter_deliveries(db, [entry.delivery])
+            writes = [write for stored in deliveries for write in self._records.of_delivery(db, stored, age=())]
+            self._upserts[entry.delivery] = {write.content: write for write in writes if write.row}
+        return self._upserts[entry.delivery].get(entry.content)
 
     def _judge_without_key(self, db: sqlite3.Connection, age: Age, ignored: Container[int]) -> Verdict:
         replaces = self._records.targets[self._target].replaces
