@@ -15,6 +15,7 @@ import time
 from collections.abc import Sequence
 from contextlib import chdir, closing, nullcontext
 from http.client import HTTPConnection
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -32,6 +33,8 @@ KINDS = ("dead", "parked", "quarantine")
 DAY_S = 86400.0
 ROUNDS, ROUND_S, WORK_S = 3, 400.0, 0.3
 """After each turn the time jumps so often, each time past all retries, and the bus works."""
+XML_PACKAGE = "esb.message.xml" if find_spec("esb.message.xml") else "esb.message"
+"""Releases before 0.9 have no folder for XML."""
 
 Facts = dict[str, list[str]]
 
@@ -44,7 +47,7 @@ def run_week(job: str, seed: int) -> list[Facts]:
         chdir(folder),
         patch.object(logging.getLogger(), "handlers", [logging.NullHandler()]),
         patch("esb.plugin.watchdog.Watchdog.watching", nullcontext),  # these two need real threads
-        patch("esb.message.xml.xml_threads.prepare_lxml"),
+        patch(f"{XML_PACKAGE}.xml_threads.prepare_lxml"),
         closing(Machine()) as machine,
         closing(Site(machine, JOBS[week.job], week.format)) as site,
     ):
