@@ -102,6 +102,7 @@ class PlanComparison:
     def __init__(self, before: Replanner, after: Replanner) -> None:
         self._read_tree = after.tree
         self._names = after.config.names
+        self._new_planners = after.planners
         self._old_requests = before.requests
         self._new_requests = after.requests
         self._field_names = FieldNames(after, before.config)
@@ -118,8 +119,10 @@ class PlanComparison:
         ends = _Ends(not before.lacks_reply, not after.lacks_reply)
         targets = {name: ends.limit(_match(old[name], new[name])) for name in sorted({*old, *new})}
         shown = {self._names.shown("target", name): item for name, item in targets.items()}
-        found = [item for item in _compare_failures(before, after, self._names) if ends.shows(item.kind)]
+        remaining, drops = self._separate_dropped_rows(before)
+        found = [item for item in _compare_failures(remaining, after, self._names) if ends.shows(item.kind)]
         failures = {item.kind for item in found}
+        found += drops
         found += _compare_targets(before, after, shown, failures, ends, self._names)
         for name, item in shown.items():
             found += self._compare_content(f"to {name}", f"go to {name}", item)
@@ -142,6 +145,22 @@ class PlanComparison:
                 PlanDifference("otherwise", "an inner key", "differ in the idempotency key of a part or a later route")
             )
         return found, targets
+
+    def _separate_dropped_rows(self, before: ReplanResult) -> tuple[list[ReplanResult], list[PlanDifference]]:
+        """The old plans without the held rows that a release would now drop, and the difference for these rows.
+
+        The new plan of their file does not show their end, because its read leaves them out."""
+        remaining = []
+        drops = {}
+        for plan in before.with_inner():
+            planner = self._new_planners.get(plan.route) if _failed(plan) else None
+            drop = None if planner is None else planner.doubts.find_drop(plan.decision.doubts)
+            if drop is None:
+                remaining.append(plan)
+            else:
+                what = f"a held row dropped ({drop.reason})"
+                drops[what] = PlanDifference("passes", what, f"have {what}")
+        return remaining, list(drops.values())
 
     def _compare_outputs(
         self, before: ReplanResult, after: ReplanResult, ends: _Ends, failures: set[DifferenceKind]
@@ -314,9 +333,9 @@ def _by_nothing(sent: Sent) -> object:
     return None
 
 
-def _compare_failures(before: ReplanResult, after: ReplanResult, names: Names) -> Iterator[PlanDifference]:
+def _compare_failures(before: Sequence[ReplanResult], after: ReplanResult, names: Names) -> Iterator[PlanDifference]:
     """Plans of equally many messages are compared place by place: one part may fail where another no longer does."""
-    plans = list(before.with_inner()), list(after.with_inner())
+    plans = before, list(after.with_inner())
     by_place = len(plans[0]) == len(plans[1])
     old, new = (
         [((at * by_place, item.route, item.state, item.code), item) for at, item in enumerate(side) if _failed(item)]

@@ -33,8 +33,9 @@ class DoubtReview:
     def review(self, pending: Unplanned, record: NewMessage, plan_again: Callable[[], NewMessage]) -> PlanEnded | None:
         """Returns the end that replaces this plan; None if the plan stays. Reports the doubts that hold nothing."""
         decisions = pending.context.decisions
-        if any(map(self._is_foot, decisions.doubts)):
-            return PlanEnded("dropped", "this line is the foot of its table")
+        drop = self.find_drop(decisions.doubts)
+        if drop is not None:
+            return drop
         if PURPOSE.get().tried_doubt is not None or (record.state in HELD_STATES and not list(_list_sent(record))):
             return None
         row_doubts = [
@@ -52,6 +53,12 @@ class DoubtReview:
             if doubt not in harmful or not self._route.spec.strict or is_noting_guesses():
                 self.report(doubt, uid, is_harmless=doubt not in harmful)
         return self._find_hold([*harmful, *_without_rows(decisions.doubts)], pending.message)
+
+    def find_drop(self, doubts: Iterable[Doubt]) -> PlanEnded | None:
+        """The end of a stored row with these doubts, if the read now leaves that row out; otherwise None."""
+        if any(map(self._is_foot, doubts)):
+            return PlanEnded("dropped", "this line is the foot of its table")
+        return None
 
     def require_none(self, doubts: Iterable[Doubt], message: Message) -> None:
         """Raises PlanEnded if a staged step has guessed for this message."""
