@@ -153,4 +153,5 @@ def list_problems() -> list[str]:
     partner with a history, and a lost copy holds nothing: both have their own tests."""
     section = (ROOT / "docs/reference/errors/W481.md").read_text().split("\n## Problems")[1].split("\n## ")[0]
     rows = [line[2:] for line in section.splitlines() if line.startswith("| ")][2:]
-    return [next(filter(row.startswith, EXAMPLES), row) for row in rows if "D543" not in row and "`tap`" not in row]
+    rows = [row for row in rows if "D543" not in row and not row.startswith("the copy of a `tap`")]
+    return [next(filter(row.startswith, EXAMPLES), row) for row in rows]
