@@ -107,7 +107,7 @@ def test_the_text_of_a_sender_never_acts_in_the_terminal(shop: CommandBus) -> No
 
 @pytest.mark.quick
 def test_commands_print_in_one_place() -> None:
-    files = Path(esb.cli.__file__).parent.glob("*.py")
+    files = Path(esb.cli.__file__).parent.rglob("*.py")
     assert [file.name for file in files if re.search(r"\b(s?echo|print)\(", file.read_text())] == ["terminal.py"]
 
 

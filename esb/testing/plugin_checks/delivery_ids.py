@@ -54,6 +54,6 @@ def compare_attempts(delivery_id: str, first: Sequence[bytes], repeat: Sequence[
 
 
 def _find_ids(delivery_id: str, messages: Sequence[bytes]) -> set[str]:
-    """Finds the id in the messages, together with a suffix such as the `-2` of a second attempt."""
-    pattern = re.escape(delivery_id) + r"(?:[-_]\w+)?"
+    """Finds the id in the messages, together with the number of an attempt behind it, such as `-2`."""
+    pattern = re.escape(delivery_id) + r"(?:[-_]\d\b)?"
     return set(re.findall(pattern, repr(messages)))  # some peers record strings or objects

@@ -14,6 +14,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from esb.config.toml.keys import struct_keys
 from esb.engine.delivery.delivery_builder import compile_templates
 from esb.engine.routing.compiled_route import fill_template
 from esb.engine.routing.component_services import BusServices
@@ -256,7 +257,7 @@ async def _check_moves(trial: Trial) -> None:
 
 async def _try_repeat(trial: Trial) -> str:
     """Delivers one message twice. For a target that declares "by id", describes the id that its peer got."""
-    async with open_target_session(trial) as session:
+    async with open_target_session(trial, options=_options_for_id(trial)) as session:
         seconds = WORK_S if trial.sample.target_peer else 1.0
         plain = session.new_delivery()
         delivery = WatchedDelivery.of(plain)
@@ -270,6 +271,15 @@ async def _try_repeat(trial: Trial) -> str:
         if trial.component.idempotent != "by id":
             return ""
         return compare_attempts(plain.id, first, session.arrived[len(first) :], is_read=bool(delivery.id_reads))
+
+
+def _options_for_id(trial: Trial) -> dict[str, str]:
+    """Names a header for the id, because a target with the option `headers` only has to send its id then."""
+    component = trial.component
+    needs_name = component.idempotent == "by id" and "headers" in struct_keys(component.options)
+    if needs_name and trial.sample.target_peer and "id_header" not in trial.sample.options:
+        return {"id_header": "Idempotency-Key"}
+    return {}
 
 
 async def _deliver_one(opening: AbstractAsyncContextManager[Session], seconds: float) -> BaseException | None:

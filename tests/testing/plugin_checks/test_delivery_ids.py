@@ -21,18 +21,34 @@ NEW_ID = "str(uuid.uuid4())"
         ("by id", "uuid.uuid5(uuid.NAMESPACE_URL, delivery.id).hex", BODY_WITH_TIME, "ok", "not confirmed"),
         ("by id", "delivery.message_id", BODY_WITH_TIME, "ok", "not confirmed"),
         ("by id", "delivery.content.hex()", BODY, "ok", "the body must have one"),
+        ("by id", 'f"{delivery.id}_{time.time_ns()}"', BODY, "ok", "the peer gets the same id"),
         ("no", NEW_ID, BODY, "ok", ""),
         ("yes", NEW_ID, BODY, "ok", ""),
     ],
 )
 @pytest.mark.soak(ci_step=3)
 def test_only_a_changing_id_breaks_the_declaration(tmp_path, declared, key, body, verdict, said):
-    text = render_plugin("target", "mine")["mine.py"]
-    changes = {"import esb": "import esb, time, uuid", "by id": declared, "delivery.id": key, BODY: body}
+    output = check_repeat(tmp_path, {"by id": declared, "delivery.id": key, BODY: body})
+    assert output.startswith(verdict)
+    assert said in output
+
+
+def test_a_target_with_headers_is_tried_with_a_header_for_its_id(tmp_path):
+    changes = {
+        'are inherited."""': 'are inherited."""\n    headers: dict[str, str] = {}',
+        "yield MineTarget(pool)": "MineTarget.header = context.id_header\n        yield MineTarget(pool)",
+        "delivery.id": '(delivery.id if self.header else "none")',
+        BODY: BODY_WITH_TIME,
+    }
+    assert "the peer gets the same id" in check_repeat(tmp_path, changes)
+
+
+def check_repeat(folder, changes):
+    """Returns the result of the rule for repeats, for the scaffold of a target with these changes."""
+    text = render_plugin("target", "mine")["mine.py"].replace("import esb", "import esb, time, uuid")
     for old, new in changes.items():
         assert old in text
         text = text.replace(old, new)
-    (tmp_path / "mine.py").write_text(text)
-    _, output = run_command("plugin", "check", str(tmp_path / "mine.py"), "--rule", "a repeat")
-    assert output.startswith(verdict)
-    assert said in output
+    (folder / "mine.py").write_text(text)
+    _, output = run_command("plugin", "check", str(folder / "mine.py"), "--rule", "a repeat")
+    return output

@@ -97,7 +97,7 @@ class PageFetcher:
     def _method_and_body(self, url: str, scope: Mapping[str, Any], progress: Progress) -> tuple[str, bytes]:
         """Returns the method and the body of the request for a page.
 
-        All pages of a poll have the same body, with the state at its beginning."""
+        The bodies of all pages use the state from the beginning of the poll."""
         options = self._options
         is_link = options.next is not None and progress.url
         if not (options.next_method == "POST" if is_link else options.is_post):
