@@ -261,6 +261,8 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     """By target: the compiled `read` of its entry in `held_row_keys`, if that has one."""
     indexed_reads: Mapping[int, tuple[Path, ...]] = {}
     """By the index of a step: the reads of its response, if the first page may be enough for them."""
+    own_404_rules: frozenset[str] = frozenset()
+    """The asked targets whose 404 stays a rejection, also for a step with `miss`."""
 
     @cached_property
     def mask(self) -> Mask:

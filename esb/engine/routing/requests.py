@@ -145,7 +145,8 @@ def plan_request(
         delivery = replace(delivery, values={**delivery.values, REQUEST_ID_KEY: request_id})
     if question.promise or question.target in step.spec.promises:
         delivery = replace(delivery, values={**delivery.values, REPEATABLE_KEY: ""})
-    if question.number == 1 and _may_miss(step, question.target):  # a later page must exist
+    expects_404 = _may_miss(step, question.target) and question.target not in planner.route.own_404_rules
+    if expects_404 and question.number == 1:  # a later page must exist
         delivery = replace(delivery, values={**delivery.values, MAY_MISS_KEY: ""})
     copies = planner.recipients.make_copies(context) if context.copies else ()
     if context.decisions.doubts:

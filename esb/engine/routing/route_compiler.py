@@ -18,6 +18,7 @@ from esb.config.lint.fields.variables import Reading, route_readings
 from esb.config.maps.attributes import with_attribute_defaults
 from esb.config.maps.compiler import MapCompiler
 from esb.config.model import Config
+from esb.config.not_found import targets_with_own_rule
 from esb.config.passed_logins import passed_logins
 from esb.config.reading_routes import find_reading
 from esb.config.request_inputs import InputFinder
@@ -158,6 +159,7 @@ class RouteCompiler:
             hide=tuple(self._config.hidden_fields),
             numberings=self._numberings,
             indexed_reads=self._find_indexed_reads(spec, steps, steps_of_route(without=("copy",))),
+            own_404_rules=targets_with_own_rule(self._config, spec),
             held_row_keys=row_keys,
             key_reads={name: await self._compile_step(key.read, place) for name, key in row_keys.items() if key.read},
         )

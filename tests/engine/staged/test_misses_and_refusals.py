@@ -120,7 +120,7 @@ async def test_data_counts_after_a_restart_but_not_for_another_url(tmp_path: Pat
     ("rule", "state"),
     [
         ("", "dropped"),
-        ("ok = 'status == 200'", "dropped"),
+        ("ok = 'status == 200'", "quarantined"),
         ("ok = 'status == 200 || (status == 404 && has(reply.unknown))'", "quarantined"),
         ('classes = { 404 = "permanent" }', "quarantined"),
     ],
@@ -234,3 +234,14 @@ async def test_a_waiver_lets_a_refusal_count_as_not_found() -> None:
     async with open_harness(config_of(NULL) + waiver) as bus:
         await look_up(bus, 400)
         assert await states(bus) == ["done"]
+
+
+@pytest.mark.parametrize("section", ["[target.spare]", "[route.r]"])
+async def test_a_policy_that_repeats_rejections_waits_for_a_late_record(section: str) -> None:
+    text = config_of(NULL.replace("crm", "spare")).replace(section, f'{section}\nretry = "again"')
+    async with open_harness(text + "[retry.again]\npermanent = { attempts = 2 }") as bus:
+        bus.targets["spare"].answer(404, FOUND, 404, 404)
+        for _ in range(2):
+            await bus.send("r", '{"id":1}')
+            await bus.advance(5)
+        assert bus.targets["erp"].bodies == [b'{"id":1,"x":{"rows":[7]}}', b'{"id":1,"x":null}']

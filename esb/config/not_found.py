@@ -1,0 +1,24 @@
+"""Whether the configuration has its own rule for a 404, which then stays a rejection even if a step has `miss`."""
+
+from __future__ import annotations
+
+from esb.config.model import Config
+from esb.config.specs.routes import RouteSpec
+from esb.config.ways import requests_of
+
+
+def targets_with_own_rule(config: Config, route: RouteSpec) -> frozenset[str]:
+    """The targets that the route asks, and whose 404 may not mean that the key is unknown."""
+    return frozenset(name for _, name in requests_of(route) if _has_own_rule(config, route, name))
+
+
+def _has_own_rule(config: Config, route: RouteSpec, name: str) -> bool:
+    """`ok` says which responses count. A policy that repeats rejections waits for a record that comes late."""
+    target = config.targets.get(name)
+    if target is None:
+        return False
+    if getattr(target.options, "ok", None) is not None:
+        return True
+    if config.retry[route.retry or target.retry].permanent.attempts > 1:
+        return True
+    return any(_has_own_rule(config, route, member) for member in target.members)
