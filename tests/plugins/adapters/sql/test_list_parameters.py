@@ -205,3 +205,11 @@ FORMS = {
 def test_a_comparison_is_found_in_each_spelling_and_nowhere_else(kind, text):
     found = find_comparisons(bind_names(text, "postgresql")[0], "postgresql")
     assert (["member" if item.is_member else "operand" for item in found] or ["none"]) == [kind]
+
+
+@pytest.mark.parametrize(("sign", "left"), [("IN", ["3"]), ("NOT IN", ["1", "2", "3"])])
+async def test_several_parameters_of_in_may_be_the_json_of_a_text_column(db, sign, left):
+    db.run("""UPDATE t SET note = '["' || sku || '"]'""")
+    async with opened(db, statement=f"DELETE FROM t WHERE note {sign} (:old, :new)") as target:
+        await outcomes(target, [{"old": ["A"], "new": ["7"]}])
+    assert numbers(db) == left
