@@ -211,7 +211,7 @@ class ClientPool(Generic[Client]):
                 raise NotAttempted(f"all connections to {self.__server.title} were in use; nothing was sent")
 
     async def __log_in(self, slot: Slot, claim: Claim) -> Loan[Client] | None:
-        """Returns None if the login was refused, but an open client can do the work."""
+        """Returns None if the login has failed, but an open client can do the work, or has made room."""
         slot.client = PooledClient(self._connect, self._context)
         try:
             client = await slot.client.opened
@@ -219,6 +219,8 @@ class ClientPool(Generic[Client]):
             slot.client.task.cancel()
             self.__pool.fail_login(slot, error)
             if isinstance(error, Unauthorized) and self.__pool.has_client_for(claim):
+                return None
+            if type(error) is Unavailable and await self.__pool.make_room_at_server():
                 return None
             raise
         self.__pool.confirm_login(slot)

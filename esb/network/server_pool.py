@@ -220,6 +220,17 @@ class ServerPool:
         ]
         return any(_may_take(claim.use, slot) for slot in self._idle + returning)
 
+    async def make_room_at_server(self) -> bool:
+        """Closes the longest idle client that is kept for a group, and waits for its end. Returns False without one.
+
+        The server may allow fewer clients than the pool, and steady uses would never let theirs expire."""
+        oldest = next((slot for slot in self._idle if slot.use.group is not None), None)
+        if oldest is None or oldest.client is None:
+            return False
+        self.close_idle(lambda slot: slot is oldest)
+        await asyncio.wait([oldest.client.task])
+        return True
+
     def release(self, slot: Slot) -> None:
         """Takes a sound client back."""
         slot.idle_since = self._last_turn = time.monotonic()

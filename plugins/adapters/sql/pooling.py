@@ -91,7 +91,8 @@ class Connections:
         self._address = parse_address(options.sql)
         self._sharing = sharing_of(options)
         self._pool = self._new_pool(self._sharing, size=None if self._sharing == "reserved" else DEFAULT_CONNECTIONS)
-        is_alone = self._sharing == "reserved" or self._address.kind == "sqlite" or names_session(options)
+        has_state = keeps_session(options) or names_session(options)
+        is_alone = self._sharing == "reserved" or self._address.kind == "sqlite" or has_state
         self._needs_group = not is_alone and not leaves_no_state(options)
         self._grouped_at = -math.inf
         self._triggers: frozenset[str] = frozenset()

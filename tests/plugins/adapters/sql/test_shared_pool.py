@@ -9,6 +9,7 @@ import asyncpg
 import pytest
 from esb_plugins.adapters.sql import SOURCE, TARGET, pooling
 from esb_plugins.formats.json import esb_codecs
+from msgspec.structs import replace
 from support.bus_process import BusProcess
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of
 from support.ports import free_port
@@ -245,7 +246,7 @@ route.patient = {{ from.http = "POST /patient", to = ["patient"] }}
 
 
 @pytest.mark.parametrize("way", WAYS)
-@pytest.mark.parametrize("options", [{"table": "noted"}, {"table": "stamped"}, {"statement": "CALL note(:n)"}])
+@pytest.mark.parametrize("options", [{"table": "noted"}, {"table": "stamped"}])
 async def test_more_targets_than_connections_need_no_further_login(postgresql, way, options):
     async with Uses(postgresql, way) as uses:
         pools = await ServerPools.of(uses.services)
@@ -297,3 +298,26 @@ CREATE TRIGGER note BEFORE INSERT ON plain FOR EACH ROW SET NEW.n = @seen""")
             for target in [await uses.open(table, table=table) for table in ("untidy", "plain")] * 2:
                 await target.deliver(delivery({"n": 1}))
         assert db.run("SELECT n FROM plain") == ["NULL", "NULL"]
+
+
+@pytest.mark.parametrize("way", ["direct", pytest.param("odbc", marks=pytest.mark.psqlodbc)])
+async def test_the_setting_of_a_procedure_stays_unknown_to_another_in_a_full_pool(postgresql, way):
+    postgresql.run("""TRUNCATE noted;
+CREATE OR REPLACE PROCEDURE sign_in(n int) LANGUAGE sql AS $$SELECT set_config('shop.clerk', 'Ann', false)$$""")
+    async with Uses(postgresql, way) as uses:
+        pools = await ServerPools.of(uses.services)
+        pools.set_sizes({"sign_in": 1})
+        targets = [await uses.open(name, statement=f"CALL {name}(:n)") for name in ("sign_in", "note")]
+        for target in targets * 2:
+            await target.deliver(delivery({"n": 1}))
+    assert postgresql.run("SELECT clerk FROM noted") == ["NULL", "NULL"]
+
+
+async def test_tables_with_triggers_make_room_for_each_other_at_a_full_server(postgresql):
+    postgresql.run(f"TRUNCATE stamped; CREATE USER few PASSWORD '{PASSWORD}' CONNECTION LIMIT 3 IN ROLE esb")
+    limited = replace(postgresql, url=postgresql.url.replace("esb@", "few@"))
+    async with Uses(limited) as uses:
+        for number in range(4):
+            target = await uses.open(f"t{number}", table="stamped")
+            await target.deliver(delivery({"n": 1}))
+    assert postgresql.run("SELECT count(*) FROM stamped") == ["4"]
