@@ -23,6 +23,7 @@ class KnownHeader:
     def __init__(self, names: Sequence[str], named: Collection[str] = ()) -> None:
         self._names = names
         self._is_unused = isinstance(named, UsedColumns) and not named
+        self._named = named
         self._is_below_numbers = False
         self._folded = list(map(_fold, names))
         self._known = set(self._folded) - {""}
@@ -91,7 +92,8 @@ class KnownHeader:
         if self._is_unused or not self._names_in(cells):
             return
         has_moved_names = self._has_moved_names(cells)
-        if has_moved_names and (WORK.get().is_strict or not self._may_be_row(cells)):
+        is_harmless = self._may_be_row(cells) or self._keeps_used_columns(cells)
+        if has_moved_names and (WORK.get().is_strict or not is_harmless):
             message = f"line {line} is a second header, with the columns in other places"
             raise DecodeError(f"{message}; put it and its rows into a file of their own", code="M218", line=line)
         if has_moved_names:
@@ -117,6 +119,13 @@ class KnownHeader:
     def is_reordered_in(self, cells: Sequence[str]) -> bool:
         """Whether a line is a header that has some of these names in other places."""
         return self._has_moved_names(cells) and not self._may_be_row(cells)
+
+    def _keeps_used_columns(self, cells: Sequence[str]) -> bool:
+        """Whether a second header has all columns that the route uses in their old places."""
+        if len(cells) != len(self._names) or not self.has_all_used(self._named):
+            return False
+        used = set(map(_fold, self._named))
+        return all(_fold(cell) == name for cell, name in zip(cells, self._folded, strict=True) if name in used)
 
     def _may_be_row(self, cells: Sequence[str]) -> bool:
         """Whether the names in a line may be values of a table of texts, such as grades or a list of fields."""

@@ -182,3 +182,13 @@ def test_a_table_of_the_configuration_refuses_a_second_header_in_another_order()
     diagnostics = Mock()
     CsvFile(Path("t.csv"), FileForm(), diagnostics, data=b"id,qty\nA,1\nqty,id\n2,B\n")
     assert "a second header" in str(diagnostics.mock_calls)
+
+
+@in_both_formats
+def test_a_second_header_may_move_the_columns_that_the_route_does_not_use(form):
+    decode = CODECS[form]().with_columns(USED).decode
+    first = "id,qty,net,tax\nA,1,2,3\n"
+    rows = decode(file_of(first + "id,qty,tax,net\nB,4,5,6\n", form)).tree["rows"]
+    assert (rows[-1]["id"], rows[-1]["qty"]) == ("B", "4")
+    with pytest.raises(DecodeError, match="second header"):
+        decode(file_of(first + "id,net,qty,tax\nB,4,5,6\n", form))
