@@ -235,6 +235,13 @@ def read_split_rows(whole: Member) -> Iterator[OpenMessage]:
                     yield from divide_part(part, read_body(part)) or [part]
 
 
+def are_all_rows_done(whole: Member) -> bool:
+    """Whether each row of a split message is still stored, and has been delivered. Blocks."""
+    with open_reader(whole.store, seconds=600.0) as reader:
+        done = reader.query(lambda db: db.execute(f"{_PARTS} AND state = 'done'", (whole.message.row,)).fetchall())
+    return len(done) == whole.message.parts_done
+
+
 def has_body(message: OpenMessage) -> bool:
     return message.body is not None or message.body_file is not None
 

@@ -12,7 +12,7 @@ from msgspec import DecodeError, Struct, msgpack
 from msgspec.structs import replace
 
 from esb.admin.messages.past_configs import LoadedConfig
-from esb.admin.repair.families import Member, SentRequest, has_body, read_split_rows
+from esb.admin.repair.families import Member, SentRequest, are_all_rows_done, has_body, read_split_rows
 from esb.admin.repair.kinds import Cause
 from esb.admin.repair.row_order import are_in_place, hash_columns
 from esb.config.pseudonyms import build_mask
@@ -122,7 +122,10 @@ class Origin(SeenMessages):
         if self._are_in_place is None:
             new_rows = (self._row_at(at).give_to(replace(row, part=at + 1)) for at in range(self._count))
             before = hash_columns(_decode_rows(read_split_rows(whole), replanner), self._count)
-            self._are_in_place = are_in_place(before, hash_columns(_decode_rows(new_rows, replanner), self._count))
+            after = hash_columns(_decode_rows(new_rows, replanner), self._count)
+            # A wrong pair can lose only a row that has not arrived yet.
+            accepts_tie = not replanner.config.is_strict(row.route) and are_all_rows_done(whole)
+            self._are_in_place = are_in_place(before, after, accepts_tie=accepts_tie)
         if not self._are_in_place:
             raise LeftOut(Cause.MOVED_ROWS)
         return new

@@ -34,10 +34,11 @@ def _list_values(tree: Any, path: str = "") -> Iterator[tuple[str, Any]]:
             yield from _list_values(value, f"{path}.{name}")
 
 
-def are_in_place(old: Columns, new: Columns) -> bool:
+def are_in_place(old: Columns, new: Columns, *, accepts_tie: bool = False) -> bool:
     """The fields that keep the most distinct values identify the rows. Most of these must have stayed in place.
 
     If no field tells the rows apart, only their positions are left, and these count if all old rows are known.
+    A tie means that rows have swapped a value, such as debit and credit, or that they were sorted and numbered anew.
     """
     votes: dict[int, list[bool]] = {}
     for path, after in new.items():
@@ -53,4 +54,6 @@ def are_in_place(old: Columns, new: Columns) -> bool:
     if not votes:
         return "" in old and all(old[""])
     best = votes[max(votes)]
+    if best.count(True) == best.count(False):
+        return accepts_tie
     return best.count(True) > best.count(False)

@@ -244,3 +244,17 @@ async def test_an_update_corrects_the_headers_of_an_event(tmp_path: Path) -> Non
         await plant.update()
         await plant.resume()
         assert await plant.taken() == ["A1"]
+
+
+@pytest.mark.parametrize(("answers", "repeated"), [((), [1, -1]), (("422",), [])], ids=["delivered", "one is held"])
+async def test_rows_that_swap_their_values_are_corrected_if_all_were_delivered(
+    tmp_path: Path, answers: tuple[str, ...], repeated: list[int]
+) -> None:
+    config = SPLITTING.replace("[1, 2, 3]", "[1, 2]").replace('"id": n,', '"id": n, "amount": 2 * n - 3,')
+    async with open_plant(tmp_path, config) as plant:
+        plant.harness.targets["erp"].answer(*answers)
+        await plant.order(1)
+        before = await plant.taken(field="amount")
+        await plant.apply(config.replace("2 * n - 3", "3 - 2 * n"))
+        await plant.replay(**REPAIRS["changed"])
+        assert await plant.taken(field="amount") == before + repeated
