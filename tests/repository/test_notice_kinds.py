@@ -95,6 +95,7 @@ CAUSES = {
     'with `short = "pad"`': ["a short last line"],
     "CSV in a found form": ["CSV is sent on"],
     "a found delimiter": ["a found delimiter"],
+    "your own step": ["has caught its timeout"],
     "below a found title": ["looks like a title"],
     "a narrow line": ["a title above the header", "a line above the header"],
     "a line of totals": [

@@ -10,11 +10,13 @@ from support.written_bodies import route_config, written
 
 from esb import ElementOrder, EncodeError, MessageError
 from esb.config.contracts import xsd_checker
+from esb.config.loader import load
 from esb.message.time_limit import LIMIT, extra_time, suppress_bad_data
 from esb.message.xml.xml_known_tags import KnownTags
 from esb.message.xml.xml_pieces import split_document
+from esb.plugin.registry import load_plugins
 from esb.plugin.watchdog import GuardedCall, StepStopped
-from esb.testing.harness import open_harness
+from esb.testing.harness import open_config_harness, open_harness, write_config
 
 pytestmark = pytest.mark.slow
 
@@ -97,3 +99,32 @@ async def test_the_faults_of_a_large_document_are_not_listed_before_it_is_ordere
     monkeypatch.delattr(xsd_checker, "_xsd_problem")
     [sent] = await written(f"<List>{ROW * 800}</List>", steps, ACCEPTS, files=FILES)
     assert sent.decode(encoding).count("<A>3</A><B>2</B>") == 800
+
+
+FALLBACK = """from esb.plugin.watchdog import StepStopped
+def plan(message):
+    try:
+        raise StepStopped
+    except Exception:
+        return message.with_body({"tour": "usual"})
+"""
+
+
+@pytest.mark.parametrize(("strict", "sent"), [("false", [b'{"tour":"usual"}']), ("true", [])])
+async def test_only_strict_holds_the_fallback_of_a_python_step(tmp_path, strict, sent):
+    config = f"""esb = 2
+bus.plugins = "adapters"
+defaults = {{ owner = "tests@example.org", strict = {strict} }}
+target.out.memory = "out"
+[route.r]
+from = {{ memory = "in" }}
+do = [{{ read = "json" }}, {{ python = "tours_{strict}:plan" }}, {{ write = "json" }}]
+to = ["out"]
+"""
+    file = write_config(tmp_path, config, {f"adapters/tours_{strict}.py": FALLBACK})
+    registry = load_plugins(tmp_path / "adapters")
+    async with open_config_harness(load(file, registry), registry, tmp_path) as harness:
+        await harness.send("r", "{}")
+        await harness.settled()
+        assert harness.targets["out"].bodies == sent
+        assert ("step_timeout" in str(harness.bus.notices.list_open())) == bool(sent)
