@@ -17,9 +17,9 @@ The other modules serve that way. Begin each subject with the module that is nam
 - Speed: `short_read.py` builds only the fields in use, and `work_keeper.py` caches the work for waiting messages.
 
 A *stop* is the index of a staged step, which splits, aggregates or asks. A message is stored in front of it, and waits
-at that *stage* until `engine/staged/` continues its planning. `esb/dry_run/` plans without effects (`purpose.py`).
+at that *stage* until `esb/engine/staged/` continues its planning. `esb/dry_run/` plans without effects.
 
-Before you count or log anything during planning, check the `Purpose`. It says whether the steps run for the first time,
-again, or for a preview. `request_builders.py` shows the request that a target would send, if its component has
-`builds_request`.
+Before you count or log anything during planning, check the `Purpose` (`purpose.py`). It says whether the steps run for
+the first time, again, or for a preview. `request_builders.py` shows the request that a target would send, if its
+component has `builds_request`.
 """

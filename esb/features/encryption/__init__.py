@@ -1,6 +1,6 @@
 """New keys for `[bus] encrypt`: takes a changed secret while the bus runs, and converts old rows and files to it.
 
-Begin with `key_watcher.py`. The engine itself seals and opens values (`engine/store/encryption/`).
+Begin with `key_watcher.py`. The engine itself seals and opens values (`esb/engine/store/encryption/`).
 """
 
 from __future__ import annotations
