@@ -140,10 +140,6 @@ def _operands(left: Node, sign: str, right: list[Node]) -> Iterator[Comparison]:
     if sign in _BEFORE_MEMBERS and right[0].text != "(":
         return
     is_plain = sign in _PLAIN_SIGNS and right[0].text == PARAMETER
-    if sign == "IN" and sum(node.text == PARAMETER for node in right[0].inner) > 1:
-        # In `tags IN (:old, :new)` the statement lists the values itself.
-        sign = "="
-        is_plain = True
     numbers = _whole_parameters(right)
     if sign == "BETWEEN":
         numbers += _whole_parameters(right[2:])

@@ -207,9 +207,9 @@ def test_a_comparison_is_found_in_each_spelling_and_nowhere_else(kind, text):
     assert (["member" if item.is_member else "operand" for item in found] or ["none"]) == [kind]
 
 
-@pytest.mark.parametrize(("sign", "left"), [("IN", ["3"]), ("NOT IN", ["1", "2", "3"])])
-async def test_several_parameters_of_in_may_be_the_json_of_a_text_column(db, sign, left):
-    db.run("""UPDATE t SET note = '["' || sku || '"]'""")
-    async with opened(db, statement=f"DELETE FROM t WHERE note {sign} (:old, :new)") as target:
-        await outcomes(target, [{"old": ["A"], "new": ["7"]}])
-    assert numbers(db) == left
+@pytest.mark.parametrize("condition", ["sku IN (:a, :b)", "sku NOT IN (:a, :b)", "NOT (sku IN (:a, :b))"])
+async def test_several_lists_in_one_in_are_refused(db, condition):
+    async with opened(db, statement=f"DELETE FROM t WHERE {condition}") as target:
+        results = await outcomes(target, [{"a": ["A"], "b": ["7"]}])
+    assert numbers(db) == ["1", "2", "3"]
+    assert results == ["Rejected"]
