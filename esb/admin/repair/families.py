@@ -66,6 +66,9 @@ _MEMBERS: Final = f"SELECT id FROM message WHERE parent = ? AND part IS NULL AND
 _SINGLE_ROWS: Final = f"""SELECT id FROM message WHERE parent = ? AND part {_LISTED.format("?")} AND +id > ?
 AND made = 'part' ORDER BY +id"""
 _PARTS: Final = "SELECT id FROM message WHERE parent = ? AND made = 'part'"
+_MAY_BE_UNDELIVERED: Final = f"""WITH RECURSIVE later (id) AS ({_PARTS} UNION
+SELECT c.id FROM later JOIN message c ON c.parent = later.id)
+SELECT 1 FROM later JOIN message m USING (id) WHERE m.state <> 'done' OR m.made = 'event' LIMIT 1"""
 _PRUNED: Final = f"""SELECT DISTINCT name FROM account WHERE book = 'messages' AND hour IN (?, ?)
 AND entry GLOB '{PRUNED_PREFIX}*'"""
 _VERSION: Final = f"""SELECT m.id, m.body, m.edited, d.id, d.edited FROM message m
@@ -236,10 +239,14 @@ def read_split_rows(whole: Member) -> Iterator[OpenMessage]:
 
 
 def are_all_rows_done(whole: Member) -> bool:
-    """Whether each row of a split message is still stored, and has been delivered. Blocks."""
+    """Whether each row of a split message is still stored, and has been delivered, also by later routes. Blocks.
+
+    A row that was published does not count, because a subscriber may still hold it.
+    """
     with open_reader(whole.store, seconds=600.0) as reader:
-        done = reader.query(lambda db: db.execute(f"{_PARTS} AND state = 'done'", (whole.message.row,)).fetchall())
-    return len(done) == whole.message.parts_done
+        parts = reader.query(lambda db: db.execute(_PARTS, (whole.message.row,)).fetchall())
+        undelivered = reader.query(lambda db: db.execute(_MAY_BE_UNDELIVERED, (whole.message.row,)).fetchall())
+    return len(parts) == whole.message.parts_done and not undelivered
 
 
 def has_body(message: OpenMessage) -> bool:

@@ -258,3 +258,16 @@ async def test_rows_that_swap_their_values_are_corrected_if_all_were_delivered(
         await plant.apply(config.replace("2 * n - 3", "3 - 2 * n"))
         await plant.replay(**REPAIRS["changed"])
         assert await plant.taken(field="amount") == before + repeated
+
+
+@pytest.mark.parametrize(("to", "source"), [("route:out", "route = true"), ("topic:sold", 'topic = "sold"')])
+async def test_sorting_and_numbering_loses_no_row_that_a_later_route_holds(
+    tmp_path: Path, to: str, source: str
+) -> None:
+    config = SPLITTING.replace("[1, 2, 3]", "[1, 2]").replace('"id": n,', '"id": n, "sku": n == 1 ? "B" : "A",')
+    config = config.replace('["erp"]', f'["{to}"]\n[route.out]\nfrom = {{ {source} }}\nto = ["erp"]')
+    async with open_plant(tmp_path, config) as plant:
+        await refuse(plant, {"id": 1})
+        await plant.apply(config.replace('"B" : "A"', '"A" : "B"'))
+        await plant.replay(**REPAIRS["dead replay"])
+        assert sorted(await plant.taken(field="sku")) == ["A", "B"]
