@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from esb.config.policies.retry import Dead, Disposition, Failure, History, Park, PauseTarget, RetryAt, classify
 from esb.engine.delivery.delivery_builder import NeedsAttention, ValueMissing
 from esb.engine.delivery.delivery_doubts import is_doubted
+from esb.engine.delivery.expected_misses import DataEvidence
 from esb.engine.delivery.failure_policy import FailurePolicy, LaneSettings
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.delivery.hidden_values import (
@@ -42,7 +43,7 @@ from esb.engine.store.records import AttemptRecord, Settlement, StoredDelivery
 from esb.errors import BodyDamaged, DeliveryError, Rejected, describe
 from esb.message.caller_rules import CALLER_HEADER, ONLY_READS, is_callers_fault, refuses_value
 from esb.message.causes import Cause
-from esb.message.delivery_marks import LISTED_KEY, UNDELETED_KEY
+from esb.message.delivery_marks import LISTED_KEY, MAY_MISS_KEY, UNDELETED_KEY
 from esb.message.exchange import Exchange
 from esb.message.masking import Mask, searchable_text
 from esb.plugin.targets import NotAttempted, Occupied, Reply
@@ -94,7 +95,10 @@ class FailureWriter:
         commits: OutcomeCommits,
         context: LaneContext,
         outage: OutageMonitor,
+        *,
+        evidence: DataEvidence,
     ) -> None:
+        self._data_evidence = evidence
         self._outage = outage
         self.policy = policy
         self.occupancy = Occupancy()
@@ -205,7 +209,14 @@ class FailureWriter:
             ):
                 self.wrong_values.append(row.row)
             return replace(failure, kind="permanent", is_about_values=True)
+        if self._is_unknown_key(row, error):
+            return replace(failure, is_about_values=True)
         return failure
+
+    def _is_unknown_key(self, row: StoredDelivery, error: BaseException) -> bool:
+        """Whether a step expects this "not found" of a target that has returned data. It must not pause the target."""
+        is_not_found = isinstance(error, Rejected) and error.is_not_found
+        return is_not_found and MAY_MISS_KEY in row.values and self._data_evidence.exists
 
     def interrupted(self, row: StoredDelivery) -> None:
         """Records a cancelled attempt: the target may have the delivery."""

@@ -54,7 +54,7 @@ class OutcomeWriter:
     ) -> None:
         self.outage = outage
         self.commits = OutcomeCommits(policy, queue, context, outage)
-        self.failures = FailureWriter(settings, policy, flow, self.commits, context, outage)
+        self.failures = FailureWriter(settings, policy, flow, self.commits, context, outage, evidence=evidence)
         self._data_evidence = evidence
         self._settings = settings
         self._flow = flow

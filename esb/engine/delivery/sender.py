@@ -14,7 +14,7 @@ from esb.engine.delivery.delivery_builder import DeliveryBuilder
 from esb.engine.delivery.expected_misses import accept_miss
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.records import StoredDelivery
-from esb.message.delivery_marks import MAY_MISS_KEY
+from esb.message.delivery_marks import MAY_MISS_KEY, MISS_IS_RESPONSE
 from esb.message.message import Delivery
 from esb.plugin.targets import NotAttempted, Receipt
 
@@ -117,7 +117,7 @@ class DirectSender:
             sending = self._wrapper.send(delivery, (row,), partial(self._connection.deliver, task=task))
         else:
             sending = self._connection.deliver(delivery, task)
-        return accept_miss(row, sending) if MAY_MISS_KEY in row.values else sending
+        return accept_miss(row, sending) if row.values.get(MAY_MISS_KEY) == MISS_IS_RESPONSE else sending
 
     async def _check_and_send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
         await self._builder.check_body(row)

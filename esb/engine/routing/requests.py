@@ -26,7 +26,7 @@ from esb.engine.store.records import (
     NewMessage,
 )
 from esb.errors import MessageError
-from esb.message.delivery_marks import MAY_MISS_KEY, REPEATABLE_KEY, REQUEST_ID_KEY
+from esb.message.delivery_marks import MAY_MISS_KEY, MISS_IS_REJECTION, MISS_IS_RESPONSE, REPEATABLE_KEY, REQUEST_ID_KEY
 from esb.message.guesses import WORK, call_with, note_guess
 from esb.message.ids import derived_uid
 from esb.message.message import Message
@@ -145,9 +145,9 @@ def plan_request(
         delivery = replace(delivery, values={**delivery.values, REQUEST_ID_KEY: request_id})
     if question.promise or question.target in step.spec.promises:
         delivery = replace(delivery, values={**delivery.values, REPEATABLE_KEY: ""})
-    expects_404 = _may_miss(step, question.target) and question.target not in planner.route.own_404_rules
-    if expects_404 and question.number == 1:  # a later page must exist
-        delivery = replace(delivery, values={**delivery.values, MAY_MISS_KEY: ""})
+    if question.number == 1 and _may_miss(step, question.target):  # a later page must exist
+        meaning = MISS_IS_REJECTION if question.target in planner.route.own_404_rules else MISS_IS_RESPONSE
+        delivery = replace(delivery, values={**delivery.values, MAY_MISS_KEY: meaning})
     copies = planner.recipients.make_copies(context) if context.copies else ()
     if context.decisions.doubts:
         planner.doubts.require_none(context.decisions.doubts, message)

@@ -245,3 +245,11 @@ async def test_a_policy_that_repeats_rejections_waits_for_a_late_record(section:
             await bus.send("r", '{"id":1}')
             await bus.advance(5)
         assert bus.targets["erp"].bodies == [b'{"id":1,"x":{"rows":[7]}}', b'{"id":1,"x":null}']
+
+
+@pytest.mark.parametrize("before", [(200,), ()])
+async def test_a_404_that_ok_rejects_pauses_only_a_target_without_data(before: tuple[int, ...], port: int) -> None:
+    text = config_of(NULL).replace(":1/", f":{port}/").replace("[target.crm]", "[target.crm]\nok = 'status == 200'")
+    async with open_harness(text, real=["crm"]) as bus:
+        await look_up(bus, *before, 404, 404, 404)
+        assert bool(pauses(bus)) != bool(before)
