@@ -27,9 +27,11 @@ _SIGNS: Final = str.maketrans({"\u2265": ">=", "\u2264": "<=", "\u2260": "!=", "
 """Word processors and spreadsheets replace `>=` by one sign."""
 
 
-def parse_condition(text: str, parse_number: ParseNumber) -> Condition:
+def parse_condition(text: str, parse_number: ParseNumber, *, lists_ranges: bool = True) -> Condition:
     """Reads a cell: `DE`, `DE | AT`, `! DE | AT`, `>= 100`, `>= 100 < 500`, `100-500`, `*`, `(empty)`. Raises
-    ValueError."""
+    ValueError.
+
+    Without `lists_ranges`, `0..1` in a list is only a text. Decision tables rely on that."""
     if text.strip().startswith(_EXACTLY):
         return Condition(frozenset([text.strip().removeprefix(_EXACTLY).lstrip()]))
     text = text.translate(_SIGNS).strip()
@@ -49,7 +51,8 @@ def parse_condition(text: str, parse_number: ParseNumber) -> Condition:
     low, high = _limits(_DASH_RANGE.fullmatch(text), parse_number)
     if low is not None:
         return Condition(values, low=low, high=high)
-    return Condition(values, negated, ranges=tuple(_listed_ranges(values, parse_number)))
+    ranges = tuple(_listed_ranges(values, parse_number)) if lists_ranges else ()
+    return Condition(values, negated, ranges=ranges)
 
 
 def write_condition(value: str, parse_number: ParseNumber) -> str:
@@ -90,6 +93,11 @@ def _listed_ranges(values: frozenset[Any], parse_number: ParseNumber) -> Iterato
         low, high = _limits(_DOTS_RANGE.fullmatch(name), parse_number)
         if low is not None:
             yield Condition(frozenset([name]), low=low, high=high)
+
+
+def has_range_dots(text: str) -> bool:
+    """Whether a text has the form `1..5`."""
+    return _DOTS_RANGE.fullmatch(text) is not None
 
 
 def _limits(found: re.Match[str] | None, parse_number: ParseNumber) -> tuple[Bound | None, Bound | None]:

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from esb.config.tables.condition_parser import has_range_dots
 from esb.config.tables.decision import Bound, Condition, Rule
 from esb.config.tables.rule_index import ColumnIndex, limit_type, positions_in
 
@@ -33,16 +34,19 @@ def _all_covered(conditions: Sequence[Condition], covering: Sequence[Condition])
 
 
 def find_listed_ranges(rules: Sequence[Rule]) -> Iterator[tuple[Rule, int, str]]:
-    """Ranges of codes in a list or behind `!`, where they are only texts: the rule, its column, and the range."""
+    """Ranges in a list or behind `!`, where they are only texts: the rule, its column, and the range."""
     for rule in rules:
         for column, cell in enumerate(rule.conditions):
             is_list = cell.negated or len(cell.values) > 1
-            ranges = list(filter(_is_code_range, cell.values)) if is_list else []
+            texts = cell.values.difference(*(item.values for item in cell.ranges))
+            ranges = list(filter(_looks_like_range, texts)) if is_list else []
             if ranges:
                 yield rule, column, min(ranges)
 
 
-def _is_code_range(value: Any) -> bool:
+def _looks_like_range(value: Any) -> bool:
+    if has_range_dots(str(value)):
+        return True
     found = _CODE_RANGE.fullmatch(str(value))
     return found is not None and len(found[1]) == len(found[2]) and found[1] < found[2]
 

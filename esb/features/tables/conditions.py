@@ -39,7 +39,7 @@ _PADDED: Final = re.compile(r"\+|-?0\d")
 def _read_rules(table: Table, use: TableUse, rows: Sequence[Row]) -> Iterator[Rule]:
     """A draft has no lines, so the numbers stand for them. Leaves out blank rows, and those with a wrong condition."""
     places = [table.columns_of(use).index(name) for name in use.options["when"]]
-    parse = cache(partial(parse_condition, parse_number=table.parse_number))
+    parse = cache(partial(parse_condition, parse_number=table.parse_number, lists_ranges=use.kind == "routing"))
     for number, (_, cells) in enumerate(rows, 1):
         if not is_blank(cells):
             with suppress(ValueError):

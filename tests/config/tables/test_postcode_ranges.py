@@ -17,26 +17,34 @@ from esb.message.guesses import WORK, Guess, Work, call_with
 from esb.plugin.registry import load_plugins
 
 REGISTRY = load_plugins()
-CONFIG = """esb = 2
+HEAD = """esb = 2
 [defaults]
 owner = "tests@example.org"
 [target.erp]
 memory = "erp"
 [route.orders]
 from = { memory = "in" }
-do = [{ read = "json" }, { decide = "depots", into = "body.depot" }, { write = "json" }]
+"""
+ROUTING = """do = [{ read = "json" }]
+[route.orders.cases]
+otherwise = "park"
+when = { postcode = 'body.zip' }
+table = "FILE"
+"""
+DECISION = """do = [{ read = "json" }, { decide = "depots", into = "body.depot" }, { write = "json" }]
 to = ["erp"]
 [decision.depots]
 when = { postcode = 'body.zip' }
+csv = "FILE"
 """
 TEXT = 'types = { postcode = "text" }'
 LISTED = "postcode: in a list or behind !, 01067-01328 is one value and not a range"
 NEVER = "this row never matches: row {} matches the same messages first"
 
 
-def write_table(folder: Path, cells: list[str], types: str = "", suffix: str = "csv") -> Path:
+def write_table(folder: Path, cells: list[str], types: str = "", suffix: str = "csv", use: str = ROUTING) -> Path:
     """An empty cell gives a blank line. Each other row has a cell of two lines."""
-    rows = [["postcode", "depot"], *([cell, "two\nlines"] if cell else [] for cell in cells)]
+    rows = [["postcode", "to", "note"], *([cell, "erp", "two\nlines"] if cell else [] for cell in cells)]
     path = folder / "lookups" / f"depots.{suffix}"
     path.parent.mkdir()
     if suffix == "csv":
@@ -46,18 +54,19 @@ def write_table(folder: Path, cells: list[str], types: str = "", suffix: str = "
         for row in rows:
             book.worksheets[0].append(row)
         book.save(path)
-    (folder / "routes.toml").write_text(f'{CONFIG}csv = "{path.name}"\n{types}')
+    (folder / "routes.toml").write_text(HEAD + use.replace("FILE", path.name) + types)
     return folder / "routes.toml"
 
 
 def open_finder(file: Path) -> RuleFinder:
-    return RuleFinder(load(file, REGISTRY).decisions["depots"], ConfigFormat(2))
+    config = load(file, REGISTRY)
+    return RuleFinder(config.routes["orders"].decision or config.decisions["depots"], ConfigFormat(2))
 
 
 @pytest.mark.parametrize("suffix", ["csv", "xlsx"])
 @pytest.mark.parametrize("cell", ["01000-09999", "01000..09999", ">= 01000 < 10000"])
 def test_a_range_compares_numbers_also_in_a_column_of_texts(cell: str, suffix: str, tmp_path: Path) -> None:
-    finder = open_finder(write_table(tmp_path, [cell, "", "1000-9999"], TEXT, suffix))
+    finder = open_finder(write_table(tmp_path, [cell, "", "1000-9999"], TEXT, suffix, DECISION))
     expected = {"01067": [1, 2], " 09999 ": [1, 2], "1067": [1, 2], 1067: [1, 2], "00999": [], "10000": [], "": []}
     assert {value: [rule.number for rule in finder.matching_rules([value])] for value in expected} == expected
 
@@ -124,3 +133,11 @@ def test_warnings_keep_zeros_and_count_rows(
 ) -> None:
     problems = find_problems(write_table(tmp_path, cells, types, suffix), REGISTRY)
     assert [problem.message for problem in problems] == warnings
+
+
+@pytest.mark.parametrize(("cell", "inside"), [("0..1 | 1..5", ["0..1"]), ("0..1, 7", ["0..1"]), ("! 0..1", ["1", 0])])
+def test_a_decision_table_keeps_dots_in_a_list_as_text_and_warns(cell: str, inside: list[Any], tmp_path: Path) -> None:
+    file = write_table(tmp_path, [cell], use=DECISION)
+    finder = open_finder(file)
+    assert [value for value in ("0..1", "1", 0) if list(finder.matching_rules([value]))] == inside
+    assert [problem.message for problem in find_problems(file, REGISTRY)] == [LISTED.replace("01067-01328", "0..1")]

@@ -173,7 +173,7 @@ def _read_key_rows(file: CsvFile, on: str) -> CaseFile:
 
 def _read_rule_rows(file: CsvFile, options: CaseFileOptions, route: str, match: Literal["first", "all"]) -> CaseFile:
     as_decision = DecisionOptions(csv=options.table, when=options.when, match=match, types=options.types)
-    rules = read_rules(file, as_decision, results=())
+    rules = read_rules(file, as_decision, results=(), lists_ranges=True)
     if file.has_errors():
         return CaseFile([])
     _warn_about_unused_conditions(file, options)

@@ -64,7 +64,7 @@ def read_decision(folder: Path, name: str, value: Mapping[str, Any], diagnostics
     if file is None or file.has_errors() or not _check_columns(file, options, place, diagnostics):
         return None
     results = [column for column in file.columns if column not in options.when]
-    rules = read_rules(file, options, results)
+    rules = read_rules(file, options, results, lists_ranges=False)
     if file.has_errors():
         return None
     warn_about_cells(file, results, is_only_result=len(results) == 1)
@@ -72,13 +72,13 @@ def read_decision(folder: Path, name: str, value: Mapping[str, Any], diagnostics
     return build_decision(name, file, rules, options)
 
 
-def read_rules(file: CsvFile, options: DecisionOptions, results: Sequence[str]) -> list[Rule]:
+def read_rules(file: CsvFile, options: DecisionOptions, results: Sequence[str], *, lists_ranges: bool) -> list[Rule]:
     """One rule for each row, which gives the columns `results`. Wrong cells are reported."""
     others = [column for column in file.columns if column not in results]
 
     @cache  # most cells of a long table are repeated
     def parse(cell: str) -> Condition:
-        return parse_condition(cell, file.parse_number)
+        return parse_condition(cell, file.parse_number, lists_ranges=lists_ranges)
 
     return [_build_rule(file, row, options, others, parse) for row in file.rows]
 
@@ -143,7 +143,7 @@ def _warn_about_gaps(file: CsvFile, rules: Sequence[Rule], options: DecisionOpti
     for rule, column, text in find_listed_ranges(rules):
         name = list(options.when)[column]
         message = f"{name}: in a list or behind !, {text} is one value and not a range"
-        hint = "for a range, write .. instead of the dash"
+        hint = "give a range a row of its own; only a routing table can list ranges, as in 1..5 | 8..9"
         file.report_fault(rows[rule.line], file.columns.index(name), "W351", message, hint, severity="warning")
     if len(rules) > MAX_ROWS_WITH_GAPS:
         return
