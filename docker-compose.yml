@@ -152,6 +152,7 @@ volumes:
   data: {}
   data-embedded: {}
   data-cluster: {}
+  # Temporary files are on disk, and are not encrypted. With `encrypt` or `pgp`, use a tmpfs or an encrypted disk.
   tmp: {}
   tmp-embedded: {}
   tmp-cluster: {}
