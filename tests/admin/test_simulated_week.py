@@ -32,9 +32,9 @@ RENAME_PAIRS = [*PAIRS, *JOB_PAIRS]
 RENAME_SEEDS = range(5000, 5000 + ROUNDS // 2 * len(RENAME_PAIRS))
 RENAMED_MISTAKE_SEEDS = range(6000, 6000 + len(MISTAKE_PAIRS))
 WORKER_SEEDS = range(7000, 7000 + len(WORKER_PAIRS))
-SEEDS_IN_CI = {2, 4, 6, 8, 48, *JOB_SEEDS[: len(JOB_PAIRS) : 3], 3008, 4031, 5001}
+SEEDS_IN_CI = {2, 4, 6, 8, 15, 48, *JOB_SEEDS[: len(JOB_PAIRS) : 3], 3008, 4031, 5001}
 """Each source and each target, a week in which a row is corrected after a write, one with all of LIST_ACTIONS,
-a week of mistakes, and one with renames."""
+a week of mistakes, one with renames, and one in which a file corrects a held row without `once`."""
 KINDS = (
     (World, ACTIONS, PAIRS, range(ROUNDS * len(PAIRS))),
     (World, ACTIONS, JOB_PAIRS, JOB_SEEDS),

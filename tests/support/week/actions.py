@@ -258,6 +258,9 @@ async def _send_correction(world: World, rows: Sequence[Row]) -> None:
             await _release(world, [item])
         elif is_doubt or item.reason.startswith(("duplicate", "corrected by", "bad rows of")):
             await discard_item(world, item)
+        elif item.reason.endswith("seems to correct it; compare the two files"):
+            assert item.row in {row.id for row in rows}, f"the later file does not have the row of {item}"
+            await discard_item(world, item)
 
 
 ACTIONS = {
