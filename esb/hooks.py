@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
 from functools import cache
 from importlib import import_module
-from typing import ParamSpec, TypeVar
+from typing import ParamSpec, TypeVar, cast
 
 import pluggy
 
@@ -36,7 +36,8 @@ async def enter_hook(
     if caller is None:
         return
     for implementation in reversed(caller.get_hookimpls()):
-        await stack.enter_async_context(implementation.function(argument) or nullcontext())
+        block = cast(AbstractAsyncContextManager[None] | None, implementation.function(argument))
+        await stack.enter_async_context(block or nullcontext())
 
 
 @cache

@@ -262,7 +262,8 @@ class SplitBody:
         self._planner.steps.watch.lists.check_empty(tree, tuple(keys), self.message.tree_rules, is_record=False)
         if not is_required:
             return
-        for value in branches(tree, tuple(keys[:-1])) if keys else [tree]:
+        documents = branches(tree, tuple(keys[:-1])) if keys else [tree]
+        for value in documents:
             for key in keys:
                 value = value.get(key) if isinstance(value, dict) else None
             if value is None:
