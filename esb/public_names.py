@@ -123,15 +123,17 @@ from esb.plugin.codecs import Codec, Envelope, EnvelopeCodec, HeadedCodec
 from esb.plugin.compiled import Program, Text, TextFormat, ValueWriter
 from esb.plugin.component import Component, Trait
 from esb.plugin.context import Auth, Context
-from esb.plugin.effects import StepEffect
+from esb.plugin.declarations.effects import StepEffect
+from esb.plugin.declarations.leftover import Leftover
+from esb.plugin.declarations.location import Location
+from esb.plugin.declarations.numbering import Acknowledgement, Awaited, Numbering
+from esb.plugin.declarations.reach import Reach
+from esb.plugin.declarations.remote import Remote
 from esb.plugin.expiry import expiry_of
 from esb.plugin.extras import install_hint
 from esb.plugin.hookspecs import blocking, hook
-from esb.plugin.leftover import Leftover
-from esb.plugin.location import Location
 from esb.plugin.members import AdapterMembers, CodecMembers, FoldMembers, StepMembers
 from esb.plugin.miss_log import MissLog
-from esb.plugin.numbering import Acknowledgement, Awaited, Numbering
 from esb.plugin.option_types import (
     ChoiceTemplate,
     DateFormat,
@@ -155,8 +157,6 @@ from esb.plugin.option_types import (
     UrlTemplate,
 )
 from esb.plugin.process_clock import ProcessClock
-from esb.plugin.reach import Reach
-from esb.plugin.remote import Remote
 from esb.plugin.remote_steps import Answer, Question, RemoteStep, SerialStep
 from esb.plugin.reply_headers import ReplyHeaders
 from esb.plugin.samples import Move, PeerServer, Sample, Script, SourcePeer, Verdict, lazy_peer

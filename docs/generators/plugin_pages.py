@@ -28,9 +28,9 @@ from esb.plugin.callers import Caller, Credentials
 from esb.plugin.codecs import Codec
 from esb.plugin.component import BUS_OPTIONS, TRAITS, Component
 from esb.plugin.context import Context
-from esb.plugin.effects import StepEffect
+from esb.plugin.declarations.effects import StepEffect
+from esb.plugin.declarations.numbering import Acknowledgement, Awaited, Numbering
 from esb.plugin.members import AdapterMembers, CodecMembers, FoldMembers, StepMembers
-from esb.plugin.numbering import Acknowledgement, Awaited, Numbering
 from esb.plugin.old_names import OLD_EXPORTS, OLD_NAMES
 from esb.plugin.remote_steps import RemoteStep
 from esb.plugin.samples import PeerServer, Sample, Script, SourcePeer

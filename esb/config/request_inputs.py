@@ -19,7 +19,7 @@ from esb.groups import group_pairs
 from esb.message.delivery_marks import source_fields
 from esb.message.message import REQUEST_HEADER
 from esb.message.passed_headers import PROPERTY_PREFIX
-from esb.plugin.effects import UNKNOWN_EFFECT
+from esb.plugin.declarations.effects import UNKNOWN_EFFECT
 
 _ANY: Final = "*"
 _READ: Final = re.compile(r"""(?<![\w.])(header|source)\b(?:\.\??(\w+)\b(?!\s*\()|\[\??["']([^"']*)["']\])?""")

@@ -14,7 +14,7 @@ from esb.config.model import Config
 from esb.config.specs.components import StepSpec
 from esb.config.specs.routes import CaseSpec, RecipientSpec, RouteSpec
 from esb.config.specs.targets import TargetSpec
-from esb.plugin.effects import StepEffect
+from esb.plugin.declarations.effects import StepEffect
 
 Link = Literal["to", "copy", "request", "member", "question"]
 """A receiver is in a `to`, gets copies or requests from a step, is a member of a group, or answers `ask_first`."""

@@ -11,7 +11,7 @@ from esb.network.options import PoolOptions, PortOptions
 from esb.network.pool import ConnectionPool
 from esb.plugin.component import Component
 from esb.plugin.context import Context
-from esb.plugin.location import Location
+from esb.plugin.declarations.location import Location
 
 Port = TypeVar("Port", bound=PortOptions)
 Pool = TypeVar("Pool", bound=PoolOptions)

@@ -15,7 +15,7 @@ from typing import Final
 from msgspec import Struct
 
 from esb.errors import Unavailable
-from esb.plugin.remote import Remote
+from esb.plugin.declarations.remote import Remote
 from esb.redaction import one_line
 
 _NAME: Final = re.compile(r"[a-z0-9_-]{1,63}(?:\.[a-z0-9_-]{1,63})*")

@@ -11,9 +11,9 @@ from esb.errors import OptionError
 from esb.network.addresses import split_address
 from esb.network.tls import Tls
 from esb.plugin.context import Context
+from esb.plugin.declarations.remote import Remote
 from esb.plugin.old_names import renamed
 from esb.plugin.option_types import Duration, Size
-from esb.plugin.remote import Remote
 
 LISTENER_PREFIX: Final = "listener:"
 PORT_PREFIX: Final = "port "

@@ -18,8 +18,8 @@ from esb.network.schema_cache import SchemaCache
 from esb.network.schema_registry import NotRegistered, SchemaRegistry
 from esb.network.tls import Tls
 from esb.plugin.context import Context
-from esb.plugin.reach import Reach
-from esb.plugin.remote import Remote
+from esb.plugin.declarations.reach import Reach
+from esb.plugin.declarations.remote import Remote
 
 _DEFAULT_FOLDER: Final = "maps/registry"
 T = TypeVar("T")

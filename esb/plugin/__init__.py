@@ -14,7 +14,7 @@ To write a plugin, read in this order:
 
 The other modules have one topic each:
 
-- Parts of a declaration: `effects.py`, `leftover.py`, `location.py`, `numbering.py`, `reach.py`, `remote.py`.
+- Parts of a declaration: `declarations/`.
 - Tools for components: `callers.py`, `child_process.py`, `expiry.py`, `known_documents.py`, `miss_log.py`, `mounts.py`,
   `reply_headers.py`.
 - Plugins are found and loaded: `registry.py`, then `local_files.py`, `on_demand.py`, `validation.py`, `extras.py`.

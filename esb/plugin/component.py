@@ -18,14 +18,14 @@ from esb.message.built_request import BuiltRequest
 from esb.message.message import Delivery
 from esb.message.trees.tree_rules import TreeRules
 from esb.plugin.context import Context
-from esb.plugin.effects import StepEffect
-from esb.plugin.leftover import Leftover
-from esb.plugin.location import Location
-from esb.plugin.numbering import Numbering
+from esb.plugin.declarations.effects import StepEffect
+from esb.plugin.declarations.leftover import Leftover
+from esb.plugin.declarations.location import Location
+from esb.plugin.declarations.numbering import Numbering
+from esb.plugin.declarations.reach import Reach
+from esb.plugin.declarations.remote import Remote
 from esb.plugin.old_names import move_old_fields, renamed
 from esb.plugin.option_types import Template
-from esb.plugin.reach import Reach
-from esb.plugin.remote import Remote
 from esb.plugin.remote_steps import Promise
 from esb.plugin.samples import Sample
 from esb.plugin.sources import Lag, Seek

@@ -21,9 +21,9 @@ from esb.plugin.callers import ANONYMOUS, Caller, Credentials
 from esb.plugin.codecs import Codec
 from esb.plugin.compiled import MappedRequest, Program, Text, TextFormat
 from esb.plugin.deadlines import pause_deadline_while_open
+from esb.plugin.declarations.numbering import Acknowledgement
 from esb.plugin.known_documents import KnownDocuments
 from esb.plugin.mounts import Mounts
-from esb.plugin.numbering import Acknowledgement
 from esb.plugin.old_names import move_old_fields, renamed, with_new_names
 from esb.plugin.option_types import RequestMap
 from esb.plugin.progress import expected_wait

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from esb.errors import OptionError, Problem, describe
 from esb.message.message import Message
 from esb.message.trees.tree_types import FieldType, TreeTypes
-from esb.plugin.effects import StepEffect
+from esb.plugin.declarations.effects import StepEffect
 from esb.plugin.old_names import OLD_NAMES
 from esb.plugin.sources import Version
 

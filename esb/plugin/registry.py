@@ -27,10 +27,10 @@ from esb.expressions.checks.suggestions import did_you_mean
 from esb.message.trees.tree_rules import TreeRules, declare_tree_rules
 from esb.plugin.callers import Authenticator
 from esb.plugin.component import Component, Kind
+from esb.plugin.declarations.numbering import Numbering
 from esb.plugin.local_files import find_plugins, hash_plugin, source_files
 from esb.plugin.local_files import load_file as load_file
 from esb.plugin.loop_affinity import loop_bound
-from esb.plugin.numbering import Numbering
 from esb.plugin.on_demand import Components, listed_contributions
 from esb.plugin.plain_calls import PlainServices, plain_function, plain_step
 from esb.plugin.secret_readers import SecretReader

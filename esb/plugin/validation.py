@@ -15,7 +15,7 @@ from esb.errors import ConfigError, Problem, describe, failing_line
 from esb.expressions.checks.suggestions import did_you_mean
 from esb.plugin.callers import Authenticator
 from esb.plugin.component import RESERVED_KEYS, TRAITS, Component, Kind
-from esb.plugin.effects import StepEffect
+from esb.plugin.declarations.effects import StepEffect
 from esb.plugin.secret_readers import BUILT_IN_SCHEMES, SecretReader
 
 PLUGIN_API_VERSION = 1

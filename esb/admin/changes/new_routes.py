@@ -21,8 +21,8 @@ from esb.config.ways import targets_of
 from esb.engine.routing.component_services import BusServices
 from esb.message.masking import Mask
 from esb.network.options import LISTENER_PREFIX, PORT_PREFIX
+from esb.plugin.declarations.remote import Remote
 from esb.plugin.registry import Registry
-from esb.plugin.remote import Remote
 from esb.redaction import mask_login, one_line
 
 _LOOPBACK: Final = {"localhost": "127.0.0.1", "127.0.0.1": "127.0.0.1", "::1": "::1"}

@@ -19,7 +19,7 @@ from esb.engine.bus import Bus
 from esb.engine.delivery.outage import NOT_CONNECTED
 from esb.engine.routing.component_services import BusServices
 from esb.errors import EsbError, describe
-from esb.plugin.reach import Reach
+from esb.plugin.declarations.reach import Reach
 from esb.plugin.registry import Registry
 
 PROBE_TIMEOUT_S: Final = 15.0

@@ -22,7 +22,7 @@ from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import steps_of
 from esb.config.writes import may_change
 from esb.expressions.program import Program
-from esb.plugin.effects import UNKNOWN_EFFECT
+from esb.plugin.declarations.effects import UNKNOWN_EFFECT
 from esb.plugin.option_types import Expression
 
 _TEXT: Final = r"""(?:"[^"]+"|'[^']+')"""

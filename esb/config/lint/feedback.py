@@ -20,7 +20,7 @@ from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.ways import targets_of
 from esb.errors import OptionError
-from esb.plugin.location import Location
+from esb.plugin.declarations.location import Location
 
 _PLACEHOLDER: Final = re.compile(r"\{[^{}]*\}")
 _SERVER: Final = re.compile(r"(?:[a-z0-9+]+://)?(?:[^/@]*@)?(\[[^\]]*\]|[^/:]*)(?::([0-9]+))?(.*)", re.DOTALL)

@@ -13,7 +13,7 @@ from esb.config.route_groups import RouteGroup, chosen_node, find_groups_of_seve
 from esb.config.specs.components import Place, SourceSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.network.addresses import is_loopback
-from esb.plugin.remote import Remote
+from esb.plugin.declarations.remote import Remote
 
 
 class GroupRisk(NamedTuple):

@@ -10,7 +10,7 @@ from esb.config.sections.files.overlay import ComponentNames
 from esb.config.sections.option_values import leaves
 from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
-from esb.plugin.remote import Remote
+from esb.plugin.declarations.remote import Remote
 
 Address = tuple[str, ...]
 """A server with the parts of its path and a last "", or the parts of another name, such as a folder."""

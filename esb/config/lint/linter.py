@@ -84,7 +84,7 @@ from esb.expressions.syntax.syntax_tree import Constant
 from esb.groups import group_pairs
 from esb.message.trees.tree_path import chooses_items
 from esb.plugin.component import Component
-from esb.plugin.effects import UNKNOWN_EFFECT
+from esb.plugin.declarations.effects import UNKNOWN_EFFECT
 from esb.plugin.option_types import DateFormat, Expression, RequestMap, RequestTemplate, Secret, Template
 from esb.plugin.registry import Registry
 

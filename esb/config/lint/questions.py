@@ -14,7 +14,7 @@ from esb.config.sections.unavailable import map_expressions
 from esb.config.specs.components import Place, StepSpec
 from esb.config.specs.targets import AskFirst, TargetSpec
 from esb.config.toml.diagnostics import Diagnostics
-from esb.plugin.effects import StepEffect
+from esb.plugin.declarations.effects import StepEffect
 from esb.plugin.option_types import Duration, RequestMap, Template
 
 _WITHOUT_BODY = ("GET ", "HEAD ")

@@ -20,9 +20,9 @@ from esb.errors import ConfigError, Problem
 from esb.expressions.secret_references import REFERENCE
 from esb.network.egress import Egress
 from esb.plugin.context import Context
+from esb.plugin.declarations.remote import Remote
 from esb.plugin.option_types import decode_option
 from esb.plugin.registry import Registry
-from esb.plugin.remote import Remote
 
 ContextOf = Callable[[ComponentSpec, str], Context]
 

@@ -14,8 +14,8 @@ from esb.config.policies.opening_hours import OpeningHours
 from esb.errors import OptionError
 from esb.message.part_names import NO_NAMES, Names
 from esb.plugin.component import BusOption, Component, Trait
-from esb.plugin.effects import UNKNOWN_EFFECT, StepEffect
-from esb.plugin.location import Location
+from esb.plugin.declarations.effects import UNKNOWN_EFFECT, StepEffect
+from esb.plugin.declarations.location import Location
 from esb.plugin.option_types import Duration, Rate, Template
 from esb.plugin.remote_steps import Promise
 from esb.plugin.sources import Version, dated_version

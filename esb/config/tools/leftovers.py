@@ -9,7 +9,7 @@ from esb.config.model import Config
 from esb.config.sections.topics import remote_subscriptions
 from esb.config.specs.components import ComponentSpec, SourceSpec
 from esb.message.masking import Mask
-from esb.plugin.leftover import Leftover
+from esb.plugin.declarations.leftover import Leftover
 from esb.redaction import mask_login, one_line
 
 _OWN_BROKER = "the broker of the bus"

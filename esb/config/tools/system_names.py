@@ -28,8 +28,8 @@ from esb.config.specs.components import ComponentSpec, Place
 from esb.errors import OptionError
 from esb.message.masking import mask
 from esb.network.options import PORT_PREFIX
-from esb.plugin.reach import Reach
-from esb.plugin.remote import Remote
+from esb.plugin.declarations.reach import Reach
+from esb.plugin.declarations.remote import Remote
 
 SystemKind = Literal["connection", "server", "callers", "local", "bus", "timer", "unknown"]
 """`callers` send to one listener. `local` is a folder, file, device or program of this machine. `bus` is another bus.

@@ -16,7 +16,7 @@ from esb.config.specs.components import SourceSpec
 from esb.config.specs.targets import TargetSpec
 from esb.expressions.secret_references import REFERENCE
 from esb.plugin.context import Context
-from esb.plugin.remote import Remote
+from esb.plugin.declarations.remote import Remote
 
 _USER_IN_URL: Final = re.compile(r"://([^/:\s]+)[^/\s]*@")
 _USER_KEYS: Final = ("user", "username")

@@ -32,9 +32,9 @@ from esb.message.guesses import Guess
 from esb.message.masking import Mask
 from esb.message.part_names import Names
 from esb.plugin.component import ListKey, Trait
-from esb.plugin.effects import StepEffect
+from esb.plugin.declarations.effects import StepEffect
+from esb.plugin.declarations.numbering import Numbering
 from esb.plugin.members import CodecMembers, FoldMembers, StepMembers
-from esb.plugin.numbering import Numbering
 from esb.plugin.option_types import AS_KEY, QUOTING, Template, iter_templates
 from esb.redaction import Secrets
 

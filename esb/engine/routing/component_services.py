@@ -52,11 +52,11 @@ from esb.plugin.callers import Caller, Credentials
 from esb.plugin.codecs import Codec
 from esb.plugin.compiled import TextFormat
 from esb.plugin.context import Auth, Context, Services
+from esb.plugin.declarations.numbering import Acknowledgement, Numbering
 from esb.plugin.known_documents import KnownDocuments
 from esb.plugin.loop_affinity import require_loop
 from esb.plugin.members import CodecMembers
 from esb.plugin.mounts import Mounts
-from esb.plugin.numbering import Acknowledgement, Numbering
 from esb.plugin.option_types import decode_option
 from esb.plugin.registry import Registry
 from esb.plugin.sources import Events, RefusedRows

@@ -60,9 +60,9 @@ from esb.expressions.key_template import KeyTemplate
 from esb.message.csv.joined_rows import ANY_KEY
 from esb.message.topic_names import topic_matches
 from esb.plugin.component import ListKey
+from esb.plugin.declarations.numbering import Numbering
 from esb.plugin.loop_affinity import loop_bound, noting_affinity
 from esb.plugin.members import FoldMembers, step_members
-from esb.plugin.numbering import Numbering
 from esb.plugin.old_names import with_new_names
 from esb.plugin.option_types import QUOTING, RequestMap, Template, iter_templates
 from esb.plugin.registry import is_shipped_file

@@ -12,7 +12,7 @@ from esb.config.route_groups import is_read_at_home
 from esb.config.specs.components import ComponentSpec, SourceSpec
 from esb.engine.bus import Bus
 from esb.features.cluster.status import find_node
-from esb.plugin.remote import Remote
+from esb.plugin.declarations.remote import Remote
 
 _GROUP_PARTS: Final = ("broker", "control", "counters", "homes", "keys", "topics")
 

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from esb.engine.store.encryption.statements import any_form, opened
 from esb.engine.store.outbox.transaction import Transaction
-from esb.plugin.numbering import Acknowledgement, Awaited
+from esb.plugin.declarations.numbering import Acknowledgement, Awaited
 
 ENDED_LIFETIME_S: Final = 90 * 86400.0
 """The time in which a repeated or a second answer is still recognised."""

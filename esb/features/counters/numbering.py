@@ -22,7 +22,7 @@ from esb.errors import DecodeError, DeliveryError, MaybeSent, Rejected, Unavaila
 from esb.features.counters.awaited import Sending
 from esb.features.counters.requests import AskOwner, Count, Expect, Failed, make_ticket
 from esb.message.message import Delivery
-from esb.plugin.numbering import Numbering
+from esb.plugin.declarations.numbering import Numbering
 from esb.plugin.targets import Receipt
 
 log = logging.getLogger("esb.delivery")

@@ -23,7 +23,7 @@ from esb.engine.store.store import Store
 from esb.errors import EsbError, Rejected
 from esb.features.counters.numbers import MAX_NAME_CHARS, clear
 from esb.features.counters.requests import Acknowledge, Count, CounterReply, CounterRequest, Failed, make_ticket, serve
-from esb.plugin.numbering import Acknowledgement
+from esb.plugin.declarations.numbering import Acknowledgement
 from esb.plugin.targets import NotAttempted
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from msgspec import Struct
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.counters import awaited, numbers
 from esb.features.counters.awaited import Sending
-from esb.plugin.numbering import Acknowledgement
+from esb.plugin.declarations.numbering import Acknowledgement
 
 
 class Count(Struct, frozen=True, tag="count"):

@@ -15,7 +15,7 @@ from esb.config.lint.named_files import find_missing_files
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError
 from esb.network.tls import Tls
-from esb.plugin.location import Location
+from esb.plugin.declarations.location import Location
 from esb.testing.plugin_checks.examples import Example
 from esb.testing.plugin_checks.findings import Violation
 from esb.testing.plugin_checks.trial import Trial

@@ -20,7 +20,7 @@ from esb.config.ways import with_inner_steps
 from esb.errors import OptionError
 from esb.expressions import Program, TemplateProgram
 from esb.message.trees.tree_path import TreePath
-from esb.plugin.effects import UNKNOWN_EFFECT
+from esb.plugin.declarations.effects import UNKNOWN_EFFECT
 from esb.plugin.option_types import Template
 
 _ROOT: Final = "local"

@@ -16,8 +16,8 @@ from esb.config.specs.components import Place
 from esb.config.toml.diagnostics import SourceMap
 from esb.errors import OptionError
 from esb.plugin.component import Component
+from esb.plugin.declarations.reach import Reach
 from esb.plugin.option_types import decode_option
-from esb.plugin.reach import Reach
 
 _METHOD: Final = re.compile(r"(?:((?:GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS|\*)(?:,\w+)*|[A-Z]+(?= /)) +)?(.*)", re.S)
 _PLACEHOLDER: Final = re.compile(r"\{[^{}]*\}")

@@ -34,9 +34,9 @@ from esb.errors import DecodeError
 from esb.message.config_format import ConfigFormat
 from esb.message.csv.csv_reader import CsvRecord
 from esb.network.tls import Tls
+from esb.plugin.declarations.remote import Remote
 from esb.plugin.option_types import Duration, Secret, decode_option
 from esb.plugin.registry import Registry
-from esb.plugin.remote import Remote
 
 SQLITE_PREFIX: Final = "sqlite:"
 POSTGRES_PREFIXES: Final = ("postgresql://", "postgres://")

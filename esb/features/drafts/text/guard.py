@@ -22,7 +22,7 @@ from esb.config.sections.tables.lookups import POSTGRES_PREFIXES, SQLITE_PREFIX
 from esb.config.specs.components import ComponentSpec, Place
 from esb.errors import ConfigError, Problem
 from esb.features.drafts.text.outline import Outline, read_outline, section_of
-from esb.plugin.reach import Reach
+from esb.plugin.declarations.reach import Reach
 from esb.plugin.registry import Registry
 
 _POSTGRES_FILES: Final = ("passfile", "servicefile", "sslcert", "sslkey", "sslrootcert", "sslcrl")

@@ -16,7 +16,7 @@ from esb.config.ways import steps_of, with_inner_steps
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.errors import SecretMissing
 from esb.keys import Key, parse_keys
-from esb.plugin.effects import StepEffect
+from esb.plugin.declarations.effects import StepEffect
 from esb.redaction import Secrets
 
 _HEAD: Final = re.compile(rb"((?:tok|hash)\.[0-9a-f]{8}\.)[\w-]{16}")
