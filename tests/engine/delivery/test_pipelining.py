@@ -97,7 +97,7 @@ async def test_a_lane_that_is_cancelled_repeats_only_the_deliveries_without_a_co
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     confirms, on_confirm = [], Client._on_confirm
-    monkeypatch.setattr(Client, "_on_confirm", lambda *given: confirms.append(on_confirm(*given)))
+    monkeypatch.setattr(Client, "_on_confirm", lambda *given, **named: confirms.append(on_confirm(*given, **named)))
     script = Script(tmp_path, "yes", "silence", "yes", "silence", "yes", "yes")
     async with bus_with_broker(tmp_path, script) as bus:
         await send_rows(bus)
