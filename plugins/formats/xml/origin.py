@@ -50,9 +50,9 @@ class Origin:
         """Records the namespaces of an element, of its attributes and of the elements below it."""
         path = (*parent_path, self._elements[element.tag])
         namespace = Namespace(_uri_of(element.tag), element.prefix or "")
-        if not self.ambiguous:
-            first_namespace = self.namespaces.setdefault(path, namespace)
-            self.ambiguous = first_namespace.uri != namespace.uri
+        first_namespace = self.namespaces.setdefault(path, namespace)
+        if first_namespace.uri != namespace.uri:
+            self.ambiguous = True
         if element.keys():
             for tag, key in attribute_keys(element, self._attributes).items():
                 uri = _uri_of(tag)

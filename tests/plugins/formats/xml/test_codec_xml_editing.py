@@ -169,6 +169,20 @@ def test_content_that_would_be_lost_is_refused_until_the_step_allows_it(
     assert codec.decode(written).tree == tree
 
 
+AMBIGUOUS_FIRST = b'<a><c><d xmlns="u1"/></c><c><d xmlns="u2"/></c><line><sku xmlns="u3">1</sku></line></a>'
+
+
+def test_only_the_path_with_two_namespaces_loses_one() -> None:
+    mixed = AMBIGUOUS_FIRST.replace(b"<line>", b"text<line>")  # a change of such text needs a new document
+    written = edited(lambda tree: tree["a"].update({"#text": "z"}), mixed, lossy=["mixed", "namespaces"])
+    assert '<sku xmlns="u3">1</sku>' in written
+
+
+def test_a_new_element_has_the_namespace_of_its_path_although_an_earlier_path_has_two() -> None:
+    written = edited(lambda tree: tree["a"].update(line=[{"sku": "1"}, {"sku": "2"}]), AMBIGUOUS_FIRST)
+    assert '<sku xmlns="u3">2</sku>' in written
+
+
 def test_a_document_written_as_a_whole_keeps_the_namespaces_it_had() -> None:
     body = b'<o:a xmlns:o="u1" xmlns="u2" o:i="1"><b xmlns:p="u3" p:j="2"><p:c/></b><d xmlns=""/></o:a>'
     codec = xml_codec({"n": "u4"}, root="w", declaration=False)
