@@ -23,8 +23,10 @@ pytestmark = pytest.mark.slow
 SAMPLE_SHARE = 0.05
 LOST_NAMESPACE = re.compile(r"(to keep the namespace of @)(?:xml:|xsi:)?([^\s,]+).*? \(information: \w+")
 """Intended changes: without `strict`, each loss of copied XML is information, and its advice is complete."""
-NAMED_CURE = re.compile(r'; write \w+ = "[^"]+" if all files have this form|; its form needs .+? before the check')
-"""Intended too: a declared form or a schema names the cure for a value that it refuses."""
+NAMED_CURE = re.compile(r'; write \w+ = "[^"]+" if all files have this form')
+"""Intended too: a declared form names the cure for a value that it refuses."""
+SCHEMA_CURE = re.compile(r"; its form needs .+? before the check")
+"""So does a schema, in place of the full stop of its message."""
 SAMPLED_IN_FORMAT_1 = (trials.unmapped_to_xml, trials.numbers, trials.wrong_formats, trials.public_maps)
 
 Generator = Callable[[Draw], Iterator[Project]]
@@ -59,6 +61,7 @@ def assert_same_results(releases: Sequence[Release], generate: Generator, draw: 
         bodies = {f"{name}-{at}": body for name, sent in project.bodies.items() for at, body in enumerate(sent)}
         for label, was in before.items():
             now = NAMED_CURE.sub("", after.get(label, ""))
+            now = SCHEMA_CURE.sub(".", now)
             if LOST_NAMESPACE.sub(r"\1\2", now) != LOST_NAMESPACE.sub(r"\1\2", was):
                 (folder / label).write_bytes(bodies.get(label, b""))
                 differences.append(describe_difference(str(folder / label), was, now))
