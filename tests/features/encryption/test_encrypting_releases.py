@@ -35,7 +35,8 @@ async def contents(store: Store) -> tuple[object, ...]:
 
 
 def files_with_value(folder: Path) -> list[Path]:
-    return [path for path in folder.rglob("*") if path.is_file() and VALUE in path.read_bytes()]
+    """Searches the data folders. Beside them an archive has what its buses have delivered."""
+    return [path for path in folder.glob("**/var/**/*") if path.is_file() and VALUE in path.read_bytes()]
 
 
 @pytest.mark.slow
