@@ -61,15 +61,17 @@ def read_until(process: subprocess.Popen[str], words: str) -> str:
 
 
 def left_over(*names: str) -> list[str]:
-    """Processes that work in these folders of the demo."""
+    """Processes that work in these folders of the demo, or have their home there, as RabbitMQ 4 does."""
+    folders = [ROOM / name for name in names]
     found = []
     for entry in Path("/proc").glob("[0-9]*"):
         try:
-            folder = str((entry / "cwd").readlink())
+            cwd = (entry / "cwd").readlink()
+            command = (entry / "cmdline").read_text(errors="replace").replace("\0", " ")
         except OSError:
             continue
-        if any(Path(folder).is_relative_to(ROOM / name) for name in names):
-            found.append((entry / "cmdline").read_text().replace("\0", " "))
+        if any(cwd.is_relative_to(folder) or f"-home {folder}/" in command for folder in folders):
+            found.append(command)
     return found
 
 

@@ -33,6 +33,7 @@ from esb.admin.operation.sources import reset_source
 from esb.cli import main
 from esb.config.loader import load
 from esb.engine.ingress.stored_problems import read_problems
+from esb.engine.store.reader import query_store
 from esb.features.sql_lookups import lookup_refresh
 from esb.testing.harness import Harness, open_config_harness
 
@@ -487,10 +488,15 @@ async def test_the_log_names_a_driver_that_holds_a_large_export_whole(db, tmp_pa
 @on_all
 @pytest.mark.soak(ci_step=3)
 async def test_a_million_rows_are_exported_in_little_memory_in_spite_of_a_kill(db: Server, tmp_path: Path) -> None:
+    """A reset asks for the only run, so that no second export has begun when the memory is read."""
     fill(db, 1_000_000)
-    written(tmp_path, config(db, 'query = "SELECT * FROM t", every = "5s", export = {}'))
+    written(tmp_path, config(db, 'query = "SELECT * FROM t", export = { cron = "0 2 1 1 *" }'))
     bus = BusProcess(tmp_path, fork=False)
     async with bus.running():
+        position = "SELECT 1 FROM cursor WHERE source = 'route.stock' AND name = ''"
+        await until(lambda: query_store(tmp_path / "var", lambda store: store.execute(position).fetchone()))
+        status, answer = await bus.ask("/sources/reset", {"name": "stock"})
+        assert status == 200, answer
         await until(lambda: any(file.stat().st_size > 10**6 for file in (tmp_path / "var/bodies").rglob("*")))
         bus.kill()
     assert not files(tmp_path / "out")
