@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 from msgspec import Struct
@@ -17,7 +17,7 @@ from esb.engine.store.counter_guards import is_owner
 from esb.engine.store.reader import open_database
 from esb.engine.store.sqlite import cursor_table, migrations
 from esb.engine.store.sqlite.locations import find_stores
-from esb.engine.store.sqlite.open_checks import DATABASE_NAME
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, read_only_uri
 from esb.errors import StoreError
 
 log = logging.getLogger("esb")
@@ -122,3 +122,15 @@ def retire_store(data: Path, number: int, now: float) -> Path:
         if (folder / name).exists():
             (folder / name).rename(place / name)
     return place
+
+
+def read_retired_ids(data: Path) -> set[str]:
+    """The ids of the stores that `retire_store` has moved aside, as far as users have not deleted them.
+
+    An id is not encrypted, so this needs no key."""
+    ids = set()
+    for file in (data / RETIRED_FOLDER).glob(f"*/{DATABASE_NAME}"):
+        uri = f"{read_only_uri(file)}&immutable=1"  # otherwise SQLite would create a -wal file
+        with suppress(sqlite3.Error), closing(sqlite3.connect(uri, uri=True)) as db:
+            ids.update(node for (node,) in db.execute("SELECT id FROM node"))
+    return ids

@@ -47,6 +47,7 @@ from esb.features.workers.news_socket import NewsSocket
 from esb.features.workers.ownership import Ownership, describe_divided_groups
 from esb.features.workers.repeats.by_key import KeyRequest
 from esb.features.workers.repeats.finder import OutcomeAtWorker, OutcomeRequest, RepeatFinder, ReplyRequest
+from esb.features.workers.retired_stores import read_retired_ids
 from esb.features.workers.shared_limits import SharedLimits
 from esb.features.workers.worker_group import WorkerGroup
 from esb.plugin.sources import Accept, Accepted, PlanResult, RefusedRows, Share
@@ -184,9 +185,11 @@ def join_workers(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clu
         return cluster
     member = local_member(store.node, config, group.own_folder)
     news = NewsSocket(group.store_folder(group.number))
+    retired_ids = read_retired_ids(group.folder)
+    membership = Membership(member, news, store, setup.clock, context.on_notice, retired_ids)
     return replace(
         cluster,
-        membership=setup.parts.add(Membership(member, news, store, setup.clock, context.on_notice)),
+        membership=setup.parts.add(membership),
         owns_state=lambda route, key: ownership.group_owners.get(route, group.number) == group.number,
     )
 

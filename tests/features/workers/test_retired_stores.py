@@ -5,7 +5,11 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+import pytest
+from support.bus_process import ESB, BusProcess
+from support.encryption import encrypting
 from support.store_builders import NOW, accept, opened, settle
+from support.waiting import until
 
 from esb.admin.store.data_folder import worker_folder
 from esb.engine.store.sqlite.locations import find_stores
@@ -71,3 +75,28 @@ def test_a_position_is_on_disk_before_it_replaces_the_last_one(tmp_path: Path, m
     monkeypatch.setattr(os, "fsync", record)
     crew.save_checkpoint("timer", b"new")
     assert synced == [(b"new", b"old")]
+
+
+ONE_ROUTE = """
+esb = 2
+defaults = { owner = "tests@example.org" }
+target.out = { file = "out" }
+route.orders = { from = { file = "in" }, to = ["out"] }
+"""
+
+
+@pytest.mark.slow
+async def test_a_worker_whose_empty_store_was_archived_is_no_missing_node(tmp_path: Path) -> None:
+    (tmp_path / "routes.toml").write_text(encrypting(ONE_ROUTE, tmp_path))
+    (tmp_path / "in").mkdir()
+    node = {"ESB_NODE": "box"}
+
+    async with BusProcess(tmp_path, [*ESB, "run", "--workers", "2"], node).running() as two:
+        await until(lambda: "node box/2 is up" in two.log.read_text())
+        assert two.stop() == 0
+
+    async with BusProcess(tmp_path, env=node).running() as one:
+        assert "is empty and was moved" in one.log.read_text()
+        _, response = await one.ask("/nodes")
+        assert [item["name"] for item in response["nodes"]] == ["box/1"]
+        assert one.stop() == 0

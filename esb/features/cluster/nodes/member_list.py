@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Literal
 from uuid import uuid4
@@ -85,9 +85,10 @@ class MemberList:
         self.members = {item.id: item for item in stored.members if item.id != self.local.id}
         self._notices = {_key(item): item for item in stored.notices}
 
-    def keep_workers(self) -> None:
-        """Removes every member that is no worker of this machine."""
-        self.members = {name: item for name, item in self.members.items() if item.machine_id == self.local.machine_id}
+    def keep_workers(self, retired_ids: Collection[str]) -> None:
+        """Removes every member that is no worker of this machine, or whose empty store was moved aside."""
+        workers = [item for item in self.members.values() if item.machine_id == self.local.machine_id]
+        self.members = {item.id: item for item in workers if item.id not in retired_ids}
 
     def encode(self) -> bytes:
         """The members and notices as bytes, for `load`."""

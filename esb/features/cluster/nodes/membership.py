@@ -84,7 +84,8 @@ class PendingRequest(Struct, eq=False):
 
 
 class Membership:
-    """The group as this node sees it: the `Peers` of a bus. `apply_notice` applies a pause of another node."""
+    """The group as this node sees it: the `Peers` of a bus. `apply_notice` applies a pause of another node.
+    `retired_ids` are former workers of this machine that have left nothing behind, so that nobody misses them."""
 
     is_clustered = True
 
@@ -95,6 +96,7 @@ class Membership:
         store: Store,
         clock: Clock,
         apply_notice: Callable[[Notice], None],
+        retired_ids: Collection[str] = (),
     ) -> None:
         self.member_list = MemberList(local)
         self.local_id = local.id
@@ -107,6 +109,7 @@ class Membership:
         self._store = store
         self._clock = clock
         self._apply_notice = apply_notice
+        self._retired_ids = retired_ids
         self._pending_requests: dict[str, PendingRequest] = {}
         self._confirmations: dict[str, asyncio.Event] = {}
         self._new_notices: list[Notice] = []
@@ -127,7 +130,7 @@ class Membership:
         if data is not None:
             self.member_list.load(data)
         if only_workers:
-            self.member_list.keep_workers()
+            self.member_list.keep_workers(self._retired_ids)
         await self._adopt_pauses()
         self.is_loaded.set()
 
