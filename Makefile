@@ -184,7 +184,7 @@ wheelhouse: $(RUN)
 	$(PY) -m pip download --disable-pip-version-check --only-binary :all: $(PLATFORMS:%=--platform %) --require-hashes -r $(LOCK) -d dist/wheelhouse
 	$(PY) -m pip wheel --disable-pip-version-check --no-deps --no-build-isolation -w dist/wheelhouse .
 	cp $(LOCK) dist/wheelhouse/requirements.lock
-	tar -c --exclude deploy/secrets README.md CHANGELOG.md SECURITY.md LICENSE docker-compose.yml deploy docs | tar -x -C dist/wheelhouse
+	tar -c --exclude deploy/secrets README.md CHANGELOG.md SECURITY.md LICENSE docker-compose.yml examples/demo/targets.py deploy docs | tar -x -C dist/wheelhouse
 
 # A CycloneDX list of what the image and the wheelhouse install, or of another installation: OF=/opt/esb.
 sbom: TO := dist/esb.cdx.json

@@ -657,7 +657,7 @@ def test_the_wheelhouse_is_made_and_installed_as_the_page_says(tmp_path: Path) -
     assert max(map(int, re.findall(r"--platform manylinux_2_(\d+)", download))) == 28
     assert {"wheel", "--no-deps", "dist/wheelhouse"} <= set(wheel.split())
     assert lock == f"cp {EXTRAS_LOCK} dist/wheelhouse/requirements.lock"
-    for name in ("deploy", "docs"):
+    for name in ("deploy", "docs", "examples/demo"):
         shutil.copytree(ROOT / name, tmp_path / name, ignore=shutil.ignore_patterns("secrets"))
     for name in ("README.md", "CHANGELOG.md", "SECURITY.md", "LICENSE", "docker-compose.yml"):
         shutil.copy(ROOT / name, tmp_path)
@@ -672,6 +672,9 @@ def test_the_wheelhouse_is_made_and_installed_as_the_page_says(tmp_path: Path) -
         "docs/tasks/troubleshooting.md",
         "docs/reference/errors/S567.md",
     } <= carried
+    mounted = re.findall(r"\./([\w./-]+):/", (ROOT / "docker-compose.yml").read_text())
+    assert mounted
+    assert set(mounted) <= carried
     assert not any("secrets" in Path(name).parts for name in carried), "keys of this machine stay here"
     made, typed = re.findall(
         r"```text\n(.*?)```", (ROOT / "docs" / "tasks" / "install-offline.md").read_text(), re.DOTALL
