@@ -227,7 +227,8 @@ class _Comparison:
         if self._rules.selection.target != wanted.target:
             for item in self._unwanted:
                 if not item.rounds[0].is_unsent and _may_be_same_system(self._config, item.target, wanted.target):
-                    return found.left_out(Cause.MAYBE_RENAMED, wanted.target, item.target)
+                    new, old = (self._config.names.shown("target", name) for name in (wanted.target, item.target))
+                    return found.left_out(Cause.MAYBE_RENAMED, new, old)
         return found
 
     def _reach_of_way(self, member: Member) -> frozenset[str]:
@@ -250,7 +251,7 @@ class _Comparison:
         allowed = self._rules.selection.routes
         main = [wanted for wanted in self._sides.wanted if not wanted.is_copy]
         names = {one.target if allowed is None or one.routes[-1] in allowed else "another route" for one in main}
-        right = ", ".join(sorted(names)) or "no target"
+        right = ", ".join(sorted(self._config.names.shown("target", name) for name in names)) or "no target"
         for item in self._unwanted:
             found = DeliveryDifference(
                 kind="wrong", member=item.member, routes=item.routes, target=item.target, sent=item.last

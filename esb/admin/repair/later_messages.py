@@ -127,13 +127,14 @@ class LaterMessages:
     ) -> DeliveryDifference | None:
         """Returns the finding with its cause, if a later message at this target has one of these keys, or may have."""
         age = age_reader(db)(item.member.message.row)
-        doubted = item.because(Cause.MAYBE_OVERTAKEN, keys[0].label, target)
+        shown = self._config.names.shown("target", target)
+        doubted = item.because(Cause.MAYBE_OVERTAKEN, keys[0].label, shown)
         try:
             key = self._order.find_shared(db, keys, target, age) or self._ask_other_stores(db, keys, target, age)
         except StoreError:
             return doubted
         if key:
-            return item.because(Cause.OVERTAKEN, key.label, target)
+            return item.because(Cause.OVERTAKEN, key.label, shown)
         resources = [f"target {target}", *(f"route {route}" for route in item.routes)]
         find_doubt = partial(self._values.others.find_home_doubt, read_claims(db), row=age[0])
         return doubted if any(map(find_doubt, resources)) else None

@@ -44,6 +44,8 @@ _WHAT: Final = {
     "inbox": INBOX_NOT_SEARCHED,
     "search": "the search has failed",
 }
+_OF_ROUTES: Final = ("route", "binary", "keys", "inbox")
+"""The kinds of places that are named after a route."""
 _DROPPED: Final = """SELECT d.note FROM message m JOIN delivery d ON d.message = m.id WHERE m.cause = 'erased'
 AND d.state = 'dropped' AND d.maybe_sent"""
 
@@ -83,6 +85,7 @@ class FinalSearch:
         self._search.places |= {("keys", route): Finds(count=count) for route, count in without_keys}
         self._steps = self._search_all(config, tokens, value)
         self._labels = "" if subject.is_distinct else ", ".join(labels)
+        self._names = config.names
         self._turn = asyncio.Lock()
         self.is_done = False
         self.recorded = ""
@@ -135,8 +138,9 @@ class FinalSearch:
 
     def _describe_place(self, kind: str, name: str, finds: Finds) -> Remainder:
         examples = finds.examples if kind in ("route", "binary") else list(map(self._without_value, finds.examples))
+        shown = self._names.shown("route", name) if kind in _OF_ROUTES else name
         return {
-            "name": f"{kind}.{name}" if name else kind,
+            "name": f"{kind}.{shown}" if shown else kind,
             "what": _WHAT[kind],
             "count": finds.count,
             "columns": sorted(finds.columns),

@@ -178,6 +178,20 @@ async def test_processing_again_sends_only_what_has_changed_beside_the_names(bus
     assert (await call(bus, "/process-again?route=zznew&target=zznew-erp"))["ready"] == 0
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "note"),
+    [
+        ('to = ["zznew-erp"]', 'to = ["zznew-slow"]', "it belongs to zznew-slow"),
+        ("zznew-erp", "other", "other may have got it as zznew-erp"),
+    ],
+)
+async def test_the_notes_of_processing_again_have_the_new_names(bus: PageBus, old: str, new: str, note: str) -> None:
+    await bus.harness.apply_config(NEW)
+    await bus.harness.apply_config(NEW.replace('was = "zzold-erp"', "").replace(old, new))
+    preview = await call(bus, "/process-again?route=zznew")
+    assert note in str(preview["findings"])
+
+
 async def test_a_legal_hold_and_an_erasure_follow(bus: PageBus) -> None:
     uid = (await ids_of(bus, "zzold"))[0]
     await call(bus, "/subject/hold", name="audit", route="zzold", reason="court")
@@ -186,6 +200,9 @@ async def test_a_legal_hold_and_an_erasure_follow(bus: PageBus) -> None:
     assert (hold["on"], hold["messages"]) == ("route zznew", 4)
     receipt = await call(bus, "/subject/erase", subject="order=order-0", reason="asked")
     assert [(item["route"], bool(item["stays"])) for item in receipt["items"]] == [("zznew", True)]
+    assert find_old_names("", json.dumps(receipt)) == set()
+    receipt = await call(bus, "/subject/erase", subject="order=order-0", reason="asked", accept=["route.zznew"])
+    assert [place["name"] for place in receipt["accepted"]] == ["route.zznew"]
     assert "order-0" in str(await call(bus, f"/messages/{uid}?body=1"))
     await call(bus, "/subject/release", name="audit", reason="over")
     receipt = await call(bus, "/subject/erase", subject="order=order-0", reason="asked")
