@@ -12,7 +12,7 @@ from msgspec import Struct
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
 from esb.engine.register.losses import Loss, list_losses
-from esb.engine.store.memory_kinds import MEMORY_KINDS, count_by_user, read_subscribed
+from esb.engine.store.memory_kinds import MEMORY_KINDS, SHARED_MEMORY, count_by_user, read_subscribed
 from esb.engine.store.reader import open_any_format
 from esb.engine.store.shared_checkpoints import read_shared_checkpoint
 from esb.errors import StoreError, counted
@@ -104,7 +104,7 @@ def _count(loss: Loss, folders: Sequence[Path], now: float) -> dict[str, int] | 
         return None
     sums = Counter[str]()
     for (memory, _), count in found.items():
-        sums[memory] += 1 if memory in ("positions", "pauses") else count  # each worker has a copy of these
+        sums[memory] += 1 if memory in SHARED_MEMORY else count  # each worker has a copy of these
     return dict(sums)
 
 

@@ -14,12 +14,13 @@ from typing import Final, NamedTuple
 from esb.engine.store.encryption.key_names import SOURCE_ID_SCOPE, open_tail
 from esb.engine.store.encryption.sealing import cipher_of, read_stored
 from esb.engine.store.encryption.statements import opened
+from esb.engine.store.hold_terms import can_store_holds, read_held_routes
 from esb.engine.store.sqlite.cursor_table import SOURCES_OF_ROUTE
 from esb.message.part_names import PartKind
 
 Count = Callable[[sqlite3.Connection, str, float], Mapping[str, int]]
-"""Counts the memory under a stored name at a time, by its user: a source, a step, a scope of keys or a line. The
-user is "" where it is the whole route or target."""
+"""Counts the memory under a stored name at a time, by its user: a source, a step, a scope of keys, a line or a hold.
+The user is "" where it is the whole route or target."""
 
 
 class MemoryKind(NamedTuple):
@@ -87,6 +88,12 @@ def _count_keys_in(table: str, db: sqlite3.Connection, route: str, now: float) -
     return counts
 
 
+def _count_holds(db: sqlite3.Connection, route: str, now: float) -> dict[str, int]:
+    """A hold on a route does not cover the messages that arrive under another name."""
+    holds = read_held_routes(db) if can_store_holds(db) else {}
+    return {name: 1 for name, held in holds.items() if held == route}
+
+
 MEMORY_KINDS: Final[Mapping[str, MemoryKind]] = {
     "positions": MemoryKind(
         "position", "positions", ("cursor", "subscription"), {"route": _by_query(SOURCES_OF_ROUTE)}
@@ -115,14 +122,17 @@ MEMORY_KINDS: Final[Mapping[str, MemoryKind]] = {
     "waiting": MemoryKind(
         "waiting delivery", "waiting deliveries", ("waiting", "retrying"), {"target": _by_query(_WAITING)}
     ),
+    "legal holds": MemoryKind("legal hold", "legal holds", ("legal_hold",), {"route": _count_holds}),
 }
+SHARED_MEMORY: Final = frozenset({"positions", "pauses", "legal holds"})
+"""The kinds of memory that all workers know."""
 
 NO_MEMORY: Final[Mapping[str, tuple[str, ...]]] = {
     "it belongs to a message or a delivery, and stays with that": (
         "message", "body", "keyed", "attempt", "answer", "awaited", "receipt", "sent", "file_name", "inherited_age",
         "hashed_uid", "recent_uid", "on_hold", "notice_message", "heard", "crash",
     ),
-    "it has a name of its own": ("counter", "counted", "event", "draft", "table_change", "legal_hold", "erasure"),
+    "it has a name of its own": ("counter", "counted", "event", "draft", "table_change", "erasure"),
     "it only reports the past": (
         "account", "account_sum", "caller_day", "comparison", "notice", "row_use",
     ),

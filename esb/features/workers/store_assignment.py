@@ -16,7 +16,7 @@ from esb.config.route_groups import RouteGroup
 from esb.engine.register.naming import bind_offline
 from esb.engine.register.owners import Owners
 from esb.engine.register.placing import is_apart, keep_stores, list_groups, place_routes, release_group
-from esb.engine.store.memory_kinds import count_memory
+from esb.engine.store.memory_kinds import SHARED_MEMORY, count_memory
 from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import StoreError
@@ -25,8 +25,6 @@ from esb.features.workers.worker_group import WorkerGroup
 
 log = logging.getLogger("esb")
 
-_SHARED_MEMORY: Final = frozenset({"positions", "pauses"})
-"""The kinds of memory that all workers know."""
 _UNFINISHED_ROUTES: Final = """SELECT route FROM message WHERE stage <> '' UNION SELECT route FROM state
 UNION SELECT route FROM held_group WHERE n > 0
 UNION SELECT m.route FROM delivery d JOIN message m ON m.id = d.message WHERE d.state IN ('due', 'forwarded')"""
@@ -94,6 +92,6 @@ def _has_memory(db: sqlite3.Connection, group: RouteGroup, now: float) -> bool:
         (count_memory(db, "route", name, now) for name in group.routes),
         (count_memory(db, "target", name, now) for name in targets),
     )
-    if any(found.keys() - _SHARED_MEMORY for found in counts):
+    if any(found.keys() - SHARED_MEMORY for found in counts):
         return True
     return any(route in group.routes for (route,) in db.execute(_UNFINISHED_ROUTES))

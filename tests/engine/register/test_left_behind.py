@@ -7,9 +7,11 @@ import re
 import sqlite3
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, closing
+from functools import partial
 from pathlib import Path
 
 import pytest
+from msgspec.msgpack import encode
 
 from esb.admin.changes import applying
 from esb.admin.changes.config_plan import BadMove, PlanJson, build_plan, describe_warnings
@@ -17,6 +19,7 @@ from esb.admin.changes.plan_basis import PlanBasis
 from esb.clock import SystemClock, VirtualClock
 from esb.config.loader import load
 from esb.engine.register.left_behind import LeftStore, find_left_behind
+from esb.engine.store.hold_terms import HoldRow, add_holds
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.memory_kinds import MEMORY_KINDS, NO_MEMORY, count_memory
 from esb.engine.store.sqlite.migrations import create_schema
@@ -68,6 +71,12 @@ async def fill(harness: Harness) -> None:
     await harness.send("prices", '{"sku": "b"}')
 
 
+async def hold_route(harness: Harness, route: str) -> None:
+    await harness.bus.store.write(
+        partial(add_holds, found=[HoldRow("case", route, encode({"name": "case", "route": route}))])
+    )
+
+
 @pytest.fixture
 async def filled(tmp_path: Path) -> AsyncIterator[Harness]:
     async with start(tmp_path, TEXT) as harness:
@@ -104,6 +113,7 @@ async def test_each_kind_is_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     monkeypatch.setenv("STORE_KEY", "0123456789abcdef" * 4)
     async with start(tmp_path, TEXT.replace("[defaults]", f"{setting}[defaults]")) as harness:
         await fill(harness)
+        await hold_route(harness, "lines")
         of_route = await harness.bus.store.query(count_memory, "route", "lines", 0.0)
         of_target = await harness.bus.store.query(count_memory, "target", "shop", 0.0)
         assert of_route | of_target == dict.fromkeys(MEMORY_KINDS, 1) | {"keys": 2}
@@ -118,6 +128,12 @@ async def test_a_plan_names_the_memory_and_suggests_was(filled: Harness) -> None
         "target shop leaves behind: 1 order key, 1 newest value, 1 pause, 1 waiting delivery; "
         'if it was renamed, write was = "shop" in [target.mall]'
     ]
+
+
+async def test_a_plan_names_the_legal_hold_that_a_new_name_would_lack(filled: Harness) -> None:
+    await hold_route(filled, "prices")
+    [warning] = await list_warnings(filled, TEXT.replace("[route.prices]", "[route.costs]"))
+    assert warning.startswith("route prices leaves behind: 1 legal hold; if it was renamed")
 
 
 async def test_a_declared_rename_is_one_change_and_leaves_nothing(filled: Harness) -> None:
