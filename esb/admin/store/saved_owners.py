@@ -10,6 +10,7 @@ import msgspec
 from esb.admin.store.data_folder import JOINED_MARK, read_worker_count
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
+from esb.engine.register.naming import read_known
 from esb.engine.register.owners import OWNERS_NAME, Owners
 from esb.engine.register.placing import derive_from_hashes, derive_from_single_store
 from esb.engine.store.shared_checkpoints import read_shared_checkpoint
@@ -32,7 +33,7 @@ def read_owners(config: Config, load_last: LoadLast = lambda: None) -> Owners:
     if not stores:
         return Owners()
     if stores.keys() == {0}:  # a record can only be from a start that ended before any worker ran
-        return derive_from_single_store([load_last() or config, config])
+        return derive_from_single_store([load_last() or config, config], read_known(config).routes)
     saved = read_saved_owners(data)
     if saved is not None:
         return saved

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sqlite3
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -29,6 +30,7 @@ from esb.engine.running_config import RunningConfig
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.pause_table import delete_route_pauses
+from esb.engine.store.reader import open_any_format
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError
@@ -39,6 +41,11 @@ log = logging.getLogger("esb.config")
 def log_left_behind(found: Iterable[LeftBehind]) -> None:
     for item in found:
         log.warning("%s", item)
+
+
+def _read_last_definition(db: sqlite3.Connection) -> bytes | None:
+    changes = read_history(db, 1)
+    return engine_queries.definition(db, changes[0].plan.after) if changes else None
 
 
 class ChangeReview:
@@ -96,8 +103,23 @@ class ChangeReview:
 
     async def pause_at_start(self, register: Register, config: Config) -> None:
         """Call it after `log_start`, when the sources have their numbers."""
-        await self.pause_rereading(register, config, self._last_routes or (), trusts_stores=self._last_routes is None)
+        running = self._last_routes
+        if running is None and may_reread(register, config, ()):
+            running = await asyncio.to_thread(self._read_accepted_routes, config)
+        await self.pause_rereading(register, config, running or (), trusts_stores=self._last_routes is None)
         await self.end_unused_pauses(register, config)
+
+    def _read_accepted_routes(self, config: Config) -> set[str]:
+        """The routes that another store has run last without such a pause. A new worker has no history of its own.
+
+        A worker that starts at the same time saves its pauses before its history, so the history is read first."""
+        for folder in self._find_folders():
+            with suppress(EsbError, OSError, DecodeError), open_any_format(folder) as db:
+                definition = _read_last_definition(db)
+                if definition is not None:
+                    paused = read_paused(db)
+                    return self._load(config.file, definition).routes.keys() - paused
+        return set()
 
     async def pause_rereading(
         self, register: Register, config: Config, running: Collection[str], *, trusts_stores: bool

@@ -43,8 +43,8 @@ def place_routes(owners: Owners, config: Config, count: int, now: float) -> Owne
             resources |= dict.fromkeys(group.resources, store)
     routes = dict(owners.routes)
     for name, place in places.items():
-        moved = _move(routes.get(name, _UNPLACED), place, now)
-        routes[name] = _with_lifetime(moved, config, name)
+        known = _with_lifetime(routes.get(name, _UNPLACED), config, name)
+        routes[name] = _move(known, place, now)
     return Owners(routes, resources, tuple(sorted(apart)))
 
 
@@ -111,13 +111,15 @@ def keep_stores(owners: Owners, stores: Collection[int]) -> Owners:
     return replace(owners, routes=routes, resources=resources)
 
 
-def derive_from_single_store(configs: Iterable[Config]) -> Owners:
-    """The record of a bus that has run without workers: store 0 has everything of these configurations."""
-    routes: dict[str, RoutePlaces] = {}
+def derive_from_single_store(configs: Iterable[Config], earlier_routes: Iterable[str]) -> Owners:
+    """The record of a bus that has run without workers: store 0 has everything of these configurations, and the keys of
+    the `earlier_routes`, which may come back."""
+    in_first_store = RoutePlaces(Place(0), key_lifetime_s=0.0)
+    routes = dict.fromkeys(earlier_routes, in_first_store)
     resources: dict[str, int] = {}
     for config in configs:
         for name in config.routes:
-            routes[name] = _with_lifetime(routes.get(name, RoutePlaces(Place(0), 0.0)), config, name)
+            routes[name] = _with_lifetime(routes.get(name, in_first_store), config, name)
         for group in list_groups(config):
             resources |= dict.fromkeys(group.resources, 0)
     return Owners(routes, resources)

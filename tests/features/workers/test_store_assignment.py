@@ -13,6 +13,7 @@ from support.store_builders import accept, opened
 from support.waiting import until
 
 from esb import Incoming
+from esb.admin.changes.applying import begin
 from esb.admin.changes.store_moves import plan_left_stores
 from esb.admin.store.data_folder import save_worker_count, worker_folder
 from esb.admin.store.saved_owners import read_owners, read_saved_owners
@@ -21,6 +22,7 @@ from esb.config.model import Config
 from esb.engine.bus import Bus, open_bus
 from esb.engine.register.owners import Place, group_owner
 from esb.engine.reload import switch_config
+from esb.engine.store.pause_table import read_pauses
 from esb.features.workers.backup import back_up_all, restore_all
 from esb.features.workers.store_assignment import assign_stores
 from esb.features.workers.supervisor import worker_config
@@ -82,6 +84,38 @@ async def test_a_group_is_completed_over_workers_a_rename_and_the_way_back(tmp_p
         await send(buses[1], "lines", order="A", n=4)
         await until(lambda: out.bodies)
     assert [[line["n"] for line in json.loads(body)] for body in out.bodies] == [[1, 2, 3, 4]]
+
+
+async def test_a_route_that_was_removed_before_the_first_workers_finds_its_keys_again(tmp_path: Path) -> None:
+    keyed = route("keyed", "out") + 'once = "{body.id}"\ndo = [{ read = "json" }]\n'
+    payment = Incoming(body=b'{"id": 1}')
+    async with open_bus(loaded(tmp_path, keyed), load_plugins(), durable=False) as bus:
+        await bus.inbound.inject("keyed", payment)
+    async with workers(loaded(tmp_path, route("other", "out")), 2):
+        pass
+    async with workers(loaded(tmp_path, keyed), 2) as buses:
+        assert (await buses[1].inbound.inject("keyed", payment)).duplicate
+
+
+@pytest.mark.parametrize("state", ["resumed", "paused", "not yet run"])
+async def test_new_workers_pause_for_a_late_was_only_until_it_is_accepted(tmp_path: Path, state: str) -> None:
+    def reading(name: str, more: str = "") -> Config:
+        source = '{ sql = "sqlite:///a.db", table = "sales", growing = "id" }'
+        return loaded(tmp_path, f'[route.{name}]\nfrom = {source}\nto = ["out"]\n{more}\n')
+
+    for name in ("old", "new"):
+        async with open_bus(reading(name), load_plugins(), durable=False) as bus:
+            await begin(bus)
+            await bus.inbound.inject(name, Incoming(body=b"{}", source_id="1", checkpoint=b"{}"))
+    late = reading("new", 'was = "old"\nstrict = true')
+    if state != "not yet run":
+        async with open_bus(late, load_plugins(), durable=False) as bus:
+            await begin(bus)
+            if state == "resumed":
+                await bus.pauses.resume("route", "old")
+    async with workers(late, 2) as buses:
+        for bus in buses.values():
+            assert bool(await bus.store.read(read_pauses)) == (state != "resumed")
 
 
 async def test_only_a_group_without_memory_goes_to_a_new_worker(tmp_path: Path) -> None:
