@@ -11,13 +11,15 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.config.durable_write import fsync_file
 from esb.engine.store.counter_guards import cast_doubt
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import QUESTION_NOTES
+from esb.engine.store.pause_table import read_pauses
+from esb.engine.store.records import QUESTION_NOTES, StoredPause
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, file_system
 from esb.engine.store.sqlite.selects import select_value
 
@@ -67,6 +69,13 @@ def read_copy_mark(db: sqlite3.Connection) -> CopyMark | None:
     deliveries = db.execute("SELECT count(*) FROM delivery WHERE state IN ('due', 'forwarded')").fetchone()[0]
     messages = db.execute("SELECT count(*) FROM message WHERE stage <> ''").fetchone()[0]
     return CopyMark(found, deliveries, messages, _count_counters(db))
+
+
+def read_restore_pauses(db: sqlite3.Connection) -> list[StoredPause]:
+    """The pauses of a restore that nobody has ended. A copy that was not started yet has that of the whole bus."""
+    mark = read_copy_mark(db)
+    pauses = [pause for pause in read_pauses(db) if pause.by == RESTORE_ACTOR]
+    return [replace(pause, scope=_BUS, reason=str(mark)) if pause.scope == _COPY else pause for pause in pauses]
 
 
 def _count_counters(db: sqlite3.Connection) -> int:

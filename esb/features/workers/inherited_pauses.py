@@ -1,4 +1,4 @@
-"""Gives a new worker the pauses that operators have set before it existed."""
+"""Gives a new worker the pauses that operators or a restore have set before it existed."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from esb.engine.peers import Notice
 from esb.engine.store.outbox import handed_over
 from esb.engine.store.reader import open_database, query_each
 from esb.engine.store.records import StoredPause
+from esb.engine.store.restored_copy import read_restore_pauses
 from esb.engine.store.sqlite import migrations
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import StoreError
@@ -32,19 +33,20 @@ async def inherit_pauses(bus: Bus) -> AsyncIterator[None]:
         earlier = await asyncio.to_thread(_read_earlier_pauses, bus.parts[WorkerGroup])
         for pause, notice in earlier.items():
             await store.pauses.set_pause(pause.scope, pause.name, reason=pause.reason, until=pause.until, by=pause.by)
-            bus.parts[Membership].member_list.apply_notice(notice)  # so that it keeps its time
+            if notice is not None:
+                bus.parts[Membership].member_list.apply_notice(notice)  # so that it keeps its time
     yield
 
 
-def _read_earlier_pauses(group: WorkerGroup) -> dict[StoredPause, Notice]:
-    """A store stays in place while it has a pause."""
+def _read_earlier_pauses(group: WorkerGroup) -> dict[StoredPause, Notice | None]:
+    """A store stays in place while it has a pause. The pauses of a restore have no notice."""
     try:
         folder = _find_earlier_store(group)
         if folder is None:
             return {}
         with open_database(folder) as db:
             migrations.add_stand_ins(db)
-            return read_operator_pauses(db)
+            return {**dict.fromkeys(read_restore_pauses(db)), **read_operator_pauses(db)}
     except StoreError as error:
         log.error("the pauses of the last run cannot be read: %s", error)
         return {}

@@ -15,6 +15,7 @@ from support.waiting import until
 from esb import Incoming
 from esb.admin.changes.applying import begin
 from esb.admin.changes.store_moves import plan_left_stores
+from esb.admin.store.backup import back_up, restore
 from esb.admin.store.data_folder import save_worker_count, worker_folder
 from esb.admin.store.saved_owners import read_owners, read_saved_owners
 from esb.config.loader import load
@@ -116,6 +117,26 @@ async def test_new_workers_pause_for_a_late_was_only_until_it_is_accepted(tmp_pa
     async with workers(late, 2) as buses:
         for bus in buses.values():
             assert bool(await bus.store.read(read_pauses)) == (state != "resumed")
+
+
+@pytest.mark.parametrize("has_started", [False, True])
+async def test_new_workers_wait_with_a_restored_store_until_it_is_resumed(tmp_path: Path, has_started: bool) -> None:
+    config = loaded(tmp_path, route("notes", "out"))
+    async with open_bus(config, load_plugins(), durable=False):
+        back_up(config.data_folder, tmp_path / "copy", time.time())
+    config.data_folder.rename(tmp_path / "lost")
+    restore(tmp_path / "copy", config.data_folder, time.time())
+    if has_started:
+        async with open_bus(config, load_plugins(), durable=False):
+            pass
+    async with workers(config, 2) as buses:
+        for bus in buses.values():
+            pauses = await bus.store.read(read_pauses)
+            assert {pause.name: pause.by for pause in pauses} == {"notes": "restore", "out": "restore"}
+        for bus in buses.values():
+            await bus.pauses.resume("bus", "")
+    async with workers(config, 3) as buses:
+        assert await buses[3].store.read(read_pauses) == []
 
 
 async def test_only_a_group_without_memory_goes_to_a_new_worker(tmp_path: Path) -> None:
