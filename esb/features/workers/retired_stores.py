@@ -128,7 +128,7 @@ def read_retired_ids(data: Path) -> set[str]:
     """The ids of the stores that `retire_store` has moved aside, as far as users have not deleted them.
 
     An id is not encrypted, so this needs no key."""
-    ids = set()
+    ids = set[str]()
     for file in (data / RETIRED_FOLDER).glob(f"*/{DATABASE_NAME}"):
         uri = f"{read_only_uri(file)}&immutable=1"  # otherwise SQLite would create a -wal file
         with suppress(sqlite3.Error), closing(sqlite3.connect(uri, uri=True)) as db:
