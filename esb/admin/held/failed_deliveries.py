@@ -366,10 +366,9 @@ def _compare_delivery(family: Family, sent: StoredDelivery, rules: Rules) -> lis
     found = _compare_rows(family, sent, rules)
     owner = _find_owner(family, sent)
     is_derived = (family.origins or owner is not family.head) and owner.message.made != "tap"
-    unplanned = {item.cause for item in found if item.sides and not _has_stored(item.sides, sent)}
-    is_unmatched = (unplanned & {Cause.OTHER_ROWS, Cause.MOVED_ROWS}) - rules.command.ignores
+    is_unplanned = any(item.sides and not _has_stored(item.sides, sent) for item in found)
     fails_itself = any(item.failure and item.member.message.row == owner.message.row for item in found)
-    if not is_derived or not unplanned or is_unmatched or fails_itself:
+    if not is_derived or not is_unplanned or fails_itself:
         return found
     return _compare_rows(replace(family, head=owner, origins=(), is_cut=True), sent, rules)
 

@@ -33,13 +33,11 @@ class Command(Struct, frozen=True, kw_only=True):
 _OF_DELIVERY: Final = {Cause.HELD, Cause.MAYBE_SENT, Cause.PART_WAITS, Cause.UNREADABLE, Cause.EXPIRED, Cause.RANDOM}
 _OF_MESSAGE: Final = {Cause.DISCARDED, Cause.UNFINISHED, Cause.RESPONDED, Cause.TOO_LARGE, Cause.OTHER_SHAPE}
 _SELECTED: Final = _OF_DELIVERY | _OF_MESSAGE | {Cause.ORIGIN_GONE, Cause.PART_GONE}
-_UNMATCHED: Final = {Cause.OTHER_ROWS, Cause.MOVED_ROWS}
-"""Where these are ignored, a row is planned from its stored input."""
 
-UPDATE: Final = Command(verdicts=("changes", "elsewhere"), ignores=_SELECTED | _UNMATCHED)
-DEAD_REPLAY: Final = Command(verdicts=("same", "changes", "elsewhere"), ignores=_SELECTED | _UNMATCHED | {Cause.EDITED})
-TRY_AGAIN: Final = Command(verdicts=("same", "changes", "elsewhere"), ignores=_SELECTED | _UNMATCHED, sends_edit=True)
-REPLAY: Final = Command(verdicts=("same", "changes"), ignores=_SELECTED | _UNMATCHED | {Cause.EDITED}, overwrites=True)
+UPDATE: Final = Command(verdicts=("changes", "elsewhere"), ignores=_SELECTED)
+DEAD_REPLAY: Final = Command(verdicts=("same", "changes", "elsewhere"), ignores=_SELECTED | {Cause.EDITED})
+TRY_AGAIN: Final = Command(verdicts=("same", "changes", "elsewhere"), ignores=_SELECTED, sends_edit=True)
+REPLAY: Final = Command(verdicts=("same", "changes"), ignores=_SELECTED | {Cause.EDITED}, overwrites=True)
 CHANGED: Final = Command(verdicts=("changes",), ignores=_SELECTED)
 PROCESS_AGAIN: Final = Command(is_whole=True)
 

@@ -124,6 +124,26 @@ async def test_rows_are_matched_in_any_format(
         assert await plant.taken() == ["WRONG", repaired]
 
 
+@pytest.mark.parametrize("rows", ["[1, 2]", "[3, 1, 2]"], ids=["fewer rows", "moved rows"])
+async def test_changed_corrects_a_later_step_of_rows_that_cannot_be_matched(tmp_path: Path, rows: str) -> None:
+    config = SPLITTING.replace('{ write = "json" }', '{ set = { "body.price" = "body.id * 10" } }, { write = "json" }')
+    async with open_plant(tmp_path, config) as plant:
+        await plant.order(1)
+        await plant.apply(config.replace("[1, 2, 3]", rows).replace("* 10", "* 100"))
+        await plant.replay(**REPAIRS["changed"])
+        assert await plant.taken(field="price") == [10, 20, 30, 100, 200, 300]
+
+
+async def test_changed_does_not_fall_back_to_an_input_that_it_has_corrected(tmp_path: Path) -> None:
+    async with open_plant(tmp_path, SPLITTING) as plant:
+        await plant.order(1)
+        await plant.apply(SPLITTING.replace("WRONG", "A1"))
+        await plant.replay(**REPAIRS["changed"])
+        await plant.apply(SPLITTING.replace("WRONG", "A1").replace("[1, 2, 3]", "[1]"))
+        await plant.replay(**REPAIRS["changed"])
+        assert await plant.taken() == ["WRONG"] * 3 + ["A1"] * 3
+
+
 async def test_an_update_does_not_fall_back_to_an_input_that_it_has_corrected(tmp_path: Path) -> None:
     async with open_plant(tmp_path, SPLITTING, 1) as plant:
         await plant.apply(SPLITTING.replace("WRONG", "A1"))
