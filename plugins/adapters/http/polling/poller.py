@@ -132,8 +132,10 @@ class HttpPoller:
             self._regular_progress = None
         unread = reached.doubts.polls[0].position if reached.doubts.polls else reached
         if is_late and self._options.sends_window_end and unread.count > poll.position.count:
+            meaning = "the items of a repeated window arrive after newer ones"
             remedy = "check the records of that window, or write strict = true to keep the order"
-            note_guess("the items of a repeated window arrive after newer ones", remedy, is_information=True)
+            is_ordered = self._context.accepted_format().is_ordered
+            note_guess(meaning, remedy, is_notice=True, is_information=not is_ordered)
         if reached.doubts.polls:
             return reached.doubts.polls[0]
         return None if is_complete else replace(poll, position=replace(reached, doubts=Doubts()))

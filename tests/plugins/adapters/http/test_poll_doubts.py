@@ -221,17 +221,30 @@ async def test_the_items_of_an_outage_arrive_before_newer_ones(shop: Shop) -> No
     assert shop.received == [1, 2, 3, 4]
 
 
+async def fail_one_window_twice(shop: Shop) -> None:
+    shop.failing = ""
+    shop.add_order()
+    await shop.poll()
+    shop.failing = shop.there.seen[-1].line
+    shop.add_order()
+    await shop.poll()
+    shop.failing = None
+    await shop.poll(2)
+
+
 async def test_items_that_arrive_after_newer_ones_are_information(shop: Shop) -> None:
     async with shop.running(WINDOW):
-        shop.failing = ""
-        shop.add_order()
-        await shop.poll()
-        shop.failing = shop.there.seen[-1].line
-        shop.add_order()
-        await shop.poll()
-        shop.failing = None
-        await shop.poll(2)
+        await fail_one_window_twice(shop)
         assert "after newer ones" in str(await list_information(shop.control))
+        assert "after newer ones" not in await shop.problems()
+    assert shop.received == [1, 3, 2]
+
+
+async def test_items_that_arrive_after_newer_ones_are_a_problem_where_the_order_counts(shop: Shop) -> None:
+    async with shop.running(WINDOW, 'target.out.order_by = "all"\n'):
+        await fail_one_window_twice(shop)
+        await shop.poll(2)
+        assert "after newer ones" in await shop.problems()
     assert shop.received == [1, 3, 2]
 
 
