@@ -51,6 +51,7 @@ from esb import (
     Unavailable,
 )
 from esb.engine.bus import Bus
+from esb.engine.planner_pool.processes import FORCE_VARIABLE
 from esb.testing.harness import Double
 
 thread = asyncio.to_thread
@@ -166,6 +167,21 @@ async def count_rows(bus: Bus, rows: str) -> int:
 
 
 # Reading
+
+
+async def test_records_that_the_pool_plans_keep_their_order(
+    kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(FORCE_VARIABLE, "2")
+    records = [b'{"n":%d}' % number for number in range(300)]
+    topic = await topic_with(kafka, records)
+    steps = 'do = [{ read = "json" }, { write = "json" }]\n'
+    text = reader(kafka, topic, rest=steps).replace("[route", 'order_by = "all"\n[route')
+    async with running(tmp_path, text) as (bus, doubles):
+        await until(lambda: len(doubles["erp"].bodies) == len(records))
+        assert doubles["erp"].bodies == records
+        assert bus.planners.pool.adopted > 250
+    await until_committed(kafka, topic, len(records))
 
 
 async def test_records_are_stored_without_a_row_for_their_id_and_committed_at_a_stop(
