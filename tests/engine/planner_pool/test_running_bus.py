@@ -61,9 +61,12 @@ class Shop:
         self.bus.table.write_text(text)
 
     async def reload(self, planners=2):
+        """Not by `esb apply`, whose plan of the last 5,000 messages takes long beside the load."""
         self.write_next_version(planners)
-        code, output = await typed(self.bus.folder, "apply", "--yes")
-        assert code == 0, output
+        status, plan = await self.bus.ask("/plan?last=1")
+        assert status == 200, plan
+        status, response = await self.bus.ask("/apply", {"plan": plan["hash"]})
+        assert status == 200, response
         self.applied_version = self.written_version
 
     @asynccontextmanager
