@@ -459,6 +459,7 @@ class RabbitMQBroker:
         self.exclusive_locks.on_connected(consuming)
         self.permanent_locks.on_connected(consuming)
         await self._lock_node_name()
+        raise_if_cancelled()
         await self.check_mark()
         if not self._is_checked.is_set():
             self.has_found_others = await self._has_other_nodes(consuming)

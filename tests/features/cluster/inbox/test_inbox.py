@@ -407,6 +407,32 @@ async def test_a_home_that_reaches_the_broker_again_empties_its_inbox_first(
         await group.stop("a")
 
 
+async def test_a_node_that_is_stopped_while_it_takes_its_lock_does_not_go_on_connecting(
+    group: Group, broker: Rabbit, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    steps = []
+
+    async def swallow_cancellation(name: str) -> bool:
+        """As aio-pika does while it opens a channel."""
+        steps.append("lock")
+        with suppress(asyncio.CancelledError):
+            await hang()
+        return True
+
+    async def check_mark() -> None:
+        steps.append("mark")
+
+    async with Proxy(broker.port).serving() as proxy:
+        home, _ = await group.start_both(home_url=proxy.url)
+        connected = home.bus.cluster.node.broker
+        monkeypatch.setattr(connected.exclusive_locks, "acquire", swallow_cancellation)
+        monkeypatch.setattr(connected, "check_mark", check_mark)
+        proxy.cut()
+        await until(lambda: steps and connected.is_connecting)
+        await group.stop("a")
+    assert steps == ["lock"]
+
+
 @pytest.mark.parametrize(
     ("older", "newer", "is_held"),
     [("news", "news", True), ("news", "prices", True), ("prices", "news", True), ("logs", "logs", False)],
