@@ -51,7 +51,7 @@ CHANGES: list[Change] = [
         was="held: quarantine .* A-010,|answers: quarantine release ends with 1",
         now="got: PUT /articles/A-010 |answers: quarantine release ends with 0",
         job="put-rows",
-        turns="send corrected; .* complete_lookup",
+        turns="send corrected\n.* complete_lookup",
     ),
 ]
 
