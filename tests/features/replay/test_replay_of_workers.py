@@ -167,12 +167,16 @@ async def test_a_released_event_keeps_its_age_at_the_worker_of_its_subscriber(tm
 
         async with bus.running_beside("--workers", "2"):
             await asyncio.to_thread(bus.json, "pause", "route", "reader", "--reason", "it lags")
+            ids = {}
             for key, value in [(1, "old"), (1, "5"), (2, "6"), (2, "new"), (2, "newest")]:
-                await asyncio.to_thread(bus.post, "orders", json.dumps({"id": key, "v": value}))
+                ids[value] = await asyncio.to_thread(bus.accepted, "orders", json.dumps({"id": key, "v": value}))
             await asyncio.to_thread(bus.json, "resume", "route", "reader")
             await until(lambda: len(shop.seen) == 2)
             (tmp_path / "routes.toml").write_text(encrypting(text.replace("int(body.v)", "0"), tmp_path))
             await asyncio.to_thread(bus.json, "apply", "--yes")
-            await asyncio.to_thread(bus.call, "quarantine", "release", "--route", "orders")
+            # Messages that are released together may pass each other, and the older one is then held.
+            await asyncio.to_thread(bus.call, "quarantine", "release", ids["old"], ids["new"])
+            await until(lambda: "new" in list_values(2))
+            await asyncio.to_thread(bus.call, "quarantine", "release", ids["newest"])
             await until(lambda: "newest" in list_values(2))
     assert (list_values(1), list_values(2)) == (["5"], ["6", "new", "newest"])
