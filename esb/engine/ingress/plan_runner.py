@@ -196,13 +196,14 @@ class PlanRunner:
         guard: Callable[..., Plan] = watchdog.guard if placement.affinity.is_bound else watchdog.guard_briefly
         slot = self._journal.enter_encoded(planning.journal_entry)
         token = AFFINITY.set(placement.affinity)
-        began = time.thread_time()
+        clock = placement.choose_clock(planning.body.size)
+        began = clock()
         try:
             return guard(self._owner, plan)
         finally:
             AFFINITY.reset(token)
             self._journal.leave(slot)
-            placement.note_cost(planning.body.size, time.thread_time() - began)
+            placement.note_cost(planning.body.size, clock() - began)
             if watchdog.was_slow:
                 placement.note_slow(planning.body.size)
 

@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Mapping
+import time
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Final
 
@@ -42,6 +43,9 @@ HEAD_START_S_PER_BYTE = 3e-7
 
 COSTLY_S: Final = 0.0005
 """A quicker plan is not worth its way to the pool and back."""
+
+CHEAP_S: Final = 0.75 * COSTLY_S
+"""Below this usual time, no single plan can make a route's plans count as costly."""
 
 MAX_POOLED_BYTES: Final = 1_000_000
 """The tree of a larger body would take too much memory in each process."""
@@ -152,6 +156,11 @@ class Placement:
             )
 
     # The pool
+
+    def choose_clock(self, size: int) -> Callable[[], float]:
+        """The clock for a plan on the event loop. Only the processor's clock leaves out pauses, but reading it is a
+        system call, which would slow cheap plans."""
+        return time.monotonic if self.cost_of(size) < CHEAP_S else time.thread_time
 
     def note_cost(self, size: int, used_s: float) -> None:
         """Notes the time of a plan. One that is far above the usual counts little: it may include a pause."""

@@ -1,6 +1,7 @@
 """The pool gets only costly plans of routes that only compute, and only while messages wait for each other."""
 
 import asyncio
+import time
 
 import pytest
 
@@ -60,6 +61,16 @@ async def test_parts_go_to_the_pool_if_their_plans_outweigh_a_second_read() -> N
         assert route.are_parts_worth_pool() == is_worth
     route.note_pooled_parts(MEASURE_AFTER_PARTS)
     assert not route.are_parts_worth_pool()
+
+
+async def test_only_the_clock_of_the_processor_can_show_that_plans_are_costly() -> None:
+    async with open_harness(CONFIG) as bus:
+        route = bus.bus.planners.current("plain").placement
+    note_plans(route, 30, size=100, used_s=COSTLY_S / 2)
+    assert route.choose_clock(100) is time.monotonic
+    while route.choose_clock(100) is time.monotonic:
+        route.note_cost(100, 1.0)
+    assert not route.is_worth_pool(100)
 
 
 async def test_bodies_go_to_the_pool_by_the_usual_cost_of_their_size_unless_it_returns_most() -> None:
