@@ -21,12 +21,14 @@ REGISTER_OWNER: Final = "register"
 
 
 class Marks(Struct, frozen=True):
-    """The facts by which a source is recognised. All but `kind` are digests, each of fewer settings than the last."""
+    """The facts by which a source is recognised. All but `kind` are digests. `settings` covers all that is written,
+    `options` the component's own part of that, and `other_options` that part without the address."""
 
     kind: str
     settings: str
     options: str
     address: str
+    other_options: str = ""
 
 
 class Entry(Struct, frozen=True):
@@ -115,7 +117,7 @@ def match_sources(before: RouteSources, wanted: Sequence[Marks]) -> RouteSources
     """Gives each wanted source the number that it had before, or one that the route has never used."""
     known = (*before.present, *before.left_behind)
     numbers: dict[int, int] = {}
-    for rule in (_with_equal_settings, _with_equal_options, _with_sole_address, _edited_in_place):
+    for rule in (_with_equal_settings, _with_equal_options, _with_sole_address, _edited_in_place, _moved_in_place):
         for place in range(len(wanted)):
             free = [entry for entry in rule(before, wanted, place) if entry.number not in numbers.values()]
             if free:
@@ -152,6 +154,15 @@ def _edited_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) 
     kind = wanted[place].kind
     has_same_shape = len(earlier) == len(wanted) or _places_of(kind, earlier) == _places_of(kind, wanted)
     return [before.present[place]] if has_same_shape else []
+
+
+def _moved_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
+    """In a list of another shape, a source continues at its place if only its address has changed, and if its other
+    options tell it from all other sources."""
+    others = wanted[place].other_options
+    earlier_places = [at for at, entry in enumerate(before.present) if entry.marks.other_options == others]
+    later_places = [at for at, marks in enumerate(wanted) if marks.other_options == others]
+    return [before.present[place]] if earlier_places == later_places == [place] else []
 
 
 def _places_of(kind: str, sources: Sequence[Marks]) -> list[int]:

@@ -46,7 +46,15 @@ def marks_of(source: SourceSpec) -> Marks:
     address = (kind, source.name or (source.main_value, source.locations))
     options = (kind, source.name, source.options, source.auth)
     settings = (options, source.every, source.node)
-    return Marks(kind, settings=_digest(settings), options=_digest(options), address=_digest(address))
+    other_options = _stated_fields(source.options)
+    other_options.pop(source.component.main, None)
+    return Marks(
+        kind,
+        settings=_digest(settings),
+        options=_digest(options),
+        address=_digest(address),
+        other_options=_digest((kind, source.name, other_options)),
+    )
 
 
 def _digest(value: object) -> str:

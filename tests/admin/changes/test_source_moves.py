@@ -15,8 +15,9 @@ from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 
 
-def with_branches(folder: Path, names: str) -> Config:
-    text = f'esb = 2\n[target.erp]\nmemory = "erp"\n{Branches(folder).route(names)}'
+def with_branches(folder: Path, names: str, further: str = "") -> Config:
+    route = Branches(folder).route(names).replace("}]", f"}}, {further}]")
+    text = f'esb = 2\n[target.erp]\nmemory = "erp"\n{route}'
     return load(write_config(folder, text, {}), load_plugins())
 
 
@@ -31,6 +32,14 @@ def with_branches(folder: Path, names: str) -> Config:
 def test_a_plan_names_the_position_of_each_source(tmp_path: Path, names: str, expected: list[tuple[str, bool]]) -> None:
     notes = describe_source_moves(with_branches(tmp_path, "ab"), with_branches(tmp_path, names))
     assert [(note["text"].partition(",")[0], note["is_serious"]) for note in notes] == expected
+
+
+def test_a_moved_source_continues_beside_a_new_one_that_reads_another_table(tmp_path: Path) -> None:
+    returns = Branches(tmp_path).source("c", 'table = "returns"')
+    after = with_branches(tmp_path, "b", further=returns)
+    notes = describe_source_moves(with_branches(tmp_path, "a"), after)
+    expected = ["continues source 1 at a new address", "starts source 2 as sales.1"]
+    assert [note["text"].partition(",")[0] for note in notes] == expected
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,8 @@ from esb.engine.register.matching import Marks, Register, find_renumbered, match
 
 def marks(word: str) -> Marks:
     """The first letter is the address, and the rest are other options. Capitals are sources of another kind."""
-    return Marks("http" if word.isupper() else "sql", settings=word, options=word, address=word[0])
+    kind = "http" if word.isupper() else "sql"
+    return Marks(kind, settings=word, options=word, address=word[0], other_options=kind + word[1:])
 
 
 def after(history: str) -> Register:
@@ -38,6 +39,10 @@ def after(history: str) -> Register:
         ("a b > c d", (0, 1)),
         ("a > b H", (0, 1)),
         ("a > b c", (1, 2)),
+        ("a1 > b1 c2", (0, 1)),
+        ("a1 > c2 b1", (1, 2)),
+        ("a1 b2 > c1", (0,)),
+        ("a1 b1 > c1", (2,)),
     ],
 )
 def test_no_source_gets_the_number_of_another(history: str, numbers: tuple[int, ...]) -> None:
