@@ -150,20 +150,22 @@ def _with_sole_address(before: RouteSources, wanted: Sequence[Marks], place: int
 def _edited_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
     """A source with a new address continues, as after the move of a server. Its place names it only if the list has
     kept its length, or the places of all sources of this kind."""
-    earlier = [entry.marks for entry in before.present]
-    kind = wanted[place].kind
-    has_same_shape = len(earlier) == len(wanted) or _places_of(kind, earlier) == _places_of(kind, wanted)
+    earlier = [entry.marks.kind for entry in before.present]
+    later = [marks.kind for marks in wanted]
+    kind = later[place]
+    has_same_shape = len(earlier) == len(later) or _places_of(kind, earlier) == _places_of(kind, later)
     return [before.present[place]] if has_same_shape else []
 
 
 def _moved_in_place(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:
     """In a list of another shape, a source continues at its place if only its address has changed, and if its other
     options tell it from all other sources."""
-    others = wanted[place].other_options
-    earlier_places = [at for at, entry in enumerate(before.present) if entry.marks.other_options == others]
-    later_places = [at for at, marks in enumerate(wanted) if marks.other_options == others]
-    return [before.present[place]] if earlier_places == later_places == [place] else []
+    earlier = [entry.marks.other_options for entry in before.present]
+    later = [marks.other_options for marks in wanted]
+    options = later[place]
+    is_sole = _places_of(options, earlier) == _places_of(options, later) == [place]
+    return [before.present[place]] if is_sole else []
 
 
-def _places_of(kind: str, sources: Sequence[Marks]) -> list[int]:
-    return [place for place, marks in enumerate(sources) if marks.kind == kind]
+def _places_of(mark: str, marks: Sequence[str]) -> list[int]:
+    return [place for place, other in enumerate(marks) if other == mark]
