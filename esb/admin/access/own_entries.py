@@ -63,12 +63,15 @@ _PLAN_FIELDS: Final = (
 
 
 def _shows_component(limit: Limit, component: str) -> bool:
-    """The store and the bus are shown too, because they stop every route."""
+    """Whether a user with this limit may see an entry about the component.
+
+    The store and the bus are shown because they stop every route. Notices that the status cuts off may be of any route.
+    """
     kind, _, rest = component.partition(".")
     name = rest.partition(".")[0]
     if route_of(component):
         return name in limit.routes
-    return limit.shows_target(name) if kind == "target" else component in ("bus", "store")
+    return limit.shows_target(name) if kind == "target" else component in ("bus", "store") or kind == "notices"
 
 
 def shows_incident(limit: Limit, incident: Fields) -> bool:

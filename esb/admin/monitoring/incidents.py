@@ -27,6 +27,9 @@ Severity = Literal["failing", "attention", "paused"]
 """The severity of an incident. "failing" holds up messages, "attention" waits for a person, "paused" is on purpose."""
 SEVERITIES: Final = ("failing", "attention", "paused")
 _INTENDED_HALTS: Final = frozenset({"off", "table", "person", "connection", "window"})
+UNSHOWN_PROBLEMS: Final = "notices.problems"
+UNSHOWN_INFORMATION: Final = "notices.information"
+"""The components of the information that the status has more notices than it shows."""
 STATE_OF_QUEUE: Final = {"dead": "dead", "parked": "parked", "quarantine": "quarantined"}
 """Kinds of components whose name begins with a route's name."""
 _UNTIL_RESUMED: Final = "; paused until esb resume bus"

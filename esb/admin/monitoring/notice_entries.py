@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.incidents import UNSHOWN_INFORMATION, UNSHOWN_PROBLEMS
 from esb.admin.serializers import InformationJson, ProblemJson
 from esb.config.model import Config
 from esb.config.sections.waivers import first_not_waived
@@ -46,7 +47,24 @@ class _Stored(Struct, frozen=True):
 
 async def notice_problems(control: ControlBus) -> list[ProblemJson]:
     """The first notices of results that are probably wrong. The bus stays ready."""
+    return _list_problems(control, await _read_stored(control))[:MAX_SHOWN_NOTICES]
+
+
+async def notice_information(control: ControlBus) -> list[InformationJson]:
+    """The first notices that need nobody, and an entry for each kind of notices that the status has cut off."""
     stored = await _read_stored(control)
+    problems = _list_problems(control, stored)
+    information = _list_information(control, stored)
+    entries = information[:MAX_SHOWN_NOTICES]
+    if len(problems) > MAX_SHOWN_NOTICES:
+        entries.insert(0, _describe_unshown(UNSHOWN_PROBLEMS, "that are problems", len(problems)))
+    if len(information) > MAX_SHOWN_NOTICES:
+        entries.append(_describe_unshown(UNSHOWN_INFORMATION, "for your information", len(information)))
+    return entries
+
+
+def _list_problems(control: ControlBus, stored: Sequence[_Stored]) -> list[ProblemJson]:
+    """All notices that are problems, beginning with the stored ones."""
     problems: list[ProblemJson] = []
     for item in stored:
         if item.is_problem and item.warning is not None:
@@ -57,12 +75,12 @@ async def notice_problems(control: ControlBus) -> list[ProblemJson]:
             problem["message_count"] = item.row.named
             problems.append(problem)
     problems += map(_as_problem, list_notices(control, is_information=False, without=stored))
-    return problems[:MAX_SHOWN_NOTICES]
+    return problems
 
 
-async def notice_information(control: ControlBus) -> list[InformationJson]:
-    """The first notices that need nobody, beginning with the ended problems whose messages can be sent again."""
-    ended = [item for item in await _read_stored(control) if not item.is_problem and item.can_replay]
+def _list_information(control: ControlBus, stored: Sequence[_Stored]) -> list[InformationJson]:
+    """All notices that need nobody, beginning with the ended problems whose messages can be sent again."""
+    ended = [item for item in stored if not item.is_problem and item.can_replay]
     entries: list[InformationJson] = []
     for item in ended:
         if item.warning is not None:
@@ -72,7 +90,20 @@ async def notice_information(control: ControlBus) -> list[InformationJson]:
             entry["reason"] = f"{item.warning.message}; {why}; {advice}"
             entries.append(entry)
     entries += list_notices(control, is_information=True, without=ended)
-    return entries[:MAX_SHOWN_NOTICES]
+    return entries
+
+
+def _describe_unshown(component: str, kind: str, count: int) -> InformationJson:
+    """Says that the status has cut off a list of `count` notices.
+
+    Only the title has the number, so that the entries of several workers become one. The number is a lower bound,
+    because it is then that of one worker, and because a bus stops collecting at `MAX_NOTES`."""
+    return {
+        "component": component,
+        "title": f"There are more notices {kind} than the status shows (at least {count - MAX_SHOWN_NOTICES} more)",
+        "reason": "The next notice appears when you correct or waive one that is shown. The log names each of them",
+        "command": "esb docs guesses",
+    }
 
 
 async def _read_stored(control: ControlBus) -> list[_Stored]:

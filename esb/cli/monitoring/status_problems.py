@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from esb.admin.monitoring.incidents import STATE_OF_QUEUE, find_problems, problems_by_line
+from esb.admin.monitoring.incidents import STATE_OF_QUEUE, UNSHOWN_PROBLEMS, find_problems, problems_by_line
 from esb.errors import counted
 
 if TYPE_CHECKING:
@@ -30,11 +30,13 @@ def list_other_problems(response: BusStatus) -> list[str]:
 
 
 def list_information(response: BusStatus, is_unfolded: bool) -> list[str]:
-    """One line that counts the information, or a line for each entry."""
+    """One line that counts the information, or a line for each entry. A cut list of problems is always named."""
     entries = response.get("information", [])  # an older bus has no such field
-    if entries and not is_unfolded:
-        return [f"{counted(len(entries), 'note')} for your information: esb status --all"]
-    return [f"note: {item['title']}: {item['reason']} ({item['command']})" for item in entries]
+    shown = [item for item in entries if is_unfolded or item["component"] == UNSHOWN_PROBLEMS]
+    lines = [f"note: {item['title']}: {item['reason']} ({item['command']})" for item in shown]
+    if len(entries) > len(shown):
+        lines.append(f"{counted(len(entries) - len(shown), 'note')} for your information: esb status --all")
+    return lines
 
 
 def needs_attention(response: BusStatus) -> bool:

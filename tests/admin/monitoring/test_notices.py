@@ -22,7 +22,7 @@ from esb.admin.monitoring.health import read_readiness
 from esb.admin.monitoring.notice_entries import MAX_SHOWN_NOTICES
 from esb.admin.monitoring.status import read_status
 from esb.cli.authoring.check import check_config
-from esb.cli.monitoring.status_problems import list_problems
+from esb.cli.monitoring.status_problems import list_information, list_problems
 from esb.config.loader import load
 from esb.dry_run.explain import example_message, explain
 from esb.dry_run.replan import Replanner
@@ -159,6 +159,21 @@ async def test_the_number_of_problems_is_bounded() -> None:
         assert len({item.id for item in list_page_problems(status, [], {})}) == MAX_SHOWN_NOTICES
 
 
+@pytest.mark.parametrize("difference", ["division", "has"], ids=["problems", "information"])
+async def test_the_status_says_when_it_has_more_notices_than_it_shows(difference: str) -> None:
+    async with running() as bus:
+        for number in range(MAX_SHOWN_NOTICES):
+            bus.bus.services.format.note(difference, f"text {number}")
+        assert "more notices" not in str(await status_of(bus))
+        for text in ("one more", "and another"):
+            bus.bus.services.format.note(difference, text)
+        status = await status_of(bus)
+        [line] = [line for line in list_information(status, is_unfolded=True) if "more notices" in line]
+        assert "(at least 2 more)" in line
+        assert (line in list_information(status, is_unfolded=False)) == (difference == "division")
+        assert len(status["problems"]) == (MAX_SHOWN_NOTICES if difference == "division" else 0)
+
+
 async def test_explain_names_the_difference_and_makes_no_problem() -> None:
     async with running() as bus:
         live = Replanner(bus.bus.config, bus.bus.planners.all(), bus.bus.services.codec, bus.bus.watchdog)
@@ -292,7 +307,10 @@ async def test_information_does_not_crowd_out_a_problem() -> None:
         assert await reasons(bus) == []
         await bus.send("orders", ODD)
         status = await status_of(bus)
-        assert (len(status["problems"]), len(status["information"])) == (1, MAX_SHOWN_NOTICES)
+        assert len(status["problems"]) == 1
+        *shown, unshown = status["information"]
+        assert len(shown) == MAX_SHOWN_NOTICES
+        assert unshown["title"].endswith(f"(at least {MAX_NOTES - MAX_SHOWN_NOTICES} more)")
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,31 @@
+"""The overview says when the bus has more notices than it shows."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from support.page_bus import open_page_bus
+
+from esb.admin.monitoring.notice_entries import MAX_SHOWN_NOTICES
+
+CONFIG = """esb = 1
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[route.orders]
+from = { memory = "orders" }
+to = ["erp"]
+"""
+
+
+@pytest.mark.parametrize(("difference", "is_unfolded"), [("division", True), ("has", False)])
+async def test_the_note_is_unfolded_if_problems_are_cut_off(tmp_path: Path, difference: str, is_unfolded: bool) -> None:
+    async with open_page_bus(tmp_path, CONFIG) as bus:
+        for number in range(MAX_SHOWN_NOTICES + 3):
+            bus.harness.bus.services.format.note(difference, f"text {number}")
+        await bus.harness.settled()
+        text = await bus.text("/ui/")
+    assert "than the status shows (at least 3 more)" in text
+    assert ('<details id="information" open>' in text) == is_unfolded
