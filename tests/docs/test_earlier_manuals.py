@@ -19,7 +19,7 @@ from support.releases import unpack_source
 
 pytestmark = pytest.mark.slow
 
-RELEASES = ("c33cee51", "fb63c12d", "8ab15b27", "fc5df87e", "643adb00", "82e84bf9")
+RELEASES = ("c33cee51", "fb63c12d", "8ab15b27", "fc5df87e", "643adb00", "82e84bf9", "7b298d48")
 MANUAL = ("README.md", "docs", "examples", "routes.toml")
 SAMPLE = {
     "c33cee51": (
@@ -29,7 +29,7 @@ SAMPLE = {
         "docs/tasks/patterns/python-step.md",
         "docs/reference/errors/M290.md",
     ),
-    "82e84bf9": (
+    "7b298d48": (
         "docs/tasks/jobs/xml-orders-by-content.md",
         "docs/tasks/patterns/saga.md",
         "routes.toml",
@@ -40,7 +40,9 @@ SAMPLE = {
 """The programs that CI runs, of the first and the last release. The others have the mark `soak`."""
 COMMAND = r"^\$ esb (check|test( #|$)|plugin check|explain [a-z]|eval|convert|send [a-z])"
 """A page with such a line is a program."""
-ILLUSTRATIONS = [(commit, "docs/reference/plugins/plugin-check.md") for commit in ("fc5df87e", "643adb00", "82e84bf9")]
+ILLUSTRATIONS = [
+    (commit, "docs/reference/plugins/plugin-check.md") for commit in RELEASES[RELEASES.index("fc5df87e") :]
+]
 """The only command is in a block of text, and names a file that the page does not have."""
 SERVERS = {"docs/tasks/write-a-broker-adapter.md": pytest.mark.redis, "docs/tasks/openpgp.md": pytest.mark.gnupg}
 _NO_CONFIGURATION = "it was refused; without a configuration `esb eval` now uses format 2, which has a result"

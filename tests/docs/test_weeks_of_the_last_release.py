@@ -44,16 +44,7 @@ class Change:
         )
 
 
-CHANGES: list[Change] = [
-    Change(
-        "a held row that equals the newest value was refused as outdated",
-        Week("put-rows", 3),
-        was="held: quarantine .* A-010,|answers: quarantine release ends with 1",
-        now="got: PUT /articles/A-010 |answers: quarantine release ends with 0",
-        job="put-rows",
-        turns="send corrected\n.* complete_lookup",
-    ),
-]
+CHANGES: list[Change] = []
 
 BROKEN_BY_0_6 = [
     ("a half-booked order is dropped", Week("booking", 2), "held: quarantine", "caller of .* gets 422"),
