@@ -314,6 +314,9 @@ class _SourceFields(_AdapterFields[O], Generic[O], frozen=True, kw_only=True):
     rereads: Callable[[O], bool] | None = None
     """Whether only the source's checkpoint says what it has read with these options. A second node would then read
     everything again, so no other node takes the source over while the broker is away."""
+    real_location: Callable[[O, Context], Awaitable[Location]] | None = None
+    """The place that a source with `rereads` reads, in a form that is equal for all its spellings. It may ask the
+    server, and raises DeliveryError. The source must keep its position while the `name` of this place is the same."""
     source_id_lifetime: Callable[[O], float | None] | None = None
     """Seconds after which the source cannot repeat a message with these options, so that its `source_id` is deleted.
     Only hours in which the source stores new messages count, and its newest 10,000 ids stay. None: 90 days."""

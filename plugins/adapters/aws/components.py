@@ -155,6 +155,7 @@ S3_SOURCE: Final = Component(
     probe=s3_source.probe,
     traits=lambda options: ["polls"] if options.notifications is None else [],
     rereads=lambda options: options.after == "leave",
+    real_location=s3_source.real_location,
     placement="one node",
     sample=replace(_SAMPLE, source_peer=s3_peer.source_peer),
     example=_source_example('s3 = "s3://shop/orders"', 'match = "*.json"'),

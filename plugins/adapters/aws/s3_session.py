@@ -62,6 +62,9 @@ class S3Session:
         self._listed[path] = _entry(path.rpartition("/")[2], found.get("ContentLength", 0), found)
         return self._listed[path]
 
+    async def real_folder(self, folder: str, /) -> str:
+        return folder
+
     async def size(self, path: str, /) -> int | None:
         with _refusing():
             found = await self._objects.head(path)

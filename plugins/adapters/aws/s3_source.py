@@ -28,7 +28,7 @@ from esb_plugins.file_kit.source_rules import After
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Accept, Context, Duration, OptionError, Remote, Size, Source
+from esb import Accept, Context, Duration, Location, OptionError, Remote, Size, Source
 
 
 class S3SourceOptions(BucketOptions, frozen=True, kw_only=True):
@@ -89,6 +89,10 @@ async def probe(options: S3SourceOptions, context: Context) -> str:
     if options.notifications is None:
         return found
     return f"{found}; {await probe_queue(options.notifications, _queue_options(options), context)}"
+
+
+async def real_location(options: S3SourceOptions, context: Context) -> Location:
+    return Location(str(place_of("s3", options)), folder_of(options))
 
 
 class S3Source(Struct, frozen=True):

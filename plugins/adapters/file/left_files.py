@@ -84,6 +84,10 @@ class ReadOnlyFolder:
         claiming = [other for other in self._context.siblings() if other.after != "leave"]
         return any(folder.is_relative_to(self._context.folder / other.folder) for other in claiming)
 
+    async def real_folder(self, folder: str, /) -> str:
+        """Returns the absolute path of a folder, without links."""
+        return await find_real_folder(folder, self._context)
+
     async def size(self, path: str, /) -> int | None:
         """Returns the size of a file, or None if it is missing."""
         try:
@@ -109,6 +113,12 @@ class ReadOnlyFolder:
         raise Refused("the folder is only read")
 
     upload = rename = replace = remove = make_folder = _refuse_change
+
+
+async def find_real_folder(folder: str, context: Context) -> str:
+    """Returns the absolute path, without links, of the folder that a source with this option reads."""
+    real: str = await context.thread(os.path.realpath, context.folder / os.path.normpath(folder))
+    return real
 
 
 def _entry_of(name: str, state: os.stat_result) -> Entry:

@@ -493,6 +493,12 @@ async def _open_claiming(options: FileOptions, context: Context) -> AsyncIterato
         active.sources.remove(source)
 
 
+async def _real_location(options: FileOptions, context: Context) -> Location:
+    from esb_plugins.adapters.file import left_files
+
+    return Location("", await left_files.find_real_folder(options.folder, context))
+
+
 def _reach(options: FileOptions) -> Reach:
     """Returns the folders in which the source changes files: the watched one, `done` and `bad`."""
     outcomes = (OutcomeFolder(Path(), options.folder, name, ZoneInfo("UTC")) for name in (options.done, options.bad))
@@ -524,5 +530,6 @@ SOURCE = Component(
     example='from = { file = "drop", match = "*.xml", settled = "2s" }',
     placement="one node",
     rereads=lambda options: options.after == "leave",
+    real_location=_real_location,
     shares=lambda options: options.after != "leave" and options.trigger is None and options.order in ("path", "name"),
 )

@@ -153,6 +153,18 @@ async def probe(options: ServerOptions, context: Context) -> str:
     return f"logged in at {address.server} as {address.user}"
 
 
+async def real_location(options: SourceOptions, context: Context) -> Location:
+    """Logs in, because only the server knows its links and the user's folder. Raises DeliveryError."""
+    address = address_of(options)
+    if isinstance(options, SmbOptions):
+        return Location(address.server, address.folded(address.folder))
+    async with aclosing(await log_in(options, context)) as session:
+        try:
+            return Location(address.server, await session.real_folder(resolve(address.folder, session.home)))
+        except OSError as error:
+            raise Unavailable(f"{address} cannot be looked up: {describe(error)}") from error
+
+
 def _calls(options: ServerOptions, context: Context) -> list[Remote]:
     address = address_of(options)
     is_encrypted = options.encrypt if isinstance(options, SmbOptions) else address.scheme != "ftp"
@@ -211,6 +223,7 @@ def _source(name: str, about: str, options: type[Any], library: str, server: str
         probe=probe,
         needs={library: name},
         rereads=lambda options: options.after == "leave",
+        real_location=real_location,
         placement="one node",
         sample=_sample(name),
         example=_example(f'[target.out]\nmemory = "out"\n\n[route.orders]\nfrom = {{ {keys} }}\nto = ["out"]'),

@@ -129,7 +129,7 @@ class FtpSession:
         await self._command(self._type)
         for command in as_patterns(self._options.site):
             await self._command(f"SITE {command}")
-        self.home = join("/", str(self._client.parse_directory_response(await self._command("PWD"))))
+        self.home = await self._present_folder()
 
     async def entries(self, folder: str, is_dated: Callable[[str], bool], /) -> list[Entry]:
         await self._enter(folder)  # as an argument of LIST the name would be read as a pattern
@@ -146,6 +146,16 @@ class FtpSession:
         if is_native:
             await self._command(self._type)
         return [replace(entry, size=UNKNOWN_SIZE) for entry in found] if self._options.ascii else found
+
+    async def real_folder(self, folder: str, /) -> str:
+        """Most servers name the folder without its links after they have entered it."""
+        with suppress(Refused):
+            await self._enter(folder)
+            return await self._present_folder()
+        return folder
+
+    async def _present_folder(self) -> str:
+        return join("/", str(self._client.parse_directory_response(await self._command("PWD"))))
 
     async def size(self, path: str, /) -> int | None:
         if _is_native(path):

@@ -60,6 +60,10 @@ class PollSession:
         self._large_sizes.update((join(folder, entry.name), entry.size) for entry in entries if _is_long(entry.size))
         return entries
 
+    async def real_folder(self, folder: str, /) -> str:
+        async with self._sessions.session() as session:
+            return await session.real_folder(folder)
+
     async def size(self, path: str, /) -> int | None:
         async with self._sessions.session() as session:
             return await session.size(path)

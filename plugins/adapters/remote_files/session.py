@@ -56,6 +56,10 @@ class Session(Protocol):
         `is_dated` need an exact `mtime` and `size`; for the others the day is enough."""
         ...
 
+    async def real_folder(self, folder: str, /) -> str:
+        """The path of a folder in a form that is equal for all its spellings, as far as the server tells."""
+        ...
+
     async def size(self, path: str, /) -> int | None:
         """None when there is no such file; UNKNOWN_SIZE when there is one, but the server names no size."""
         ...

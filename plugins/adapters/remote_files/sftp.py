@@ -112,6 +112,11 @@ class SftpSession:
             return FILEXFER_TYPE_REGULAR
         return FILEXFER_TYPE_UNKNOWN if is_empty else FILEXFER_TYPE_DIRECTORY
 
+    async def real_folder(self, folder: str, /) -> str:
+        with suppress(Refused):
+            return os.fsdecode(await self._call(self._client.realpath(os.fsencode(folder))))
+        return folder
+
     async def size(self, path: str, /) -> int | None:
         try:
             size = (await self._call(self._client.lstat(os.fsencode(path)))).size

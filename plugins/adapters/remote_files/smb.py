@@ -88,6 +88,9 @@ class SmbSession:
                 check_count(len(found))
         return found
 
+    async def real_folder(self, folder: str, /) -> str:
+        return folder.lower()
+
     async def size(self, path: str, /) -> int | None:
         with suppress(Missing):
             return await self._call(self._share.size, path)
