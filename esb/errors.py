@@ -485,9 +485,3 @@ def failing_line(file: str, error: BaseException) -> str:
             place = f" ({running.removeprefix(file + os.sep)}, line {traceback.tb_lineno})"
         traceback = traceback.tb_next
     return place
-
-
-def problems_as_dicts(problems: Sequence[Problem]) -> list[dict[str, Any]]:
-    """The problems as `esb check --json` prints them."""
-    keys = ("file", "line", "column", "code", "message", "hint", "severity", "place")
-    return [{key: getattr(problem, key) for key in keys} for problem in problems]

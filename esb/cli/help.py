@@ -17,7 +17,7 @@ from esb.cli.terminal import print_text
 def show_help(context: click.Context, words: tuple[str, ...], as_json: bool) -> None:
     """List the everyday commands, or with `all` every command. With the name of a command, show its options."""
     root = context.find_root()
-    text = _list_all(root) if words == ("all",) else _find_command(root, words).get_help()
+    text: str = _list_all(root) if words == ("all",) else _find_command(root, words).get_help()
     print_response({"help": text}, as_json, lambda _: print_text(text))
 
 

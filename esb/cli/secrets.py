@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TypedDict
 
 import click
 
@@ -18,6 +19,8 @@ from esb.config.model import Config
 from esb.errors import ConfigError, EsbError
 from esb.keys import parse_keys
 from esb.redaction import Secrets
+
+SecretRow = TypedDict("SecretRow", {"name": str, "from": str, "state": str})
 
 
 @click.group(epilog="Example: esb key new partners acme")
@@ -43,7 +46,7 @@ def new(auth: str, name: str, expires: str, file: Path | None, as_json: bool) ->
         raise CommandError(str(error), 2) from error
     if expires and parse_expiry(expires) <= SystemClock().now():
         raise CommandError(f"{expires} is in the past: the key would be invalid", 2)
-    path = config.folder / spec.value.removeprefix("file:")
+    path: Path = config.folder / spec.value.removeprefix("file:")
     lacks_line_end = path.exists() and path.read_bytes()[-1:] not in (b"", b"\n")
     with path.open("a", encoding="utf-8") as keys:
         keys.write(f"\n{line}\n" if lacks_line_end else f"{line}\n")
@@ -83,7 +86,7 @@ def _print_secrets(file: Path | None, as_json: bool, *, must_be_there: bool) -> 
     config, _ = load_config(file)
     reader = Secrets(config.secrets, config.folder)
     keys = _key_references(config)
-    rows = [
+    rows: list[SecretRow] = [
         {"name": name, "from": str(reference), "state": _secret_state(reader, name, f"secret:{name}" in keys)}
         for name, reference in config.secrets.items()
     ]

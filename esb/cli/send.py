@@ -38,13 +38,19 @@ class DryDelivery(TypedDict):
     body: BodyJson | None
 
 
+class DryHeld(TypedDict):
+    part: int | None
+    state: str
+    reason: str
+
+
 class DryRun(TypedDict):
     status: int
     said: str
     state: str
     reason: str
     deliveries: list[DryDelivery]
-    held: list[dict[str, object]]
+    held: list[DryHeld]
     differences: list[str]
 
 

@@ -6,7 +6,7 @@ import asyncio
 from functools import partial
 from importlib.metadata import version
 from pathlib import Path
-from typing import Final, TypedDict, cast
+from typing import Final, TypedDict
 
 from esb.admin.api.merge_rules import Identity
 from esb.admin.control_bus import ControlBus
@@ -16,7 +16,7 @@ from esb.admin.store import disk_usage
 from esb.clock import Clock
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
-from esb.config.tools.plugin_usage import describe_plugin, find_plugin_usage
+from esb.config.tools.plugin_usage import PluginDetails, describe_plugin, find_plugin_usage
 from esb.engine.store.retention import default_space_bytes
 from esb.engine.store.store import Store
 from esb.plugin.registry import Registry
@@ -62,19 +62,9 @@ class StoreJson(TypedDict):
     sizes: list[int]
 
 
-class PluginJson(TypedDict):
+class PluginJson(PluginDetails):
     name: Identity[str]
-    file: str
-    distribution: str
-    hash: str
-    version: str
     api: str
-    state: str
-    refused: str
-    components: list[str]
-    routes: list[str]
-    targets: list[str]
-    replaces: list[str]
 
 
 class SystemJson(TypedDict):
@@ -119,7 +109,4 @@ async def show_system(control: ControlBus, request: NoParameters) -> SystemJson:
 def _list_plugins(config: Config, registry: Registry) -> list[PluginJson]:
     """The version of the API is a text here, because numbers are added when responses are merged."""
     usage = find_plugin_usage(config, registry)
-    return [
-        cast(PluginJson, describe_plugin(item, usage[item.name]) | {"api": str(item.api or "")})
-        for item in registry.plugins
-    ]
+    return [{**describe_plugin(item, usage[item.name]), "api": str(item.api or "")} for item in registry.plugins]

@@ -6,6 +6,7 @@ import asyncio
 import os
 from datetime import datetime
 from pathlib import Path
+from typing import TypedDict, cast
 
 import click
 from msgspec.structs import replace
@@ -22,8 +23,23 @@ from esb.config.loader import load_with_problems
 from esb.config.model import Config
 from esb.config.rules import check_rules, find_rules
 from esb.config.sections.waivers import apply_waivers
-from esb.errors import ConfigError, Problem, counted, problems_as_dicts
+from esb.errors import ConfigError, Problem, counted
 from esb.plugin.registry import Registry, load_plugins
+
+
+class CheckedProblem(TypedDict):
+    file: str | None
+    line: int | None
+    column: int | None
+    code: str
+    message: str
+    hint: str
+    severity: str
+    place: str
+
+
+def _describe_problem(problem: Problem) -> CheckedProblem:
+    return cast(CheckedProblem, {key: getattr(problem, key) for key in CheckedProblem.__annotations__})
 
 
 @click.command(epilog="Example: esb check --json; esb check --explain E203; esb check --schema > routes.schema.json")
@@ -56,7 +72,7 @@ def check(named: Path | None, file: Path | None, as_json: bool, code: str | None
         waived = []
     if as_json:
         shown = [*problems, *(replace(problem, severity="waived") for problem in waived)]
-        print_json(problems_as_dicts(shown))
+        print_json([_describe_problem(problem) for problem in shown])
     else:
         for problem in problems:
             print_text(f"{problem}{' (warning)' if problem.severity != 'error' else ''}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
-from typing import Final
+from typing import Final, TypedDict
 
 import click
 
@@ -22,6 +22,11 @@ from esb.config.toml.diagnostics import suggest_name
 from esb.errors import ConfigError
 
 _NAMED_SCHEMA: Final = re.compile(r"""["'](?:contracts/)?([^"']+\.wsdl#[^"']+|[^"'@]+\.(?:xsd|wsdl))["']""")
+
+
+class ContractRow(TypedDict):
+    name: str
+    versions: list[str]
 
 
 @click.group(epilog="Example: esb contracts diff order@1 order@2")
@@ -52,7 +57,7 @@ def list_contracts(file: Path | None, as_json: bool) -> None:
     stored = _open_contracts(file)
     names = stored.names()
     families = sorted({name.partition("@")[0] for name in names})
-    rows = [
+    rows: list[ContractRow] = [
         {
             "name": family,
             "versions": [item.partition("@")[2] for item in sort_versions(names) if item.startswith(f"{family}@")],

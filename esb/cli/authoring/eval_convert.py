@@ -293,7 +293,8 @@ def convert(
     except EsbError as error:
         raise CommandError(f"{error.code} {error}", 1) from error
     if as_json:
-        print_json({"format": target, "text": converted.decode("utf-8", "backslashreplace")})
+        text: str = converted.decode("utf-8", "backslashreplace")
+        print_json({"format": target, "text": text})
     elif sys.stdout.isatty():
         print_text(converted.decode("utf-8", "backslashreplace").removesuffix("\n").removesuffix("\r"))
     else:

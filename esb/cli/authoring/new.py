@@ -97,7 +97,8 @@ def new(
     shipped = dict(_shipped_templates(config))
     templates = {**{key: spec for key, (spec, _) in shipped.items()}, **config.templates}
     if template is None:
-        print_response({key: spec.about for key, spec in sorted(templates.items())}, as_json, _print_templates)
+        about: dict[str, str] = {key: spec.about for key, spec in sorted(templates.items())}
+        print_response(about, as_json, _print_templates)
         return
     if template not in templates:
         raise CommandError(f'unknown template "{template}"; {suggest_name(template, templates)}', 2)

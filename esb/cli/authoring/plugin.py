@@ -6,7 +6,7 @@ import os
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TextIO, cast, get_args
+from typing import TYPE_CHECKING, TextIO, get_args
 
 import click
 
@@ -16,13 +16,12 @@ from esb.cli.output import CommandError, print_paths, print_response, print_tabl
 from esb.cli.plugin_templates import PACKAGE_KIND, PLUGIN_KINDS, render_plugin
 from esb.cli.terminal import print_line
 from esb.config.file_paths import find_config
-from esb.config.tools.plugin_usage import PluginUsage, describe_plugin, find_plugin_usage
+from esb.config.tools.plugin_usage import DescribedPlugin, PluginUsage, describe_plugin, find_plugin_usage
 from esb.errors import ConfigError
 from esb.plugin.component import Kind
 from esb.plugin.registry import Registry, load_plugins
 
 if TYPE_CHECKING:
-    from esb.admin.monitoring.system_view import PluginJson
     from esb.testing.plugin_checks import Finding
 
 
@@ -44,7 +43,7 @@ def list_plugins(file: Path | None, as_json: bool) -> None:
     except CommandError:
         registry = _load_without_config(file)
     rows = [describe_plugin(item, used.get(item.name, PluginUsage())) for item in registry.plugins]
-    print_response({"plugins": cast("list[PluginJson]", rows)}, as_json, _print_plugins)
+    print_response({"plugins": rows}, as_json, _print_plugins)
 
 
 def _load_without_config(file: Path | None) -> Registry:
@@ -58,7 +57,7 @@ def _load_without_config(file: Path | None) -> Registry:
         return load_plugins()
 
 
-def _print_plugins(response: Mapping[str, list[PluginJson]]) -> None:
+def _print_plugins(response: Mapping[str, list[DescribedPlugin]]) -> None:
     rows = [
         [
             item["name"],
@@ -108,7 +107,7 @@ def new(name: str, kind: str, folder: Path | None, as_json: bool) -> None:
     if not name.isidentifier() or not name.islower():
         raise CommandError(f"{name!r} is not a valid plugin name: use lower-case letters, digits and _", 2)
     folder = folder or Path(f"esb-{name}" if kind == PACKAGE_KIND else "adapters")
-    made = {folder / file: text for file, text in render_plugin(kind, name).items()}
+    made: dict[Path, str] = {folder / file: text for file, text in render_plugin(kind, name).items()}
     if existing := [path for path in made if path.exists()]:
         raise CommandError(f"{existing[0]} already exists", 2)
     for path, text in made.items():
@@ -143,7 +142,7 @@ def check(path: Path, connect: bool, rule: str, server: TextIO | None, as_json: 
         )
     run = partial(check_plugin, path) if path.exists() else partial(_check_by_name, kind, name)
     try:
-        findings = run(connect=connect, rule=rule, server=f"{server.read()}\n" if server else "")
+        findings: list[Finding] = run(connect=connect, rule=rule, server=f"{server.read()}\n" if server else "")
     except ConfigError as error:
         raise CommandError(str(error), 1) from error
     if rule and not findings:

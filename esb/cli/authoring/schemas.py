@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
-from typing import cast
+from typing import TypedDict, cast
 
 import click
 
@@ -20,7 +20,12 @@ from esb.network.schema_registry import Incompatible, NotRegistered, Registered,
 from esb.network.tls import Tls
 from esb.plugin.context import Auth
 
-Row = Mapping[str, object]
+
+class Row(TypedDict):
+    id: int | None
+    subject: str
+    version: int | None
+    state: str
 
 
 def _open_login(file: Path | None, name: str) -> Auth:

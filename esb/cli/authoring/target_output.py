@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 
+from esb.admin.plain_values import BodyJson
 from esb.admin.serializers import body_json
 from esb.cli.authoring.test import run_in_memory
 from esb.cli.output import require_known
@@ -33,6 +34,12 @@ MAX_FAILURES = 20
 """Failed parts that are listed."""
 
 
+class BodyWithFields(BodyJson):
+    """A body with the other fields of its request."""
+
+    fields: dict[str, str]
+
+
 def print_target_output(
     config: Config, registry: Registry, spec: TestSpec, body: bytes, target: str, *, as_json: bool
 ) -> int:
@@ -54,7 +61,7 @@ async def _print_requests(
     services: BusServices, route: str, target: str, received: Sequence[Received], *, as_json: bool
 ) -> None:
     builders = RequestBuilders(services)
-    views: list[object] = []
+    views: list[BodyJson | BodyWithFields | None] = []
     async with services:
         for number, item in enumerate(received, 1):
             request, refusal = request_of(builders, target, item)
@@ -64,7 +71,7 @@ async def _print_requests(
                 print_line(refusal, err=True)
             if as_json:
                 view = body_json(body, media)
-                views.append({**view, "fields": fields} if view and fields else view)
+                views.append(BodyWithFields(**view, fields=fields) if view and fields else view)
                 continue
             if len(received) > 1:
                 print_line(f"delivery {number} of {len(received)}:", err=True)

@@ -30,9 +30,15 @@ from esb.testing.config_tests.wanted_files import with_wanted_files
 if TYPE_CHECKING:
     from esb.admin.messages.inject import TestResult
     from esb.testing.config_tests import Result
+    from esb.testing.config_tests.coverage import CoverageItem
 
 
 T = TypeVar("T")
+
+
+class CoverageJson(TypedDict):
+    percent: float
+    missing: list[CoverageItem]
 
 
 class LiveResult(TypedDict):
@@ -92,16 +98,16 @@ def test(
         print_response(live_results, as_json, _print_live_results)
         raise SystemExit(1 if any(item["failures"] for item in live_results) else 0)
     covered = Coverage(config) if coverage or fail_under is not None else None
-    results = run_in_memory(run_tests(config, registry, covered))
-    response: dict[str, object] = {"tests": [to_builtins(result) for result in results]}
-    if covered is not None:
-        response["coverage"] = {"percent": round(covered.percent, 1), "missing": to_builtins(covered.missing)}
-    print_response(
-        response if covered is not None else response["tests"], as_json, lambda _: _print_results(results, covered)
-    )
+    results: list[Result] = run_in_memory(run_tests(config, registry, covered))
+    response = results if covered is None else {"tests": results, "coverage": _describe_coverage(covered)}
+    print_response(to_builtins(response), as_json, lambda _: _print_results(results, covered))
     below_limit = covered is not None and fail_under is not None and covered.percent < fail_under
     if below_limit or any(result.failures for result in results):
         raise SystemExit(1)
+
+
+def _describe_coverage(covered: Coverage) -> CoverageJson:
+    return {"percent": round(covered.percent, 1), "missing": covered.missing}
 
 
 def run_in_memory(work: Coroutine[Any, Any, T]) -> T:

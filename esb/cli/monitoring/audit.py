@@ -206,9 +206,9 @@ def verify(head: Path | None, save_head: Path | None, file: Path | None, as_json
     response: Verified = call_api(
         signing or file, "GET", "/audit/verify", {"heads": [f"{name}:{link}" for name, link in saved.items()]}
     )
-    stores = list({(store["id"], store["folder"]): store for store in response["stores"]}.values())
-    missing = sorted(saved.keys() - {store["id"] for store in stores})
-    is_intact = _is_complete(response) and not missing and not any(store["fault"] for store in stores)
+    stores: list[VerifiedStore] = list({(store["id"], store["folder"]): store for store in response["stores"]}.values())
+    missing: list[str] = sorted(saved.keys() - {store["id"] for store in stores})
+    is_intact: bool = _is_complete(response) and not missing and not any(store["fault"] for store in stores)
     print_response(
         {**response, "stores": stores, "missing": missing, "intact": is_intact},
         as_json,

@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     )
     from esb.admin.messages.search import SearchResult
     from esb.admin.messages.waiting_reasons import WaitJson
+    from esb.admin.serializers import MessageJson
 
 
 MAX_CASES = 12
@@ -247,7 +248,9 @@ def tail(file: Path | None, as_json: bool, route: str | None, every: float, coun
     with_headers = True
     while remaining is None or remaining > 0:
         response: MessageList = call_api(file, "GET", "/messages", {"route": route, "limit": 200}, local=False)
-        new = [item for item in reversed(response["messages"]) if seen.get(item["id"]) != item["state"]]
+        new: list[MessageJson] = [
+            item for item in reversed(response["messages"]) if seen.get(item["id"]) != item["state"]
+        ]
         if not seen:
             new = new[-min(TAIL_START_COUNT, remaining or TAIL_START_COUNT) :]
         seen.update({item["id"]: item["state"] for item in response["messages"]})

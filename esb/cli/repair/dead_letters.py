@@ -157,7 +157,7 @@ def show_command(kind: str) -> click.Command:
         step that failed, and every attempt."""
         require_selection(selection)
         letters = read_dead_letters(file, kind, selection, whole=body, unmask=unmask)
-        found = [item for item, _ in zip(letters, range(limit), strict=False)]
+        found: list[HeldDetails] = [item for item, _ in zip(letters, range(limit), strict=False)]
         if not found:
             raise CommandError(_describe_none(kind, selection["names"]), 1)
         response = {"letters": found, "next": found[0]["next"]}

@@ -6,7 +6,7 @@ import base64
 import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, get_args
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, get_args
 
 import click
 import msgspec
@@ -123,6 +123,15 @@ def body_text(body: BodyJson | None) -> str:
     return "\n".join(printable(line) for line in text.removesuffix("\n").split("\n"))
 
 
+class EditedFolder(TypedDict):
+    """The numbers of the items whose file in a folder differs, is equal, or is missing."""
+
+    edited: int
+    unchanged: int
+    absent: int
+    next: str
+
+
 def edit_command(kind: str) -> click.Command:
     """`esb held edit`."""
 
@@ -136,6 +145,7 @@ def edit_command(kind: str) -> click.Command:
         """Replace the body of an item with a corrected file. esb keeps the original. To correct several items, pass
         the folder that `export --as release -o FOLDER` has written."""
         require_selection(selection)
+        response: Edited | EditedFolder
         if Path(body).is_dir():
             response = _edit_all(file, kind, selection, Path(body), reason)
         elif is_single_id(selection):
@@ -159,9 +169,9 @@ def _edit_one(
 
 def _edit_all(
     file: Path | None, kind: str, selection: Mapping[str, Any], folder: Path, reason: str | None
-) -> Mapping[str, object]:
+) -> EditedFolder:
     """Replaces the bodies that differ from their files in the folder."""
-    counts = {"edited": 0, "unchanged": 0, "absent": 0}
+    counts: EditedFolder = {"edited": 0, "unchanged": 0, "absent": 0, "next": "esb held list"}
     for item in read_dead_letters(file, kind, selection, whole=False):
         path = folder / item["id"]
         if path.is_file():
@@ -169,7 +179,7 @@ def _edit_all(
             counts["edited" if edited else "unchanged"] += 1
         else:
             counts["absent"] += 1
-    return {**counts, "next": "esb held list"}
+    return counts
 
 
 def _print_edited(response: Mapping[str, object]) -> None:

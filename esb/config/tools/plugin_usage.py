@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import TypedDict
 
 from msgspec import Struct
 
@@ -38,7 +38,27 @@ def find_plugin_usage(config: Config, registry: Registry) -> Mapping[str, Plugin
     return {plugin.name: _find_usage(config, plugin, routes, targets) for plugin in registry.plugins}
 
 
-def describe_plugin(item: PluginFile, used: PluginUsage) -> dict[str, Any]:
+class PluginDetails(TypedDict):
+    """The fields that `esb plugin list` and the admin API have in common."""
+
+    file: str
+    distribution: str
+    hash: str
+    version: str
+    state: str
+    refused: str
+    components: list[str]
+    routes: list[str]
+    targets: list[str]
+    replaces: list[str]
+
+
+class DescribedPlugin(PluginDetails):
+    name: str
+    api: int | None
+
+
+def describe_plugin(item: PluginFile, used: PluginUsage) -> DescribedPlugin:
     """A plugin and its usage as plain values."""
     return {
         "name": item.name,

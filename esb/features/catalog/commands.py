@@ -19,6 +19,7 @@ from esb.config.locations import write_files
 from esb.config.tools.systems import build_systems
 from esb.engine.routing.component_services import BusServices
 from esb.errors import EsbError, describe
+from esb.features.catalog.inventory import RouteEntry
 from esb.features.catalog.site import GENERATOR, STATIC_FILES, Catalog, registry_files
 
 
@@ -41,7 +42,7 @@ def catalog(folder: Path, paths: Sequence[Path], as_json: bool) -> None:
     try:
         catalogs = _name_buses([_load_catalog(path) for path in paths] or [_load_catalog(None)])
         files = dict(registry_files(catalogs) if len(catalogs) > 1 else next(iter(catalogs.values())).files())
-        routes = [
+        routes: list[RouteEntry] = [
             route for name, item in catalogs.items() for route in item.list_routes(name, among_buses=len(catalogs) > 1)
         ]
     except EsbError as error:

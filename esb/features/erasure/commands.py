@@ -158,11 +158,14 @@ def erase(
     erased: Receipt = call_api(file, "POST", "/subject/erase", {**request, "links": found["links"]})
     proof = _finish_search(file, request, erased)
     receipt: Receipt = {**erased, **proof}
-    missing = list(dict.fromkeys(line for response in (found, erased, proof) for line in describe_absent(response)))
+    missing: list[str] = list(
+        dict.fromkeys(line for response in (found, erased, proof) for line in describe_absent(response))
+    )
     is_done = not (receipt["counts"]["waiting"] or receipt["not_purged"])
     is_closed = is_done and not (missing or proof["remains"])
     state = "not complete" if not is_closed else "closed with exceptions" if proof["accepted"] else "complete"
-    result = {**receipt, "missing": missing, "complete": is_closed and not proof["accepted"]}
+    is_complete: bool = is_closed and not proof["accepted"]
+    result = {**receipt, "missing": missing, "complete": is_complete}
     print_response(result, as_json, lambda _: _print_receipt(receipt, missing, state))
     _require_all(found, erased, proof)
     if not is_done:

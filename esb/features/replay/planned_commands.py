@@ -18,7 +18,7 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from esb.admin.api.name_fields import translate_names
-from esb.admin.changes.waiting_report import REPLACED, count_findings
+from esb.admin.changes.waiting_report import REPLACED, UpdateReport, count_findings
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, read_stored
 from esb.admin.held.outdated_items import read_warnings
 from esb.admin.repair.commands import command_of
@@ -88,6 +88,13 @@ class _Trials(TypedDict):
     warnings: list[str]
 
 
+class _BusUpdate(TypedDict, total=False):
+    """The fields that the output gets when the bus has made the update itself."""
+
+    has_more: bool
+    update: UpdateReport
+
+
 def run_replay(
     file: Path | None, request: Mapping[str, Any], options: ReplayOptions, as_json: bool, command: str
 ) -> None:
@@ -105,7 +112,7 @@ def run_replay(
         )
     if not trials:
         nodes = ", ".join(others)
-        hint = f" on this node; other nodes of the group: {nodes}: run the same command there" if others else ""
+        hint: str = f" on this node; other nodes of the group: {nodes}: run the same command there" if others else ""
         hint += f"; {_describe_unstored(unstored)}" if unstored else ""
         hint += f"; {MISSING_HINT}" if request["kind"] == "delivered" else ""
         raise CommandError(f"there is nothing to replay{hint}", 1)
@@ -327,24 +334,25 @@ def _update(
     """Replaces the outputs of waiting deliveries; they are sent in their usual order. The bus does this by itself for
     the running configuration, on all nodes and without a limit."""
     ready = [item for item in trials if item.is_sent]
-    response: dict[str, object] = {**found, "next": f"esb waiting --target {target}"}
+    response = {**found, "next": f"esb waiting --target {target}"}
+    by_bus: _BusUpdate = {}
     if options.through == "now":
         report = request_report(load_reachable_config(file)[0], target, True, options.why or None)
         print_report(report)  # it names the deliveries that were parked or left
-        count = count_findings(report, REPLACED)
-        response |= {"has_more": False, "update": report}
+        count: int = count_findings(report, REPLACED)
+        by_bus = {"has_more": False, "update": report}
         counts = {verdict: n for verdict, n in found["counts"].items() if verdict in ("changes", "same")}
         found = {**found, "counts": counts, "others": [], "has_more": False}
     else:
         count = sum(_replan(file, batch, options) for batch in batched(ready, BATCH_SIZE))
-    had = max(len(ready) - count, 0)
+    had: int = max(len(ready) - count, 0)
     had += sum(item.cause is Cause.EDITED or (item.is_unclear and item.verdict != "same") for item in trials)
     lines = [f"{count} reprocessed"]
     if had and options.through != "now":
         lines.append(f"{had} not changed: they are edited or sent, or could arrive twice or out of order")
     if not as_json:
         _print_counts(found)
-    print_with_next({**response, "replanned": count, "had": had}, as_json, lambda _: print_lines(lines))
+    print_with_next({**response, **by_bus, "replanned": count, "had": had}, as_json, lambda _: print_lines(lines))
 
 
 def _replan(file: Path | None, items: Sequence[DeliveryTrial], options: ReplayOptions) -> int:

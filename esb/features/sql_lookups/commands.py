@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
+from typing import TypedDict
 
 import click
 
@@ -15,6 +16,11 @@ from esb.config.toml.diagnostics import suggest_name
 from esb.errors import EsbError
 from esb.features.sql_lookups.lookup_refresh import fetch
 from esb.redaction import Secrets
+
+
+class LookupRow(TypedDict):
+    lookup: str
+    state: str
 
 
 @click.command(epilog="Example: esb lookups; esb lookups products")
@@ -31,7 +37,7 @@ def lookups(names: Sequence[str], file: Path | None, as_json: bool) -> None:
         if name not in known:
             raise CommandError(f'no lookup "{name}" comes from a database; {suggest_name(name, known)}', 2)
     secrets = Secrets(config.secrets, config.folder)
-    rows = []
+    rows: list[LookupRow] = []
     for name in names or known:
         try:
             new = fetch(config.folder, known[name], secrets.read)

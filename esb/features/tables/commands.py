@@ -165,7 +165,7 @@ def export(folder: Path | None, file: Path | None, as_json: bool) -> None:
     from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
 
     config = load_reachable_config(file)[0]
-    written = []
+    written: list[str] = []
     for name, table in _read_unexported(file, config).items():
         path = (folder or config.folder) / LOOKUPS_FOLDER / name
         if path.is_file() and version_of(path.read_bytes()) not in (*table.replaces, version_of(table.content)):

@@ -73,11 +73,11 @@ def run_again(
     command = " ".join([command, *(f"--cause {shlex.quote(name)}" for name in chosen)])
     if not as_json:
         _print_preview(preview, is_listed=wrong is not None, has_examples=bool(choices) and not (asks or declines))
-    response: dict[str, Any] = {**preview, "next": command if options.diff and preview["ready"] else "esb status"}
+    hint = command if options.diff and preview["ready"] else "esb status"
     run = None if options.diff else _send(config, selection, preview, options)
     if wrong is not None:
         _write_list(wrong, _read_preview(config, {**fields, "only": "wrong"}, None))
-    print_with_next({**response, "replay": run}, as_json, lambda _: print_progress(run) if run else None)
+    print_with_next({**preview, "next": hint, "replay": run}, as_json, lambda _: print_progress(run) if run else None)
     if run is not None and (run["phase"] != "done" or run["note"]):
         raise CommandError(f"not everything was sent; to continue: {command}", 1)
     if gaps_of(preview).get("absent") and not options.diff:

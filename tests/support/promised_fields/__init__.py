@@ -1,0 +1,1 @@
+"""Lists the fields of responses and of `--json`, for their snapshots."""
