@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+import sqlite3
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -29,6 +31,7 @@ from esb.engine.register.source_marks import match_config, with_numbers
 from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.running_config import RunningConfig
 from esb.engine.store.config_changes import read_history
+from esb.engine.store.outbox.idempotency.source_digests import find_digests
 from esb.engine.store.outbox.idempotency.source_ids import find_uids_of_later_sources
 from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
@@ -37,6 +40,7 @@ from esb.errors import StoreError
 from esb.message.ids import uid_of_source_id
 from esb.message.source_names import source_name
 
+T = TypeVar("T")
 log = logging.getLogger("esb.sources")
 config_log = logging.getLogger("esb.config")
 
@@ -151,10 +155,21 @@ class RegisterKeeper:
             return set(source_ids)  # the stores of other nodes cannot be asked
         by_uid = {uid_of_source_id(route, source_id): source_id for source_id in source_ids}
         query = partial(find_uids_of_later_sources, route=route, uids=list(by_uid))
-        taken = await self._store.read(query)
+        return {by_uid[uid] for uid in await self._read_all_stores(query)}
+
+    async def find_digests(
+        self, route: str, sources: Sequence[str], source_ids: Sequence[str]
+    ) -> set[tuple[str, bytes]]:
+        """Returns the source message ids that these sources have brought to this machine, each with the start of its
+        body's SHA-256. Raises StoreError."""
+        return await self._read_all_stores(partial(find_digests, route=route, sources=sources, source_ids=source_ids))
+
+    async def _read_all_stores(self, query: Callable[[sqlite3.Connection], Iterable[T]]) -> set[T]:
+        """Joins the results of a query in all stores of this machine."""
+        found = set(await self._store.read(query))
         for folder in self._find_other_stores():
-            taken |= await asyncio.to_thread(query_store, folder, query)
-        return {by_uid[uid] for uid in taken}
+            found.update(await asyncio.to_thread(query_store, folder, query))
+        return found
 
     def _find_other_stores(self) -> list[Path]:
         """The stores of the other workers, and that of an earlier run without workers."""

@@ -7,6 +7,9 @@ Two sources may also bring the same message, which then has the same source mess
 are `twins`. A source with a checkpoint or a position counts for itself, so its twins are only those that read the same
 location. Any other source may have its ids from the sender. A removed source stays a twin.
 
+Equal messages of sources that are no twins are both sent, because two shops can have equal rows. They may also come
+from a database and its replica, so they get a notice that points to `once`.
+
 No store compares twins that run on different nodes, or whose messages are only counted. There the sources of plugins
 add the digest of the body in place of their names, so that a receiver gets one id for one message.
 """
@@ -15,19 +18,33 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import logging
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
+from esb.config.sections.part_keys import part_once
 from esb.config.specs.components import SourceSpec
 from esb.engine.ingress.ingress_context import ClosableAccept
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.register.keeper import RegisterKeeper
 from esb.engine.register.source_marks import marks_of
 from esb.engine.running_config import RunningConfig
+from esb.errors import EsbError
+from esb.message.guesses import WORK, Guess, Work, call_with
 from esb.message.source_names import seed_at_source, source_name
 from esb.plugin.sources import Accepted, Body, Incoming
+
+log = logging.getLogger("esb.sources")
+
+_COPY_GUESS: Final = Guess(
+    "two sources have brought a message with the same ID and the same body, and both are sent",
+    "if the sources have the same data, as a database and its replica do, write once with the key of a message",
+    is_notice=True,
+    is_information=True,
+)
 
 
 def _hash_file(path: Path) -> bytes:
@@ -46,7 +63,9 @@ async def hash_body(body: Body) -> bytes:
 
 
 class OwnIdsAccept:
-    """Sets `id_seed` and `twins`. A source stays open while its route gains or loses other sources."""
+    """Sets `id_seed` and `twins`, and notes a message that two sources send.
+
+    A source stays open while its route gains or loses other sources."""
 
     def __init__(
         self, accept: ClosableAccept, state: SourceState, running: RunningConfig, register: RegisterKeeper
@@ -66,15 +85,21 @@ class OwnIdsAccept:
 
     async def __call__(self, message: Incoming, /) -> Accepted:
         [message] = await self._set_apart([message])
-        return await self._accept(message)
+        accepted = await self._accept(message)
+        await self._note_copies([message], [accepted])
+        return accepted
 
     async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
-        return await self._accept.many(await self._set_apart(messages))
+        results = await self._accept.many(await self._set_apart(messages))
+        await self._note_copies(messages, results)
+        return results
 
     async def many_after(
         self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /
     ) -> Sequence[Accepted | Exception]:
-        return await self._accept.many_after(await self._set_apart(messages), earlier)
+        results = await self._accept.many_after(await self._set_apart(messages), earlier)
+        await self._note_copies(messages, results)
+        return results
 
     async def _set_apart(self, messages: Sequence[Incoming]) -> Sequence[Incoming]:
         route = self._state.route
@@ -90,6 +115,46 @@ class OwnIdsAccept:
             if self._is_first:
                 taken = await self._register.find_taken_ids(route.name, source_ids)
             return [await self._with_own_id(message, taken, twins) for message in messages]
+
+    async def _note_copies(self, messages: Sequence[Incoming], results: Sequence[Accepted | Exception]) -> None:
+        """Gives a notice if another source has brought a new message too.
+
+        It looks after the commit. So of two sources that commit at the same time, at least one sees the other."""
+        route = self._running.config.routes.get(self._state.route.name)
+        if route is None or len(route.sources) == 1 or route.once is not None or part_once(route) is not None:
+            return
+        new = {
+            str(message.source_id): (message, result.id)
+            for message, result in zip(messages, results, strict=True)
+            if isinstance(result, Accepted) and not result.duplicate and self._may_collide(message)
+        }
+        sources = self._list_uncompared_sources([message for message, _ in new.values()]) if new else []
+        if not sources:
+            return
+        try:
+            known = await self._register.find_digests(route.name, sources, list(new))
+        except EsbError as error:  # the messages are stored, so their source must get its results
+            log.debug("the messages of %s were not compared with those of other sources: %s", self._state.name, error)
+            return
+        for source_id, digest in known:
+            message, uid = new[source_id]
+            own_digest = await hash_body(message.body)
+            if own_digest.startswith(digest):
+                self._note_copy(uid)
+                return
+
+    def _note_copy(self, uid: str) -> None:
+        """A plugin may call from a thread of its own, so the running work need not be that of the source."""
+        route = self._state.route.name
+        work = Work(self._running.services.format.report, place=("route", route, "from"), route=route, uid=uid)
+        call_with(WORK, work, work.report, _COPY_GUESS)
+
+    def _list_uncompared_sources(self, messages: Sequence[Incoming]) -> list[str]:
+        """The other sources of the route, without those at which the commit has looked for these messages."""
+        has_positions = any(message.position is not None for message in messages)
+        compared = [] if has_positions else self._find_twins()
+        names = self._running.config.named_sources(self._state.route.name)
+        return [name for name in names if name != self._state.name and name not in compared]
 
     def _is_of_plugin(self, source: SourceSpec) -> bool:
         return not self._running.registry.is_shipped(source.component) and "subscription" not in source.traits

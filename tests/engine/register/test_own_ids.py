@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -208,3 +209,70 @@ async def test_the_only_plugin_of_a_route_keeps_its_ids(feeds: Feeds) -> None:
     async with feeds.bus("a") as bus:
         await bus.apply_config(CONFIG.format('{ feed = "a" }, { timer = "t", every = "1h" }'))
         assert (await feeds.bring("a", b"order", keep="undelivered")).id == uid_of_source_id("sales", "1")
+
+
+def list_pointers_to_once(bus: Harness) -> list[str]:
+    """The messages that the information about two sources with one message names."""
+    notices = bus.bus.notices.list_open()
+    return [made.uid for made, problem in notices if made.guess.is_information and "write once" in problem.hint]
+
+
+@FIELDS
+@pytest.mark.parametrize("order", ["ab", "ca", "bc"])
+async def test_a_message_of_two_sources_is_sent_twice_with_a_pointer_to_once(
+    feeds: Feeds, fields: dict[str, Any], order: str
+) -> None:
+    for name in order:  # with a restart between them
+        async with feeds.bus("abc") as bus:
+            await feeds.checkpoint(name)
+            result = await feeds.bring(name, b"order", **fields)
+            await bus.settled()
+            assert bus.targets["erp"].bodies == [b"order"]
+            assert list_pointers_to_once(bus) == ([] if name == order[0] else [result.id])
+
+
+@pytest.mark.parametrize(
+    ("second", "setting", "count", "is_noted"),
+    [
+        ("replica", "", 2, True),
+        ("replica", "strict = true", 2, True),
+        ("replica", 'once = "{body.id}"\ndo = [{ read = "json" }]', 1, False),
+        (
+            "replica",
+            '[[waive]]\ncode = "W481"\nat = "route.sales.from"\nreason = "shops"\nuntil = 2099-01-01',
+            2,
+            False,
+        ),
+        ("b", "", 2, False),
+    ],
+)
+async def test_only_equal_rows_without_once_get_a_pointer_to_once(
+    tmp_path: Path, second: str, setting: str, count: int, is_noted: bool
+) -> None:
+    branches = Branches(tmp_path)
+    branches.sell("ab")
+    shutil.copy(tmp_path / "a.db", tmp_path / "replica.db")
+    sources = f"{branches.source('a')}, {branches.source(second)}"
+    async with open_harness(CONFIG.format(sources) + setting, sources=True) as bus:
+        await until(lambda: has_checkpoints(bus))
+        await bus.settled()
+        assert len(bus.targets["erp"].bodies) == count
+        assert bool(list_pointers_to_once(bus)) == is_noted
+
+
+async def test_equal_messages_in_one_commit_get_a_pointer_to_once(feeds: Feeds) -> None:
+    async with feeds.bus("ab") as bus:
+        for name in "ab":
+            await feeds.checkpoint(name)
+        await asyncio.gather(feeds.bring("a", b"order"), feeds.bring("b", b"order"))
+        await bus.settled()
+        assert len(list_pointers_to_once(bus)) == 1
+
+
+@pytest.mark.parametrize("names", ["a", "ab"])
+async def test_a_single_source_and_twins_cost_no_search_for_equal_messages(
+    feeds: Feeds, names: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr(RegisterKeeper, "find_digests")
+    async with feeds.bus(names):
+        assert not (await feeds.bring("a", b"order")).duplicate
