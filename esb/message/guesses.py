@@ -22,7 +22,8 @@ class GuessedRows(Struct, frozen=True, omit_defaults=True):
     numbers: Sequence[int] = ()
     """They count from 1, with the bad rows. Without any it is the row that was read last."""
     cure: tuple[str, str | int] | None = None
-    """The option of the read, with its value, by which a row that is held already is right as it is."""
+    """The option of the read, with its value, by which a row that is held already is right as it is. For an
+    option that is a list, the value is one of its items."""
     foot: int = 0
     """The lowest `foot` that leaves the row out, if one does. A release then drops it."""
     is_misread: bool = False
@@ -31,6 +32,8 @@ class GuessedRows(Struct, frozen=True, omit_defaults=True):
     """Also if a part reaches no target: its wrong value may have dropped it, or it may come back without its file."""
     sign: bytes = b""
     """A regular expression for a few bytes that those later rows must have. Other bodies are not read ahead."""
+    ends_with_edit: bool = False
+    """A held row that an operator has corrected is no longer in doubt."""
 
 
 class Guess(Struct, frozen=True):

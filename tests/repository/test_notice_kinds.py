@@ -28,6 +28,8 @@ CAUSES = {
     "the last line of CSV": ["the last line of a table"],
     "another line has": ["a line within a table"],
     "a line repeats the header": ["repeats the header in another"],
+    "a row of CSV has a value": ["a nameless last column"],
+    "two sources of a route": ["two sources have brought"],
     "a line of texts": ["names of the header in other places"],
     "a skipped header": ["a skipped header"],
     "with `header = false`": ["the declared columns"],

@@ -14,6 +14,7 @@ The other modules have one topic each:
 
 - A file shows its own encoding, delimiter or title: `file_form.py`.
 - A number or a date can be read in two ways: `doubted_spellings.py`, `unclear_points.py`.
+- A row has a value behind the last name of the header: `nameless_end.py`.
 - A user has corrected rejected rows and put them back: `returned_rows.py`.
 """
 

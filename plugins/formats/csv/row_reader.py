@@ -14,6 +14,7 @@ from typing import Any, Final
 from esb_plugins.formats.csv import file_form, header, returned_rows
 from esb_plugins.formats.csv.cell_values import CellValues
 from esb_plugins.formats.csv.doubted_spellings import DoubtedSpellings
+from esb_plugins.formats.csv.nameless_end import NamelessEnd
 from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
 from esb_plugins.formats.csv.records import (
     checked_cells,
@@ -90,7 +91,7 @@ class RowReader:
         self.columns: Sequence[str] = options.columns
         self._known_header = None if is_part or options.header else KnownHeader(options.columns)
         self._unnamed_count = 0
-        self._has_unused_end = False
+        self._nameless_end: NamelessEnd | None = None
         self._long_rows: dict[int, array[int]] = {}  # the numbers of the rows, by their number of cells
         self._last_long_lines: dict[int, int] = {}
         self._bad_count = self._split_number_count = 0
@@ -143,6 +144,8 @@ class RowReader:
                 yield self._rows_of_records(ready, watch)
         watch.finish()
         self._note_long_rows()
+        if self._nameless_end:
+            self._nameless_end.finish()
         self.foot = [self._cells_for_source(record) for record in possible_foot]
         if possible_foot and not options.has_totals:
             if last_row is None:
@@ -233,7 +236,7 @@ class RowReader:
     def _are_simple_rows(self, cells: list[list[str]], text: str) -> bool:
         """Returns whether each record is certainly a row, with a cell for each column, no null and no doubt."""
         options = self._options
-        if set(map(len, cells)) != {len(self.columns)} or self._spellings.may_be_in(text):
+        if self._nameless_end or set(map(len, cells)) != {len(self.columns)} or self._spellings.may_be_in(text):
             return False
         if options.null is not None and options.null in (text if self._dialect.escape else chain.from_iterable(cells)):
             return False
@@ -371,13 +374,23 @@ class RowReader:
             self._reader.width = len(self.columns)
         self._unnamed_count = len(record.cells) - len(self.columns)
         self._known_header = None if self._is_part else KnownHeader(names, options.of_route)
-        if self._known_header and self._unnamed_count and first:
-            # Among shorter rows, a value in a nameless last column is a sign of shifted cells.
-            are_full = all(row.fault or not len(names) <= len(row.cells) < len(record.cells) for row in first)
-            self._has_unused_end = are_full and self._known_header.has_all_used(options.of_route)
+        if self._known_header and first and self._known_header.has_all_used(options.of_route):
+            self._watch_nameless_end(record, len(names), first)
         self.header_text = record.text
         if options.has_found_delimiter and not self._is_part:
             self.header_text = file_form.part_header(record.text, names_of(record, self._dialect), options)
+
+    def _watch_nameless_end(self, record: CsvRecord, name_count: int, first: Sequence[CsvRecord]) -> None:
+        """Lets rows have values behind the last name of this header, unless the first rows are shorter than the header.
+
+        Among shorter rows, such a value is a sure sign of shifted cells, and makes its row invalid.
+        """
+        named = self.columns
+        if not self._options.columns and not self._unnamed_count:  # behind a single name they are among the columns
+            named = named[: record.named_width()]
+        are_full = all(row.fault or not name_count <= len(row.cells) < len(record.cells) for row in first)
+        if are_full and len(named) < len(record.cells):
+            self._nameless_end = NamelessEnd(named, first, self._dialect.delimiter)
 
     def _with_empty_end(self, record: CsvRecord, width: int, count: int) -> CsvRecord:
         """Returns the first `width` cells of a record, and `count` empty ones."""
@@ -410,6 +423,7 @@ class RowReader:
             self._known_header.check_row(texts, record.line, self.row_count if self._options.header else 0)
         if record.fault:
             return BadRow(record_error(record), record.text, record.line)
+        as_read = record
         cells = record.cells
         columns = self.columns
         dialect = self._dialect
@@ -419,7 +433,7 @@ class RowReader:
             if quote_error:
                 return BadRow(quote_error, record.text, record.line)
         if len(cells) != len(columns):
-            if self._has_unused_end and len(cells) == len(columns) + self._unnamed_count and any(cells[len(columns) :]):
+            if self._nameless_end and len(cells) == len(columns) + self._unnamed_count and any(cells[len(columns) :]):
                 record = self._with_empty_end(record, len(columns), self._unnamed_count)
             if message := self._length_fault(record):
                 return BadRow(DecodeError(message, code="M217", line=record.line), record.text, record.line)
@@ -447,6 +461,8 @@ class RowReader:
             values = with_decimal_mark(values, self._options.mark)
         if self._spellings.may_be_in(record.text):
             self._spellings.check_row(values, cells)
+        if self._nameless_end:
+            self._nameless_end.add(as_read, self.row_count)
         return Row(values, record.text, record.line, refusal)
 
     def _length_fault(self, record: CsvRecord) -> str:

@@ -69,7 +69,7 @@ class DoubtReview:
     def is_open(self, doubt: Doubt, message: Message) -> bool:
         """Whether a doubt is neither waived, nor cured since its file was read."""
         cure = doubt.rows.cure if doubt.rows is not None and doubt.is_of_part else None
-        if cure is not None and cure in self._read_options().items():
+        if cure is not None and self._has_read_option(*cure):
             return False
         return self.warnings.find(doubt, message.route, message.accepted_at, message.source) is not None
 
@@ -109,6 +109,11 @@ class DoubtReview:
         """The codec options of the last read before the split."""
         reads = [step for step in self._route.steps[: self._route.split_index] if step.kind == "read"]
         return reads[-1].spec.options.codec_options if reads else {}
+
+    def _has_read_option(self, option: str, value: str | int) -> bool:
+        """Whether an option of the read has this value, or is a list with it."""
+        written = self._read_options().get(option)
+        return value in written if isinstance(written, list | tuple) else bool(written == value)
 
     def _is_foot(self, doubt: Doubt) -> bool:
         """Whether the read would now leave out the row that this part was made of."""

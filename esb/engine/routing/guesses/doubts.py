@@ -51,6 +51,11 @@ class Doubt(Struct, frozen=True, omit_defaults=True):
     def to_guess(self) -> Guess:
         return Guess(self.meaning, self.remedy, self.place, True)
 
+    def stays_with_part(self, *, is_edited: bool) -> bool:
+        """Whether a stored part still has this doubt when it is planned again."""
+        is_corrected = is_edited and self.rows is not None and self.rows.ends_with_edit
+        return self.is_of_part and not is_corrected
+
     def with_numbers(self, numbers: Sequence[int]) -> Doubt:
         """The same doubt about other rows."""
         assert self.rows is not None

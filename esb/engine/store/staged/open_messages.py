@@ -25,7 +25,7 @@ _TO_PLAN = Columns(f"""m.id, m.uid, m.made, m.route, m.caller, m.accepted_at, m.
 {inherited.HEADERS} AS headers, {inherited.SOURCE} AS source,
 CASE m.stage WHEN '{PLAN_AGAIN}' THEN '' ELSE {inherited.CONFIG_HASH} END AS config_hash,
 {body_table.content()}, b.media, b.size,
-m.parts, p.uid AS parent_uid, m.part, m.last, m.trace, b.sha256""")
+m.parts, p.uid AS parent_uid, m.part, m.last, m.trace, b.sha256, m.edited""")
 _JOINS = "LEFT JOIN body b ON b.id = coalesce(m.edited, m.body) LEFT JOIN message p ON p.id = m.parent"
 _PLANNED = f"SELECT {_TO_PLAN} FROM message m {_JOINS}"
 _ACTIVE = f"""SELECT {_TO_PLAN} FROM message m INDEXED BY message_active {_JOINS}
@@ -108,6 +108,7 @@ def _open_message(
 ) -> OpenMessage:
     return OpenMessage(
         row=row.id,
+        is_edited=row.edited is not None,
         uid=row.uid,
         made=row.made,
         route=row.route,

@@ -80,6 +80,7 @@ class OpenMessage(Struct, frozen=True, kw_only=True):
     answers: Mapping[int, Mapping[str, Answer]] = {}
     recorded: Mapping[bytes, Answer] = {}
     body_sha256: bytes | None = None
+    is_edited: bool = False
 
     @property
     def damage(self) -> str:

@@ -1,0 +1,136 @@
+"""A value in a nameless last column that other rows leave empty is a sign of shifted cells."""
+
+import json
+
+import pytest
+from support import held_items
+from support.open_codecs import csv_codec
+
+from esb.admin.control_bus import create_control_bus
+from esb.admin.held.dead_letter_commands import release_held
+from esb.engine.store.journal_chain import OperatorAction
+from esb.message.csv.column_names import UsedColumns
+from esb.message.guesses import noting_guesses
+from esb.testing.harness import Harness, open_harness
+
+BY_ROW = '{ split = "rows" }, { map = "line" }'
+WHOLE = '{ map = "line", each = "body.rows" }'
+NAMED = ', columns = ["name", "price", "column_3"]'
+HELD_UID = "SELECT uid FROM message WHERE state = 'quarantined'"
+SHIFTED = "name,price,\nbolt,7,\nnut,12,50\npin,9,\n"
+
+
+def config(steps: str = BY_ROW, *, is_strict: bool, read: str = "") -> str:
+    return f"""esb = 2
+[defaults]
+owner = "tests@example.org"
+strict = {json.dumps(is_strict)}
+[target.out]
+file = "out"
+name = "prices.jsonl"
+append = true
+[route.prices]
+from = {{ file = "drop" }}
+do = [{{ read = "csv"{read} }}, {steps}, {{ write = "json" }}]
+to = ["out"]
+[map.line]
+name = 'body.name'
+price = 'body.price'
+""".replace("'body.", "'item." if steps == WHOLE else "'body.")
+
+
+async def send(harness: Harness, text: str) -> list[dict[str, str]]:
+    await harness.send("prices", text.encode())
+    await harness.settled()
+    return [json.loads(body) for body in harness.targets["out"].bodies]
+
+
+def list_noted(text: str) -> list[str]:
+    guesses = []
+    with noting_guesses(guesses.append):
+        csv_codec().with_columns(UsedColumns(["name"])).decode(text.encode())
+    return [guess.remedy for guess in guesses if "nameless" in guess.meaning]
+
+
+@pytest.mark.parametrize(
+    ("text", "line", "last_column"),
+    [
+        (SHIFTED, 3, "column_3"),
+        ("name,price,\nnut,12,50\nbolt,7,\n", 2, "column_3"),
+        ("name,price,\n" + "bolt,7,\n" * 50 + "nut,12,50", 52, "column_3"),
+        ("name,price,\n" + "nut,12,50\n" * 3 + "bolt,7,\n", 2, "column_3"),
+        ("name,price,,,\nbolt,7,,,\nnut,12,50,,\n", 3, "column_3"),
+        ("name,price,,\nbolt,7,EUR,\nnut,12,50,EUR\npin,3,EUR,\n", 3, "column_4"),
+        ("name;price;\nbolt;7;\nnut; small;12\n", 3, "column_3"),
+        ("name\tprice\t\nbolt\t7\t \nnut\tsmall\t12\n", 3, "column_3"),
+        ("name,\n" + "Ann,\n" * 50 + "Miller, Ann\n" + "Ann,\n" * 50, 52, "column_2"),
+    ],
+    ids=["middle", "first", "last", "most", "several", "behind a full one", "semicolons", "tabs", "single name"],
+)
+def test_a_shifted_row_gets_a_notice_with_its_line_and_the_columns(text, line, last_column):
+    [remedy] = list_noted(text)
+    assert f"line {line} is" in remedy
+    assert f'"{last_column}"]' in remedy
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "rows",
+    ["a,7,EUR\nb,12,USD\n", "a,7,10\nb,12,50\n", "a,7,\nb,12,\n", "a,7,\n" * 25 + "b,12,EUR\n" * 30],
+    ids=["always", "always numbers", "never", "usually"],
+)
+async def test_an_export_with_a_nameless_last_column_stays_quiet(rows):
+    async with open_harness(config(is_strict=True)) as harness:
+        assert len(await send(harness, f"name,price,\n{rows}")) == rows.count("\n")
+        assert not harness.bus.notices.list_open()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("steps", [BY_ROW, WHOLE])
+async def test_without_strict_a_shifted_row_is_sent_with_information(steps):
+    async with open_harness(config(steps, is_strict=False)) as harness:
+        assert '{"name": "nut", "price": "12"}' in json.dumps(await send(harness, SHIFTED))
+        [(made, problem)] = harness.bus.notices.list_open()
+    assert made.guess.is_information
+    assert 'columns = ["name", "price", "column_3"]' in problem.hint
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("before", "after"), [(0, 60), (30, 30), (60, 0)])
+@pytest.mark.parametrize("steps", [BY_ROW, '{ split = "rows", size = 25 }, { map = "line" }'], ids=["alone", "size"])
+async def test_strict_holds_only_the_shifted_row(steps, before, after):
+    text = "name,price,\n" + "bolt,7,\n" * before + "nut,12,50\n" + "bolt,7,\n" * after
+    async with open_harness(config(steps, is_strict=True)) as harness:
+        await harness.send("prices", text.encode())
+        await harness.settled()
+        sent = b"".join(harness.targets["out"].bodies)
+    assert (sent.count(b"bolt"), sent.count(b"nut")) == (60, 0)
+
+
+@pytest.mark.slow
+async def test_strict_holds_a_whole_file_with_a_shifted_row():
+    async with open_harness(config(WHOLE, is_strict=True)) as harness:
+        assert await send(harness, SHIFTED) == []
+
+
+@pytest.mark.slow
+async def test_the_advised_columns_end_the_notice():
+    async with open_harness(config(is_strict=True, read=NAMED)) as harness:
+        assert len(await send(harness, SHIFTED)) == 3
+        assert not harness.bus.notices.list_open()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("cure", "prices"), [("none", []), ("edit", ["12.50"]), ("columns", ["12"])])
+async def test_a_held_row_is_released_after_a_correction_or_with_the_advised_columns(cure, prices):
+    async with open_harness(config(is_strict=True)) as harness:
+        store = harness.bus.store
+        await send(harness, SHIFTED)
+        if cure == "edit":
+            [uid] = await store.query(lambda db: db.execute(HELD_UID).fetchone())
+            await held_items.edit(store, uid, b"name,price,\nnut,12.50,\n", OperatorAction(what="edit"))
+        elif cure == "columns":
+            await harness.apply_config(config(is_strict=True, read=NAMED))
+        await release_held(create_control_bus(harness.bus), {"kind": "quarantine", "all": True, "reason": "test"})
+        await harness.advance(3)
+        assert [json.loads(body)["price"] for body in harness.targets["out"].bodies[2:]] == prices
