@@ -15,6 +15,7 @@ from esb.config.specs.components import ReplySpec, SourceSpec
 from esb.config.specs.routes import RouteSpec
 from esb.engine.cluster import Cluster
 from esb.engine.ingress.acceptor import Acceptor
+from esb.engine.ingress.earlier_sources import EarlierSources
 from esb.engine.ingress.forwarding import NoForwarding
 from esb.engine.ingress.ingress_context import ClosableAccept, IngressContext
 from esb.engine.ingress.other_stores import NoOtherStores
@@ -68,6 +69,7 @@ class Inbound:
         """Set when the pauses of the group are known. No source opens before."""
         self._context = context
         self._running = running
+        self._earlier_sources = EarlierSources(context.store, running, context.clock.now())
         self._planners = planners
         self._subscriptions = subscriptions
         self._cluster = cluster
@@ -102,6 +104,7 @@ class Inbound:
             end_pause=self._pauses.end_route_pause,
             make_acceptor=self._acceptor_for_source,
             lease=self._cluster.placement,
+            earlier_options=lambda: self._earlier_sources.options_of(route.name, source),
             ordered_deliveries_ended=lambda: self._ordered_deliveries_ended(route.name),
             lack_of_room=lambda: self._lack_of_room(route.name),
             problems=StoredProblems(self._context.store, self._context.clock, name, source.component.name),

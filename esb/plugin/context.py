@@ -187,6 +187,10 @@ async def _no_wait() -> None:
     return
 
 
+async def _no_options() -> Sequence[Any]:
+    return ()
+
+
 @renamed(taken="accepted_format", whereabouts="message_status", set_aside="body_reference", left_behind="load_body")
 class Context(Struct, frozen=True, kw_only=True):
     """The environment of one component: its name, the common options, and the services of the bus."""
@@ -226,6 +230,9 @@ class Context(Struct, frozen=True, kw_only=True):
     """Sources: returns the message format of the route in the running configuration."""
     siblings: Callable[[], Sequence[Any]] = tuple
     """Sources: returns the options of the other sources of this kind in the running configuration, open or not."""
+    earlier_options: Callable[[], Awaitable[Sequence[Any]]] = _no_options
+    """Sources: returns the options of the route's sources of this kind in the last configurations before the bus
+    started, the newest first. The first call loads these configurations. Raises StoreError."""
     ordered_deliveries_ended: Callable[[], Awaitable[None]] = _no_wait
     """Sources: returns when the deliveries with an order key that the route has stored so far have ended or are stuck,
     so that another node cannot overtake them. Without RabbitMQ it returns at once. Raises StoreError."""

@@ -202,6 +202,7 @@ class SourceRunner(msgspec.Struct, frozen=True, kw_only=True):
     """Makes the `accept` of the source."""
     lease: Callable[[SourceState], AbstractAsyncContextManager[Share]]
     """Waits while another worker runs the source, and gives the share that this one runs."""
+    earlier_options: Callable[[], Awaitable[Sequence[object]]]
     ordered_deliveries_ended: Callable[[], Awaitable[None]]
     lack_of_room: Callable[[], str]
     problems: SourceProblems
@@ -413,6 +414,7 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
         share=share,
         accepted_format=accepted_format,
         siblings=_SiblingOptions(state, runner.config),
+        earlier_options=runner.earlier_options,
         ordered_deliveries_ended=runner.ordered_deliveries_ended,
         lack_of_room=runner.lack_of_room,
         problems=runner.problems,

@@ -262,8 +262,8 @@ class NotifiedSource:
             if 0 <= age_s < options.settled:
                 await self._context.clock.sleep(options.settled - age_s)
         with ExitStack() as spools:
-            download = Download(RemoteFile.of(dirname(path), entry), spools, self._context, options)
-            fetched = await download.fetch(session, self._root, None)
+            file = RemoteFile.of(dirname(path), entry)
+            fetched = await Download(file, spools, self._context, options).fetch(session, self._root, file.key.hex())
             fetched = replace(fetched, message=replace(fetched.message, urgent=is_urgent))
             await Handover(options, self._context, self._disposal, problems).store(session, [fetched], accept)
         self._stored.extend({path, unquote_plus(path)})

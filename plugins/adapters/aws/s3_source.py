@@ -114,7 +114,7 @@ async def open_source(options: S3SourceOptions, context: Context) -> AsyncIterat
     queue = options.notifications
     async with (
         open_objects(options, context) as objects,
-        file_source.open_source(rules, begin_poll, context) as listing,
+        file_source.open_source(rules, begin_poll, context, lambda earlier, home: folder_of(earlier)) as listing,
     ):
         session = S3Session(objects, rules.address.folder)
         if queue is None:

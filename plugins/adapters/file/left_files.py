@@ -14,6 +14,7 @@ from typing import BinaryIO, Final, NoReturn
 
 from esb_plugins.adapters.file.claimed_files import has_claimed
 from esb_plugins.adapters.file.empty_folder import POLL_INTERVAL_S
+from esb_plugins.adapters.file.source_options import FileOptions
 from esb_plugins.adapters.remote_files import source as remote_source
 from esb_plugins.adapters.remote_files.address import Address
 from esb_plugins.adapters.remote_files.options import ObjectSourceOptions
@@ -121,6 +122,10 @@ async def find_real_folder(folder: str, context: Context) -> str:
     return real
 
 
+def _root_of(options: FileOptions, home: str) -> str:
+    return os.path.normpath(options.folder)
+
+
 def _entry_of(name: str, state: os.stat_result) -> Entry:
     """Returns the entry for a listing. Anything but a regular file or a folder has a `problem`."""
     if stat.S_ISREG(state.st_mode):
@@ -157,6 +162,6 @@ async def open_source(
     polling_context = replace(context, every=context.every or POLL_INTERVAL_S)
     async with (
         context.mounts.watch(context.folder / folder),
-        remote_source.open_source(remote_options, begin_poll, polling_context) as source,
+        remote_source.open_source(remote_options, begin_poll, polling_context, _root_of) as source,
     ):
         yield source

@@ -59,9 +59,8 @@ class Download:
         self._content = bytearray()
         self._spool: IO[bytes] | None = None
 
-    async def fetch(self, session: Session, root: str, seen: float | None) -> Fetched:
-        """Reads to the end. Raises Refused when the file is shorter than in the listing. `seen` is the time since which
-        a file without a time is listed: it tells two of them apart that have the same name and content."""
+    async def fetch(self, session: Session, root: str, identity: str) -> Fetched:
+        """Reads to the end. `identity` begins the source ID. Raises Refused when the file is shorter than listed."""
         file = self._file
         await session.download(file.path, self._add)
         if self._size < file.size:
@@ -78,7 +77,6 @@ class Download:
             "sha256": sha256,
             "mtime": datetime.fromtimestamp(file.mtime, UTC),
         }
-        identity = file.claim or (file.key.hex() if seen is None else f"{file.key.hex()}-{seen}")
         message = Incoming(
             body=bytes(self._content) if self._spool is None else Path(self._spool.name),
             about=about,

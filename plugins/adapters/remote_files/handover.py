@@ -2,60 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from itertools import groupby, takewhile
 from posixpath import join
-from typing import Final
 
 from esb_plugins.adapters.remote_files.disposal import Disposal
 from esb_plugins.adapters.remote_files.download import Fetched
 from esb_plugins.adapters.remote_files.options import SourceOptions
 from esb_plugins.adapters.remote_files.problems import Problems
-from esb_plugins.adapters.remote_files.remote_file import KEY_BYTES, RemoteFile
+from esb_plugins.adapters.remote_files.remote_file import RemoteFile
 from esb_plugins.adapters.remote_files.session import Session
+from esb_plugins.adapters.remote_files.stored_files import StoredFiles
 from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES
 from esb_plugins.file_kit.unpacking import is_unpacked, member_file_name, unpacked
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb import Accept, Accepted, Context, Incoming, MessageError, Problem, Refusal, StoreError, describe
-
-_STATE_BYTES: Final = KEY_BYTES // 2
-
-
-class StoredFiles:
-    """Remembers the files that are stored and stay on the server (`after = "leave"`). Their keys are the checkpoint of
-    the source. A file without a time has a key whose second half is taken from its content."""
-
-    def __init__(self, checkpoint: bytes = b"") -> None:
-        self._keys = {checkpoint[start : start + KEY_BYTES] for start in range(0, len(checkpoint), KEY_BYTES)}
-
-    def has(self, file: RemoteFile, sha256: str = "") -> bool:
-        return _key(file, sha256) in self._keys
-
-    def add(self, file: RemoteFile, sha256: str) -> None:
-        self._keys = self._others(file)
-        self._keys.add(_key(file, sha256))
-
-    def checkpoint_with(self, file: RemoteFile, sha256: str) -> bytes:
-        return b"".join([*self._others(file), _key(file, sha256)])
-
-    def keep_only(self, present: Iterable[RemoteFile]) -> None:
-        if self._keys:
-            states = {file.key[:_STATE_BYTES] for file in present}
-            self._keys = {key for key in self._keys if key[:_STATE_BYTES] in states}
-
-    def _others(self, file: RemoteFile) -> set[bytes]:
-        """The keys without the one of an earlier content of this file."""
-        if file.has_state:
-            return self._keys
-        state = file.key[:_STATE_BYTES]
-        return {key for key in self._keys if not key.startswith(state)}
-
-
-def _key(file: RemoteFile, sha256: str) -> bytes:
-    return file.key if file.has_state or not sha256 else file.key[:_STATE_BYTES] + bytes.fromhex(sha256)[:_STATE_BYTES]
 
 
 class Returned(Struct, frozen=True):
@@ -76,7 +40,7 @@ class Handover:
         self._context = context
         self._disposal = disposal
         self._problems = problems
-        self.stored = StoredFiles()
+        self.stored = StoredFiles(context.clock)
         self.settled: list[RemoteFile] = []
 
     async def store(self, session: Session, files: Sequence[Fetched], accept: Accept) -> None:
@@ -129,7 +93,7 @@ class Handover:
 
     async def _finish(self, session: Session, item: Fetched, message: str) -> None:
         if self._options.after == "leave":
-            self.stored.add(item.file, item.sha256)
+            self.stored.add(item.file, item.sha256, is_saved=item.message.checkpoint is not None)
         else:
             await self._disposal.finish(session, replace(item.file, size=item.size), message)
         self.settled.append(item.file)

@@ -51,7 +51,11 @@ class RemoteFile(Struct, frozen=True):
     @property
     def key(self) -> bytes:
         """A digest of path, size, time and version, which identifies a file that is not renamed."""
-        state = f"{self.path}/{self.size}/{self.mtime:.3f}{self.version}"
+        return self.key_at(self.path)
+
+    def key_at(self, path: str) -> bytes:
+        """The key that the file has under another spelling of its path."""
+        state = f"{path}/{self.size}/{self.mtime:.3f}{self.version}"
         return hashlib.sha256(os.fsencode(state)).digest()[:KEY_BYTES]
 
 

@@ -18,12 +18,14 @@ from esb_plugins.adapters.remote_files.download import (
     measure,
     remove_stale_spools,
 )
-from esb_plugins.adapters.remote_files.handover import Handover, StoredFiles
+from esb_plugins.adapters.remote_files.handover import Handover
 from esb_plugins.adapters.remote_files.options import SourceOptions, address_of
 from esb_plugins.adapters.remote_files.problems import Problems
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile, new_claim, split_claimed, split_pending_delete
 from esb_plugins.adapters.remote_files.selection import Release, Selection
 from esb_plugins.adapters.remote_files.session import Entry, InUse, Refused, Session, check_count
+from esb_plugins.adapters.remote_files.spellings import RootOf, Spellings, server_root
+from esb_plugins.adapters.remote_files.stored_files import StoredFiles
 from esb_plugins.file_kit import source_rules
 from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.file_order import HELD_AFTER_S, HOLDS_UP, latest_readable, runs_in_order
@@ -64,12 +66,18 @@ class RemoteSource:
     `neighbours` are all such sources of this process."""
 
     def __init__(
-        self, options: SourceOptions, begin_poll: BeginPoll, context: Context, neighbours: Sequence[RemoteSource]
+        self,
+        options: SourceOptions,
+        begin_poll: BeginPoll,
+        context: Context,
+        neighbours: Sequence[RemoteSource],
+        root_of: RootOf,
     ) -> None:
         self._options = options
         self._begin_poll = begin_poll
         self._context = context
         self._neighbours = neighbours
+        self._spellings = Spellings(context, root_of)
         self._address = address_of(options)
         self._selection = Selection(options)
         self._disposal = Disposal(options, context)
@@ -87,7 +95,7 @@ class RemoteSource:
         self._open_ended: set[RemoteFile] = set()
 
     async def load_checkpoint(self) -> None:
-        self._handover.stored = StoredFiles(await self._context.checkpoint() or b"")
+        self._handover.stored = StoredFiles(self._context.clock, await self._context.checkpoint() or b"")
 
     async def run(self, accept: Accept) -> None:
         await self.load_checkpoint()
@@ -133,6 +141,8 @@ class RemoteSource:
         present = [file for files in folders for file in files]
         now = self._context.clock.now()
         self._remember(present, now)
+        if self._options.after == "leave":
+            await self._remember_left(session, present)
         await self._report_unreadable(session)
         with self._problems.reporting(self._root, "cannot be checked for incomplete files"):
             await self._disposal.recheck(session)
@@ -181,9 +191,18 @@ class RemoteSource:
         self._breaks = Counter({file: count for file, count in self._breaks.items() if file in self._since})
         self._too_large.intersection_update(self._since)
         self._open_ended = set(filter(self._is_recent, self._open_ended.intersection(present)))
+
+    async def _remember_left(self, session: Session, present: Sequence[RemoteFile]) -> None:
+        """Compares a listing with the stored files. Raises StoreError."""
+        if not present:
+            return  # an empty listing may be a fault of the server
+        stored = self._handover.stored
+        await self._spellings.identify(session, self._root, present, stored)
         is_whole = not self._problems.found and all(entry.name for _, entry in self._unreadable)
-        if present and is_whole:  # an empty or partial listing may be a fault of the server
-            self._handover.stored.keep_only([*present, *(RemoteFile.of(*item) for item in self._unreadable)])
+        stored.note_listing([*present, *(RemoteFile.of(*item) for item in self._unreadable)], is_whole=is_whole)
+        if stored.must_save:
+            await self._context.save_checkpoint(stored.checkpoint())
+            stored.note_saved()
 
     async def _report_unreadable(self, session: Session) -> None:
         """Reports the links and other entries that would be read if they were files or folders."""
@@ -390,7 +409,7 @@ class RemoteSource:
     async def _download(self, session: Session, file: RemoteFile, spools: ExitStack) -> Fetched:
         download = Download(file, spools, self._context, self._options)
         try:
-            fetched = await download.fetch(session, self._root, None if file.has_state else self._since[file])
+            fetched = await download.fetch(session, self._root, self._identify(file))
         except OSError as error:
             self._breaks[file] += 1
             if isinstance(error, TooLarge):
@@ -399,6 +418,14 @@ class RemoteSource:
             raise BrokenDownload(f"the download of {display_name(file.path)} failed: {describe(error)}") from error
         self._breaks.pop(file, None)
         return fetched
+
+    def _identify(self, file: RemoteFile) -> str:
+        """Returns the first part of a file's source ID. Two files without a time that have the same name and content
+        differ in the time since which they are listed."""
+        if file.claim:
+            return file.claim
+        identity = self._handover.stored.identify(file)
+        return identity if file.has_state else f"{identity}-{self._since[file]}"
 
     async def _without_changing(self, session: Session, batch: list[Fetched]) -> list[Fetched]:
         """Leaves out the files that are still being written. A listed size proves nothing about a file that is longer,
@@ -450,12 +477,14 @@ async def _can_list(session: Session, path: str) -> bool:
 
 
 @asynccontextmanager
-async def open_source(options: SourceOptions, begin_poll: BeginPoll, context: Context) -> AsyncIterator[RemoteSource]:
+async def open_source(
+    options: SourceOptions, begin_poll: BeginPoll, context: Context, root_of: RootOf = server_root
+) -> AsyncIterator[RemoteSource]:
     await context.thread(remove_stale_spools)
     if options.unpack:
         await context.thread(remove_stale_scratch)
     neighbours: list[RemoteSource] = await context.shared("remote file sources", lambda: nullcontext([]))
-    source = RemoteSource(options, begin_poll, context, neighbours)
+    source = RemoteSource(options, begin_poll, context, neighbours, root_of)
     neighbours.append(source)
     try:
         yield source

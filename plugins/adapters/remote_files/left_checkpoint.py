@@ -1,0 +1,59 @@
+"""The checkpoint of a source with `after = "leave"`: the keys of its files, and an appendix.
+
+Releases before 1.0 know only the keys. They take the appendix for the keys of files that are gone, so its length is a
+multiple of a key's. They may also save pieces of it again, so it ends with its length and its digest.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+from typing import Final
+
+import msgspec
+from esb_plugins.adapters.remote_files.remote_file import KEY_BYTES
+from esb_plugins.adapters.remote_files.revisions import Revisions
+from msgspec import Struct, field
+
+_LENGTH_BYTES: Final = 4
+
+
+class KnownFolder(Struct, frozen=True, array_like=True):
+    """A folder that the source has read: its path as configured, its real path, and the path in the keys of its files.
+    They are bytes, because a path need not be UTF-8."""
+
+    written: bytes
+    real: bytes
+    in_keys: bytes
+
+
+class Appendix(Struct, frozen=True, array_like=True):
+    """`folders` ends with the one that was read last."""
+
+    folders: tuple[KnownFolder, ...] = ()
+    revisions: Revisions = field(default_factory=Revisions)
+
+
+def encode_checkpoint(keys: Iterable[bytes], appendix: Appendix) -> bytes:
+    encoded = msgspec.msgpack.encode(appendix)
+    padding = bytes(-len(encoded) % KEY_BYTES)
+    return b"".join([*keys, padding, encoded, _footer_of(encoded)])
+
+
+def decode_checkpoint(checkpoint: bytes) -> tuple[set[bytes], Appendix]:
+    """Returns the keys and the appendix, which is empty for the checkpoint of an earlier release."""
+    footer = checkpoint[-KEY_BYTES:]
+    length = int.from_bytes(footer[:_LENGTH_BYTES])
+    encoded = checkpoint[-KEY_BYTES - length : -KEY_BYTES]
+    if footer != _footer_of(encoded):
+        return _split_keys(checkpoint), Appendix()
+    return _split_keys(checkpoint[: -KEY_BYTES - length]), msgspec.msgpack.decode(encoded, type=Appendix)
+
+
+def _footer_of(encoded: bytes) -> bytes:
+    return len(encoded).to_bytes(_LENGTH_BYTES) + hashlib.sha256(encoded).digest()[: KEY_BYTES - _LENGTH_BYTES]
+
+
+def _split_keys(joined: bytes) -> set[bytes]:
+    """Leaves out the padding, which is shorter than a key."""
+    return {joined[end - KEY_BYTES : end] for end in range(KEY_BYTES, len(joined) + 1, KEY_BYTES)}

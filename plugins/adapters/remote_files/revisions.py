@@ -1,0 +1,74 @@
+"""Tells a file that is put back from the repeat of a file that is stored.
+
+The source ID of a file is made of its path, size, time and content. So the store would take the return of an earlier
+state for a repeat. Such a file gets a revision in its ID. A file that is newer than all earlier ones at its path needs
+none, and has the same ID with any store.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from msgspec import Struct
+
+MAX_RECENT_PATHS: Final = 500
+MAX_MISSING_PATHS: Final = 10_000
+
+
+class LastRead(Struct, frozen=True, array_like=True):
+    """The file that was read last at a path. No file that was read there has a later time than `newest`. `revision` is
+    in its ID unless it is 0, and `last_revision` is the highest one that the path has had."""
+
+    key: bytes
+    newest: float
+    revision: int = 0
+    last_revision: int = 0
+
+    def followed_by(self, key: bytes, mtime: float) -> LastRead:
+        """Returns the record after a file with this key and time is read."""
+        if key == self.key:
+            return self
+        if mtime > self.newest:
+            return LastRead(key, mtime, last_revision=self.last_revision)
+        revision = self.last_revision + 1
+        return LastRead(key, self.newest, revision=revision, last_revision=revision)
+
+
+class Revisions(Struct, array_like=True):
+    """The last file of some paths, by the digest of the path, the oldest first.
+
+    Most files never change, and a record for each would triple the checkpoint. So only `replaced` has all its paths,
+    and `recent` has the last of the others."""
+
+    recent: dict[bytes, LastRead] = {}
+    replaced: dict[bytes, LastRead] = {}
+
+    def copy(self) -> Revisions:
+        return Revisions(dict(self.recent), dict(self.replaced))
+
+    def find(self, path: bytes) -> LastRead | None:
+        return self.replaced.get(path) or self.recent.get(path)
+
+    def put(self, path: bytes, record: LastRead, *, is_replaced: bool = False) -> None:
+        """Notes the last file of a path. Call `trim` afterwards."""
+        self.recent.pop(path, None)
+        was_replaced = self.replaced.pop(path, None) is not None
+        records = self.replaced if is_replaced or was_replaced else self.recent
+        records[path] = record
+
+    def trim(self) -> None:
+        """Forgets the oldest paths at which no file was replaced."""
+        for path in list(self.recent)[:-MAX_RECENT_PATHS]:
+            del self.recent[path]
+
+    def release_missing(self, present: Collection[bytes]) -> None:
+        """Lets the records of missing paths expire. One with a revision stays longer: without it, the file would have
+        another ID when its folder returns."""
+        missing = [path for path in self.replaced if path not in present]
+        for path in missing:
+            if not self.replaced[path].revision:
+                self.recent[path] = self.replaced.pop(path)
+        with_revision = [path for path in missing if path in self.replaced]
+        for path in with_revision[:-MAX_MISSING_PATHS]:
+            del self.replaced[path]

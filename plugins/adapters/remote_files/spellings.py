@@ -1,0 +1,47 @@
+"""Finds out whether a source with `after = "leave"` has read its folder under another path."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from esb_plugins.adapters.remote_files.address import resolve
+from esb_plugins.adapters.remote_files.options import SourceOptions, address_of
+from esb_plugins.adapters.remote_files.remote_file import RemoteFile
+from esb_plugins.adapters.remote_files.session import Session
+from esb_plugins.adapters.remote_files.stored_files import StoredFiles
+from msgspec import Struct
+
+from esb import Context
+
+RootOf = Callable[[Any, str], str]
+"""Gives the path that a source lists, from the options of its component and the `home` of its session."""
+
+
+def server_root(options: SourceOptions, home: str) -> str:
+    return resolve(address_of(options).folder, home)
+
+
+class Spellings(Struct, frozen=True):
+    """Asks the server for the real path of a folder, and the bus for the paths that were configured before."""
+
+    context: Context
+    root_of: RootOf
+
+    async def identify(self, session: Session, root: str, files: Sequence[RemoteFile], stored: StoredFiles) -> None:
+        """Tells `stored` which folder has these files. A listing without a new file asks the server nothing."""
+        if stored.has_listed(files):
+            return
+        real = await session.real_folder(root)
+        if stored.knows_a_folder or stored.has_any_below(root, root, files):
+            stored.enter_folder(root, real, first_spelling=root)
+            return
+        # A crash may have come before the first checkpoint. Then no key proves a path, and it is the one that ran last.
+        paths = [*await self._list_earlier(session, real), root, real]
+        first_spelling = next((path for path in paths if stored.has_any_below(path, root, files)), paths[0])
+        stored.enter_folder(root, real, first_spelling=first_spelling)
+
+    async def _list_earlier(self, session: Session, real: str) -> list[str]:
+        """Returns the paths of earlier configurations that lead to this real folder, the newest first."""
+        paths = dict.fromkeys(self.root_of(options, session.home) for options in await self.context.earlier_options())
+        return [path for path in paths if await session.real_folder(path) == real]

@@ -1,0 +1,196 @@
+"""Remembers the files that are stored and stay in their folder (`after = "leave"`)."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Iterable, Sequence
+from heapq import nlargest
+from posixpath import join
+from typing import Final
+
+from esb_plugins.adapters.remote_files.left_checkpoint import (
+    Appendix,
+    KnownFolder,
+    decode_checkpoint,
+    encode_checkpoint,
+)
+from esb_plugins.adapters.remote_files.remote_file import KEY_BYTES, RemoteFile
+from esb_plugins.adapters.remote_files.revisions import MAX_RECENT_PATHS, LastRead, Revisions
+
+from esb import Clock
+
+MAX_KNOWN_FOLDERS: Final = 20
+_STATE_BYTES: Final = KEY_BYTES // 2
+_PATH_BYTES: Final = 8
+
+
+class StoredFiles:
+    """The keys of the stored files, which are the checkpoint of the source.
+
+    A key has the path of the folder as it was written when the source first read it, so another spelling changes
+    neither keys nor source IDs. A file without a time has a key whose second half is taken from its content.
+
+    With `must_save` the checkpoint must be saved before a file is stored: the file would have another source ID after
+    a crash."""
+
+    def __init__(self, clock: Clock, checkpoint: bytes = b"") -> None:
+        self._clock = clock
+        self._keys, appendix = decode_checkpoint(checkpoint)
+        self._folders = appendix.folders
+        self._revisions = appendix.revisions
+        self._root = ""
+        self._root_in_keys = ""
+        self._listed: dict[RemoteFile, bytes] = {}
+        self._possibly_replaced = 0
+        """The number of files that went while the source was closed. As many new ones may have replaced them."""
+        self._has_listed = False
+        self._is_saved = True
+        self.must_save = False
+
+    @property
+    def knows_a_folder(self) -> bool:
+        return bool(self._folders)
+
+    def has_listed(self, files: Iterable[RemoteFile]) -> bool:
+        """Whether the last listing had all these files."""
+        return all(file in self._listed for file in files)
+
+    def has_any_below(self, root_in_keys: str, root: str, files: Iterable[RemoteFile]) -> bool:
+        """Whether one of the files below `root` was stored while their folder was written as `root_in_keys`."""
+        states = {key[:_STATE_BYTES] for key in self._keys}
+        keys = (file.key_at(_respell(file.path, root, root_in_keys)) for file in files)
+        return bool(states) and any(key[:_STATE_BYTES] in states for key in keys)
+
+    def enter_folder(self, root: str, real: str, first_spelling: str) -> None:
+        """Notes the folder that the source lists. The keys of an unknown one get `first_spelling`."""
+        folder = KnownFolder(os.fsencode(root), os.fsencode(real), os.fsencode(first_spelling))
+        same = [known for known in self._folders if known.written == folder.written or known.real == folder.real]
+        if same:
+            folder = KnownFolder(folder.written, folder.real, same[-1].in_keys)
+        if self._folders and self._folders[-1].in_keys != folder.in_keys:
+            self._has_listed = True  # the files of the former folder are not replaced
+            self._listed = {}
+        if self._folders[-1:] != (folder,):
+            self._folders = (*(known for known in self._folders if known != folder), folder)[-MAX_KNOWN_FOLDERS:]
+            self.must_save = self.must_save or bool(self._keys) or folder.in_keys != folder.written
+        if root != self._root:
+            self._listed = {}
+        self._root = root
+        self._root_in_keys = os.fsdecode(folder.in_keys)
+
+    def note_listing(self, files: Sequence[RemoteFile], *, is_whole: bool) -> None:
+        """Notes which files were replaced. A listing that `is_whole` also ends the keys of all other files."""
+        before = self._listed
+        self._listed = {file: self._state_key(file) for file in files}
+        gone = {file: key for file, key in before.items() if file not in self._listed}
+        self._record_unrecorded(gone)
+        self._note_replacing([file for file in files if file.has_state and file not in before])
+        if not self._has_listed:
+            self._note_first_listing()
+        if is_whole and self._keys:
+            self._forget_missing()
+        self._revisions.trim()
+
+    def has(self, file: RemoteFile, sha256: str = "") -> bool:
+        return self._key(file, sha256) in self._keys
+
+    def identify(self, file: RemoteFile) -> str:
+        """Returns the first part of a file's source ID."""
+        key = self._state_key(file)
+        revision = self._record_after(file).revision if file.has_state else 0
+        return f"{key.hex()}.{revision}" if revision else key.hex()
+
+    def add(self, file: RemoteFile, sha256: str, *, is_saved: bool) -> None:
+        """Notes a stored file. With `is_saved` its message had the checkpoint."""
+        self._keys = self._others(file)
+        self._keys.add(self._key(file, sha256))
+        self._record(file, self._revisions)
+        self._possibly_replaced = max(self._possibly_replaced - 1, 0)
+        self._is_saved = is_saved
+
+    def note_saved(self) -> None:
+        self._is_saved = True
+        self.must_save = False
+
+    def checkpoint(self) -> bytes:
+        return encode_checkpoint(self._keys, Appendix(self._folders, self._revisions))
+
+    def checkpoint_with(self, file: RemoteFile, sha256: str) -> bytes:
+        revisions = self._revisions.copy()
+        self._record(file, revisions)
+        return encode_checkpoint([*self._others(file), self._key(file, sha256)], Appendix(self._folders, revisions))
+
+    def _note_first_listing(self) -> None:
+        """Gives records to the newest files of a checkpoint that has none."""
+        self._has_listed = True
+        states = {key[:_STATE_BYTES] for key in self._listed.values()}
+        self._possibly_replaced = sum(key[:_STATE_BYTES] not in states for key in self._keys)
+        if self._revisions == Revisions():
+            newest = nlargest(MAX_RECENT_PATHS, filter(self.has, self._listed), key=lambda file: file.mtime)
+            self._record_unrecorded({file: self._listed[file] for file in reversed(newest)})
+            self.must_save = self.must_save or not self._is_saved
+
+    def _record_unrecorded(self, files: dict[RemoteFile, bytes]) -> None:
+        """Gives a record to each stored file whose path has none."""
+        for file, key in files.items():
+            if file.has_state and key in self._keys and self._revisions.find(self._path_digest(file)) is None:
+                self._revisions.put(self._path_digest(file), self._first_record(key, file))
+                self._is_saved = False
+
+    def _note_replacing(self, appeared: Iterable[RemoteFile]) -> None:
+        """Keeps the records of the paths at which another file has appeared, and makes sure that it is read."""
+        for file in appeared:
+            path = self._path_digest(file)
+            last = self._revisions.find(path)
+            if last is not None and last.key != self._listed[file]:
+                self._revisions.put(path, last, is_replaced=True)
+                self._keys.discard(self._listed[file])  # it has outlasted listings that were not whole
+                self.must_save = self.must_save or not self._is_saved
+
+    def _forget_missing(self) -> None:
+        states = {key[:_STATE_BYTES] for key in self._listed.values()}
+        present = {key for key in self._keys if key[:_STATE_BYTES] in states}
+        if len(present) < len(self._keys) and self._revisions.replaced:
+            self._revisions.release_missing(set(map(self._path_digest, self._listed)))
+        self._keys = present
+
+    def _record(self, file: RemoteFile, revisions: Revisions) -> None:
+        if file.has_state:
+            revisions.put(self._path_digest(file), self._record_after(file), is_replaced=self._possibly_replaced > 0)
+            revisions.trim()
+
+    def _record_after(self, file: RemoteFile) -> LastRead:
+        """Returns the record that the path of a file has when this file is read."""
+        key = self._state_key(file)
+        last = self._revisions.find(self._path_digest(file))
+        return self._first_record(key, file) if last is None else last.followed_by(key, file.mtime)
+
+    def _first_record(self, key: bytes, file: RemoteFile) -> LastRead:
+        """Files that are forgotten may have been read at this path until now."""
+        return LastRead(key, newest=max(file.mtime, self._clock.now()))
+
+    def _others(self, file: RemoteFile) -> set[bytes]:
+        """The keys without the one of an earlier content of this file."""
+        if file.has_state:
+            return self._keys
+        state = self._state_key(file)[:_STATE_BYTES]
+        return {key for key in self._keys if not key.startswith(state)}
+
+    def _key(self, file: RemoteFile, sha256: str) -> bytes:
+        key = self._state_key(file)
+        return key if file.has_state or not sha256 else key[:_STATE_BYTES] + bytes.fromhex(sha256)[:_STATE_BYTES]
+
+    def _state_key(self, file: RemoteFile) -> bytes:
+        return self._listed.get(file) or file.key_at(self._path_in_keys(file))
+
+    def _path_digest(self, file: RemoteFile) -> bytes:
+        return hashlib.sha256(os.fsencode(self._path_in_keys(file))).digest()[:_PATH_BYTES]
+
+    def _path_in_keys(self, file: RemoteFile) -> str:
+        return _respell(file.path, self._root, self._root_in_keys)
+
+
+def _respell(path: str, root: str, other_root: str) -> str:
+    """Returns a path below `root` as it is written below `other_root`."""
+    return path if root == other_root else join(other_root, path.removeprefix(join(root, "")))
