@@ -159,7 +159,7 @@ class Bus:
         self.services.refusal_reader = self.staged.splitter.next_refused
         store.staged.new_guard = lambda: NewerValues(self.config, report=self.notices.add)
         store.maintenance.read_records = lambda: RecordKeys(self.config)
-        store.writer.on_inserted = store.staged.guard_events
+        store.writer.on_inserted = store.staged.guard_accepted
         self.outbound = Outbound(
             store,
             relay,

@@ -60,7 +60,7 @@ class Notices:
             made = replace(made, uid="")  # the message gets its id from this key
         if guess.is_over:
             self.wrong_results.end(made)
-        elif not (guess.is_information or guess.difference):
+        elif guess.has_group or not (guess.is_information or guess.difference):
             self.wrong_results.add(made)
         self._collect(made)
 

@@ -1,7 +1,8 @@
 """Stores the notices of results that are probably wrong, so that they outlive the process.
 
 Such a notice is a problem while the settings that could correct it are those of its last message. After a correction it
-still names its messages for a replay, until the store has none of them. An acknowledgement deletes it."""
+still names its messages for a replay, until the store has none of them. An acknowledgement deletes it.
+Information with a group is stored without settings, so it is never a problem."""
 
 from __future__ import annotations
 
@@ -132,7 +133,7 @@ def _build_row(made: MadeGuess, config: Config) -> NoticeRow:
         meaning=_storable(made.guess.meaning),
         remedy=_storable(made.guess.remedy),
         lacks=_storable(made.guess.lacks),
-        settings=hash_settings(made, config),
+        settings="" if made.guess.has_group else hash_settings(made, config),
     )
 
 

@@ -40,6 +40,8 @@ class Exchange(Struct):
     """Set by the bus: the delivery waits for a client of a pool only until this time."""
     built: BuiltRequest | None = None
     """Set by the bus for a target with `builds_request`."""
+    doubtful_miss: str = ""
+    """Why a "not found" may come from another server than the partner."""
 
     def __repr__(self) -> str:
         """Leaves out the logins and secrets, because the driver of the store logs its arguments for debugging."""

@@ -41,7 +41,8 @@ class Guess(Struct, frozen=True):
     configuration; "" stands for the running expression, step, target or source. No part has a value of the message.
 
     A running bus reports a guess with `is_notice`: as a problem, unless it `is_information`. A result of format 1 has
-    the name of its `difference`. `lacks` is the missing field that a notice is about; `is_over` ends it."""
+    the name of its `difference`. `lacks` is the missing field that a notice is about; `is_over` ends it.
+    Information that `has_group` remembers its messages for a replay, as each problem does."""
 
     meaning: str
     remedy: str
@@ -52,6 +53,7 @@ class Guess(Struct, frozen=True):
     lacks: str = ""
     is_over: bool = False
     rows: GuessedRows | None = None
+    has_group: bool = False
 
 
 CLEAN_RUN: Final = Guess("", "", is_over=True)

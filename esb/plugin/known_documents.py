@@ -81,6 +81,11 @@ class Partner:
             self._update_evidence(replace(self._evidence, kind=kind))
         return ""
 
+    def check_miss(self, body: bytes, media_type: str) -> str:
+        """Checks whether a "not found" is unexpectedly a web page. It is no good document, so nothing is learnt."""
+        reason = judge_kind(self._evidence, "web page") if is_web_page(body, media_type) else ""
+        return "" if reason and self._is_waived() else reason
+
     def check_items(self, tree: Any, items: str, others: str, *, has_items: bool) -> str:
         """Checks whether a page has the list that the expression `items` reads.
 

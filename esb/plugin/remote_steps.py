@@ -98,6 +98,7 @@ class Answer(Struct, frozen=True, kw_only=True):
     `further`: see `Reply.further`. A reply with a `reason` is not the expected document.
     `rejected`: there is no reply because a target has refused the request, for another reason than "not found".
     With `taken`, the target has sent data that esb cannot use, such as a truncated response.
+    With a `status`, its "not found" is an unexpected web page, which may come from a server in front of it.
     """
 
     status: int = 0

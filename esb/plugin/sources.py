@@ -125,6 +125,9 @@ class Incoming(Struct, frozen=True, kw_only=True):
     message without a `source_id` it applies to `once`."""
     is_abandoned: Callable[[], bool] | None = None
     """Returns whether the sender has gone. A request that only reads is then not carried out."""
+    as_of: float | None = None
+    """For a message that is read late: the time at which it should have been accepted. It counts as older than the
+    messages since then, so the guard for newer values keeps it from overwriting them."""
     id_seed: str = ""
     """Set by the bus: the message's id is made of this text, in place of the `source_id`."""
     twins: Sequence[str] = ()
@@ -275,7 +278,7 @@ class AcceptedFormat(Struct, frozen=True, kw_only=True):
     `is_ordered`: the messages reach a topic, or a target that keeps an order. `reads_cookie`: the route may need the
     header `Cookie`. `answers_head`: a GET only reads or is passed on, so a HEAD may run the route too.
     `passed_logins`: the headers with a login that a source with the trait "unstored" keeps. `is_strict`: the route
-    has `strict`.
+    has `strict`. `guarded_for_s`: up to this age, a message with `as_of` overwrites no newer value unnoticed.
 
     Of the source: `version` has the days of its end, and `limit_policies` its limits as items of `RateLimit-Policy`."""
 
@@ -294,6 +297,7 @@ class AcceptedFormat(Struct, frozen=True, kw_only=True):
     answers_head: bool = False
     passed_logins: frozenset[str] = frozenset()
     is_strict: bool = False
+    guarded_for_s: float = 0.0
 
 
 @runtime_checkable

@@ -76,6 +76,8 @@ CAUSES = {
     "a [webhook]": ["an id without evt_"],
     "on nodes, a plugin": ["the same source_id and body"],
     "a target refuses a lookup": ["has refused a lookup"],
+    "a lookup gets a 404": ["has answered with a web page"],
+    "a late item of a": ["a message that was read late"],
     "a target finds nothing": ["is a dead letter"],
     "the number `2.0`": ["keeps its .0"],
     "`<`, `min`": ["digits are compared with a word"],

@@ -86,8 +86,9 @@ def _list_information(control: ControlBus, stored: Sequence[_Stored]) -> list[In
         if item.warning is not None:
             entry = _describe(control.config, item.made, item.warning)
             why = "the field is back" if item.row.is_over else "the configuration has changed since"
+            cause = entry["reason"] if item.row.is_information else f"{item.warning.message}; {why}"
             advice, entry["commands"] = _describe_repair(item, control.config)
-            entry["reason"] = f"{item.warning.message}; {why}; {advice}"
+            entry["reason"] = f"{cause}; {advice}"
             entries.append(entry)
     entries += list_notices(control, is_information=True, without=ended)
     return entries

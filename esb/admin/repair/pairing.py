@@ -231,9 +231,12 @@ class Pairing:
         start = None
         is_stopped = member.is_held or (member.state == "dropped" and not has_effects)
         if is_stopped and self._command.is_whole:
-            if plan.state == "dropped" and not member.is_held:
+            if plan.state != "dropped" or member.is_held:
+                _check_release(member, plan)
+            elif _has_doubtful_miss(member):
+                plan = replace(plan, state="unknown")  # its release asks again
+            else:
                 return
-            _check_release(member, plan)
             if not is_same_input:  # a release would plan its old input
                 _check_only_delivers(member, plan)
                 self.wanted += _list_wanted(member, plan, routes, None)
@@ -329,6 +332,12 @@ class Pairing:
 def _is_replaced(member: Member) -> bool:
     """Whether another message stands for this one."""
     return member.cause in ("duplicate", "corrected") or (member.state == "superseded" and not member.sent)
+
+
+def _has_doubtful_miss(member: Member) -> bool:
+    """Whether a lookup of the message has got a web page in place of "not found"."""
+    answers = (answer for of_step in member.message.answers.values() for answer in of_step.values())
+    return any(answer.rejected and answer.status for answer in answers)
 
 
 def _check_release(member: Member, plan: ReplanResult) -> None:

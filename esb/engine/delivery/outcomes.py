@@ -158,7 +158,10 @@ class OutcomeWriter:
         is_unproven = isinstance(receipt, ExpectedMiss) and not self._data_evidence.exists
         if is_unproven and row.headers.get(CALLER_HEADER) != ONLY_READS:
             return Answer(reason=NEVER_FOUND.text)
-        return _answer_of(receipt, note, exchange)
+        answer = _answer_of(receipt, note, exchange)
+        if exchange is not None and exchange.doubtful_miss and MAY_MISS_KEY in row.values:
+            return replace(answer, rejected=True)
+        return answer
 
     def _count_response(self, row: StoredDelivery, receipt: Receipt | None) -> None:
         """Counts a success of the target. Until it has returned data, its misses count as rejections.

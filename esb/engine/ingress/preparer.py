@@ -24,6 +24,7 @@ from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, encode_entry
 from esb.errors import Closing, Conflict, EsbError, Invalid, NotReady, Refusal, StoreError
 from esb.message.caller_rules import CALLER_HEADER, ONLY_READS, key_of_caller
+from esb.message.delivery_marks import RELEASED_KEY, UNATTENDED_KEY
 from esb.message.ids import new_uid, uid_of_source_id
 from esb.message.message import HOPS_HEADER, REQUEST_HEADER, TOMBSTONE_TYPE, Headers, Message
 from esb.message.passed_headers import header_forms
@@ -199,6 +200,7 @@ class Preparer:
             only_repeat=incoming.only_repeat,
             may_differ=incoming.may_differ,
             twins=incoming.twins,
+            as_of=incoming.as_of,
             payload=body.sha256 or hashlib.sha256(body.data or b"").digest(),
         )
 
@@ -370,6 +372,7 @@ class Preparer:
             only_repeat=incoming.only_repeat,
             may_differ=incoming.may_differ,
             twins=incoming.twins,
+            as_of=incoming.as_of,
         )
 
     def _source_uid(self, incoming: Incoming, message: Message) -> str:
@@ -400,6 +403,9 @@ class Preparer:
             headers[HOPS_HEADER] = str(hops)
         if self._context.mark is not None:
             headers.update(self._context.mark.headers)
+        source = {**incoming.about, **self._source_fields} if self._source_fields else incoming.about
+        if incoming.as_of is not None:
+            source = {**source, RELEASED_KEY: int(incoming.as_of), UNATTENDED_KEY: True}
         seed = incoming.id_seed or incoming.source_id
         return Message(
             uid=new_uid(now) if seed is None else uid_of_source_id(self._route, seed),
@@ -408,7 +414,7 @@ class Preparer:
             body=data,
             raw=data,
             headers=headers,
-            source={**incoming.about, **self._source_fields} if self._source_fields else incoming.about,
+            source=source,
             media_type=_media_type(incoming),
             hops=hops,
             caller=incoming.caller,

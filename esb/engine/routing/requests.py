@@ -11,6 +11,7 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.config.sections.short_forms import parse_outcome
 from esb.engine.routing.compiled_route import (
     STAGED_KINDS,
     CompiledStep,
@@ -19,6 +20,7 @@ from esb.engine.routing.plan_context import DecisionLog, PlanContext, PlanListen
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.probe_mark import NOT_SENT
 from esb.engine.routing.purpose import call_as_repeat
+from esb.engine.routing.step_runner import PlanEnded
 from esb.engine.routing.watches.indexed_reads import Path, is_on_first_page
 from esb.engine.routing.xml_copies import note_xml_losses
 from esb.engine.store.records import (
@@ -27,7 +29,7 @@ from esb.engine.store.records import (
 )
 from esb.errors import MessageError
 from esb.message.delivery_marks import MAY_MISS_KEY, MISS_IS_REJECTION, MISS_IS_RESPONSE, REPEATABLE_KEY, REQUEST_ID_KEY
-from esb.message.guesses import WORK, call_with, note_guess
+from esb.message.guesses import WORK, Guess, call_with, note_guess, report_guess
 from esb.message.ids import derived_uid
 from esb.message.message import Message
 from esb.message.part_names import Names
@@ -60,12 +62,14 @@ class AnsweredStep:
     """A RemoteStep with its replies, which is pure like any other step.
 
     A reply may have a further page if all `_reads` stay on its first page. `_refused` are the targets whose
-    refusal the step may take for "not found"."""
+    refusal the step may take for "not found". `_doubted` are the targets whose "not found" is an unexpected
+    web page."""
 
     _step: RemoteStep
     _answers: Mapping[str, Answer]
     _reads: Sequence[Path]
     _refused: Sequence[str]
+    _doubted: Sequence[str]
     _names: Names
 
     def apply(self, message: Message) -> Sequence[Message]:
@@ -76,8 +80,10 @@ class AnsweredStep:
                 error.is_unanswered = True  # no outcome drops the message
             elif error.outcome is not None and not error.is_unanswered:
                 self._note_refusals()
+                self._note_web_pages(is_dropped=parse_outcome(error.outcome).kind == "drop")
             raise
         self._note_refusals()
+        self._note_web_pages(is_dropped=False)
         return result
 
     def _note_refusals(self) -> None:
@@ -85,6 +91,19 @@ class AnsweredStep:
             meaning = f'{target} has refused a lookup or its response is incomplete, and that counts as "not found"'
             remedy = "correct the request, the rights or max_reply; esb trace shows the cause"
             note_guess(meaning, remedy, is_information="unless strict")
+
+    def _note_web_pages(self, *, is_dropped: bool) -> None:
+        """Notes each doubtful "not found". `strict` holds the message only if it would be dropped."""
+        for target in self._doubted:
+            meaning = (
+                f'{target} has answered with a web page, unlike its other responses, and that counts as "not found"'
+            )
+            cure = "process these messages again" if is_dropped else "get these messages again from their sender"
+            remedy = f"check whether {target} is down, and {cure} when it works"
+            if is_dropped and WORK.get().is_strict:
+                note_guess(meaning, remedy, is_information="unless strict")
+            else:
+                report_guess(Guess(meaning, remedy, is_notice=True, is_information=True, has_group=is_dropped))
 
     def _add_answers(self, message: Message) -> Sequence[Message]:
         if self._reads and any(answer.further for answer in self._answers.values()):
@@ -161,8 +180,10 @@ def _may_miss(step: CompiledStep, target: str) -> bool:
     return effect.expects_misses and (is_lookup or not step.request_targets[target].may_change)
 
 
-def _find_refused(step: CompiledStep, answers: Mapping[str, Answer]) -> Sequence[str]:
-    """The targets that have refused such a lookup, unless the step has enough responses of others."""
+def _find_rejected(step: CompiledStep, answers: Mapping[str, Answer]) -> Sequence[str]:
+    """The targets that have refused such a lookup, or whose "not found" is doubtful.
+
+    There are none if the step has enough responses of others."""
     refused = [name for name in step.request_targets if name in answers and answers[name].rejected]
     if refused and not step.serial and step.step.enough(answers, len(refused)):
         return ()
@@ -186,14 +207,27 @@ def apply_answers(
 ) -> Message:
     """The message after a staged step, with the replies added. Raises PlanEnded or Invalid."""
     context = PlanContext(decisions, message.raw, message.headers, listener)
-    return planner.steps.run([_with_answers(planner, stop, answers)], [message], context)[0]
+    try:
+        return planner.steps.run([_with_answers(planner, stop, answers)], [message], context)[0]
+    except PlanEnded as ended:
+        if ended.state == "dropped":  # no plan follows, in which the doubts would be reviewed
+            planner.doubts.require_none(decisions.doubts, message)
+        raise
 
 
 def _with_answers(planner: Planner, stop: int, answers: Mapping[str, Answer]) -> CompiledStep:
     """A step that sends requests, together with its replies."""
     step = planner.route.steps[stop]
     reads = planner.route.indexed_reads.get(stop, ())
-    answered = AnsweredStep(step.step, answers, reads, _find_refused(step, answers), step.spec.names)
+    rejected = _find_rejected(step, answers)
+    answered = AnsweredStep(
+        _step=step.step,
+        _answers=answers,
+        _reads=reads,
+        _refused=[name for name in rejected if not answers[name].status],
+        _doubted=[name for name in rejected if answers[name].status],
+        _names=step.spec.names,
+    )
     return replace(step, step=answered, members=replace(step.members, explain_result=answered.explain_result))
 
 

@@ -23,6 +23,7 @@ from esb.engine.store.records import NewDelivery, NewMessage
 from esb.engine.store.staged.resumed_calls import ResumedCall
 from esb.engine.store.staged.stages import Progress
 from esb.engine.store.staged.step_requests import RequestState, RequestTurn
+from esb.message.delivery_marks import RELEASED_KEY
 from esb.plugin.remote_steps import Answer, Question, requested_route
 
 MAX_CACHED_REPLIES = 10_000
@@ -114,7 +115,6 @@ class ParallelRequests:
         """The replies known for requests without a stored reply, and the new requests."""
         planner = waiting.planner
         stop = waiting.stop
-        step = waiting.step.step
         replies: dict[str, Answer] = {}
         new: dict[str, NewRequest] = {}
         for request in requests:
@@ -134,7 +134,7 @@ class ParallelRequests:
                 label = request_label(planner.route.steps, stop, name)
                 repeat = decide_repeat(waiting, planned.delivery, fingerprint, label, waiting.release.unmatched)
                 key = _cache_key(waiting, request, planned.delivery, fingerprint)
-                known = repeat.answer or self.cache.get(key, step.reuse_seconds, now)
+                known = repeat.answer or self._find_cached(waiting, key, now)
                 if known is not None:
                     replies[name] = known
                 elif (route := requested_route(name)) is None:
@@ -143,6 +143,12 @@ class ParallelRequests:
                     entering = plan_route_request(planner, route, request.message, planned.delivery.nr)
                     new[name] = NewRequest(repeat.delivery, fingerprint, [entering], repeat.call)
         return replies, new
+
+    def _find_cached(self, waiting: Resumed, key: str, now: float) -> Answer | None:
+        """The cached reply to a request. A doubtful "not found" must neither hold a message nor undo its repair."""
+        cached = self.cache.get(key, waiting.step.step.reuse_seconds, now)
+        asks_again = waiting.planner.spec.strict or RELEASED_KEY in waiting.row.source
+        return None if cached is not None and cached.rejected and asks_again else cached
 
     def _cache_reply(self, waiting: Resumed, request: Question, reply: Answer, now: float) -> None:
         """Plans the request again for its key, because the steps of its target may have set headers."""

@@ -59,6 +59,11 @@ class NoticeRow(Struct, frozen=True, kw_only=True):
     is_over: bool = False
     named: int = 0
 
+    @property
+    def is_information(self) -> bool:
+        """Whether it has never been a problem, and is stored only for the group of its messages."""
+        return not self.settings
+
 
 class Occurrence(Struct, frozen=True):
     """A notice with one of its messages; `uid` is "" where that is not known. A part has the uid of its `whole`."""

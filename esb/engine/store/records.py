@@ -256,6 +256,7 @@ class Acceptance(Struct, frozen=True, kw_only=True):
     may_differ: bool = False  # a repeat of `source_id`, or else of the sender's own key, may have another body
     twins: Sequence[str] = ()  # the other sources that may have brought this message
     elsewhere: FirstElsewhere | Busy | None = None  # Busy: a store that may have its keys could not be asked
+    as_of: float | None = None  # see `Incoming.as_of`
 
 
 class StoredDelivery(Struct):

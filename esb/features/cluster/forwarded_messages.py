@@ -43,6 +43,7 @@ class ForwardedMessage(Struct, frozen=True, kw_only=True):
     urgent: bool = False
     id_seed: str = ""
     twins: Sequence[str] = ()
+    as_of: float | None = None
 
 
 class AcceptResult(Struct, frozen=True, kw_only=True):
@@ -87,6 +88,7 @@ def to_forwarded(message: Incoming, body: bytes, file: str = "") -> ForwardedMes
         urgent=message.urgent,
         id_seed=message.id_seed,
         twins=message.twins,
+        as_of=message.as_of,
     )
 
 
@@ -113,6 +115,7 @@ def to_incoming(item: ForwardedMessage) -> Incoming:
         urgent=item.urgent,
         id_seed=item.id_seed,
         twins=item.twins,
+        as_of=item.as_of,
     )
 
 

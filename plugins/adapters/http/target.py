@@ -71,6 +71,7 @@ MAX_IN_PROGRESS_ATTEMPTS: Final = 8
 
 PING_TIMEOUT_S: Final = 10.0
 _OVERWRITING: Final = ("PUT", "PATCH", "DELETE")
+_NOT_FOUND: Final = (404, 410)
 
 
 class HttpCaller:
@@ -141,6 +142,8 @@ class HttpCaller:
 
     def _to_receipt(self, delivery: Delivery, response: Response) -> Receipt:
         """Returns the receipt of a success, and records if it is not the expected document. Raises DeliveryError."""
+        if response.status in _NOT_FOUND and not self._reads_reply:
+            delivery.exchange.doubtful_miss = self._check_document(delivery, response)
         receipt = self._classify(delivery, response)
         if response.status < 300 and not self._options.passes_requests:
             reason = self._check_document(delivery, response)
@@ -153,8 +156,11 @@ class HttpCaller:
         call = self._options.http
         root = ROOT.match(split_call(delivery.values.get("http", call))[1]) if self._has_host_from_message else None
         partner = self._context.documents.partner(self._context.name, call, root[0] if root else "")
+        media_type = response.headers.get("content-type", "")
+        if response.status in _NOT_FOUND:
+            return partner.check_miss(response.body, media_type)
         is_read = self._reads_reply or delivery.wants_response or delivery.exchange.batch
-        return partner.check_response(response.body, response.headers.get("content-type", ""), is_unread=not is_read)
+        return partner.check_response(response.body, media_type, is_unread=not is_read)
 
     def _classify(self, delivery: Delivery, response: Response) -> Receipt:
         """Returns the receipt of a success, and raises the DeliveryError of any other outcome.

@@ -7,7 +7,7 @@ import sqlite3
 import sys
 from collections.abc import Callable, Sequence
 from functools import cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.transaction import Transaction
@@ -30,6 +30,29 @@ Age = tuple[int, ...]
 
 It is the row of the message that came in, then the numbers of the parts. The row of a delivery or of a part would not
 do: a release makes new rows for old values. A row of a returned file comes right after the bad row that it corrects."""
+
+_LATE_MARK: Final = (sys.maxsize,) * 3
+"""Follows the first row in the age of a message that was read late: it comes after all that is made of that row."""
+
+
+class LateArrival(NamedTuple):
+    """The time at which a message should have come in, and the row that it has got later."""
+
+    as_of_us: int
+    row: int
+
+    @classmethod
+    def of(cls, age: Age) -> LateArrival | None:
+        """Returns the arrival in the age of a late message, or of one that is made of it."""
+        return cls(*age[4:6]) if age[1:4] == _LATE_MARK and len(age) >= 6 else None
+
+    @property
+    def as_of(self) -> float:
+        return self.as_of_us / 1e6
+
+    def age_after(self, row: int) -> Age:
+        """Returns the age behind the message in this row. Late messages at one place are ordered by time."""
+        return row, *_LATE_MARK, *self
 
 
 def read_originals(db: sqlite3.Connection, row: int) -> list[int]:

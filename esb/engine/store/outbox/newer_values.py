@@ -22,7 +22,7 @@ from esb.engine.store.journeys import delivery_id
 from esb.engine.store.old_records import HOURLY_HOURS
 from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.accounting import PRUNED_PREFIX, hour_of
-from esb.engine.store.outbox.ages import Age, age_reader, original_of, read_originals
+from esb.engine.store.outbox.ages import Age, LateArrival, age_reader, original_of, read_originals
 from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_TO_RECIPIENT, is_request
 from esb.engine.store.outbox.home_records import read_claims
 from esb.engine.store.outbox.missed_corrections import MissedCorrections
@@ -251,6 +251,8 @@ class NewerValues:
             return finding._replace(is_weak=False)
         if target.is_unordered and delivery.state != "delivered":
             return Outdated(id=finding.id, newer=finding.newer, doubt=ANY_ORDER, is_weak=True)
+        if is_new and _find_late_route(db, delivery.message):  # a list may have other rows that nothing has replaced
+            return finding._replace(is_weak=bool(finding.doubt) or not finding.is_needless)
         if not finding.doubt or finding.is_weak:
             return finding
         if is_request(delivery.nr):
@@ -401,8 +403,8 @@ class NewerValues:
         findings = self.find(transaction.db, transaction.repaired, are_new=True)
         outdated = {row: finding for row, finding in findings.items() if not finding.is_weak}
         doubted = [row for row in findings if row not in outdated]
-        for target in {delivery.target for delivery in iter_deliveries(transaction.db, doubted)}:
-            transaction.after_commit.append(partial(self._report, _describe_doubt(target)))
+        for guess in {self._describe(transaction.db, it) for it in iter_deliveries(transaction.db, doubted)}:
+            transaction.after_commit.append(partial(self._report, guess))
         for row, finding in outdated.items():
             reason = f"outdated: it {'may' if finding.doubt else 'would'} overwrite a newer value"
             if finding.newer:
@@ -410,6 +412,28 @@ class NewerValues:
             released = transitions.hold_back(transaction, row, reason)
             due = [*due, *released]
         return [delivery for delivery in due if delivery.row not in outdated]
+
+    def _describe(self, db: sqlite3.Connection, delivery: StoredDelivery) -> Guess:
+        """Returns the notice for a delivery that is sent although it may overwrite a newer value."""
+        route = _find_late_route(db, delivery.message)
+        if not route:
+            return _describe_doubt(delivery.target)
+        target = self.records.config.targets[self._receiver_of(db, delivery)]
+        return Guess(
+            f"a message that was read late may have overwritten a newer value at {delivery.target}",
+            remedy="check its records at the target, or write strict = true to keep the order",
+            place=f"route.{route}.from",
+            is_notice=True,
+            is_information=not target.keeps_order,
+        )
+
+
+def _find_late_route(db: sqlite3.Connection, message: int) -> str:
+    """Returns the route whose source has read this message late. It is empty once an operator has released it."""
+    late = LateArrival.of(age_reader(db)(message))
+    if late is None or UNATTENDED_KEY not in unpack_values(select_value(db, _SOURCE, (message,))):
+        return ""
+    return select_value(db, "SELECT route FROM message WHERE id = ?", (late.row,)) or ""
 
 
 def _describe_doubt(target: str) -> Guess:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import sqlite3
 import sys
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from functools import cache, cached_property, partial
 from typing import Final
 
 from esb.config.earlier_groups import find_home_groups
 from esb.config.model import Config
 from esb.engine.store.outbox.accounting import PRUNED_PREFIX, hour_of
+from esb.engine.store.outbox.ages import Age, LateArrival
 from esb.engine.store.outbox.home_records import Claim, read_claims
 from esb.engine.store.outbox.moved_targets import with_moved
 from esb.engine.store.outbox.other_stores import OtherStore, find_age, list_other_stores, read_time
@@ -80,7 +81,7 @@ class OtherValues:
             self._indexes = {store: ValueIndex(self._records, self._depth) for store in stores}
         time_of = cache(partial(read_time, db))
         for store, index in self._indexes.items():
-            times = {write: time_of(write.age[0]) for write in writes}
+            times = {write: _find_time(write.age, time_of) for write in writes}
             try:
                 with store.reading() as other:
                     later = _find_later(other, index, times, _EndedRows(other, known_until) if known_until else ())
@@ -113,6 +114,11 @@ def _choose_graver(*verdicts: Verdict) -> Verdict:
     return max(verdicts, key=lambda it: (it.kind != "newer", not it.is_equal, it.kind == "outdated", not it.is_weak))
 
 
+def _find_time(age: Age, time_of_row: Callable[[int], float]) -> float:
+    late = LateArrival.of(age)
+    return late.as_of if late else time_of_row(age[0])
+
+
 def _find_later(
     other: sqlite3.Connection, index: ValueIndex, times: Mapping[Write, float], ignored: Container[int]
 ) -> Findings:
@@ -121,7 +127,8 @@ def _find_later(
     for write, at in times.items():
         age = ages[at]
         if age is not None:
-            asked[write] = write._replace(age=age)
+            late = LateArrival.of(write.age)
+            asked[write] = write._replace(age=late.age_after(age[0]) if late else age)
     verdicts = index.judge(other, list(asked.values()), ignored)
     return [(write, verdict) for write, verdict in zip(asked, verdicts, strict=True) if verdict is not NEWER]
 
@@ -141,6 +148,8 @@ def _find_pruned(other: sqlite3.Connection, config: Config, times: Mapping[Write
 
 def _doubt_without_time(db: sqlite3.Connection, write: Write, verdict: Verdict) -> Verdict:
     """A write may have the age of a pruned message, whose time is only estimated."""
+    if LateArrival.of(write.age):
+        return verdict
     if verdict.kind != "outdated" or select_value(db, "SELECT 1 FROM message WHERE id = ?", write.age[:1]):
         return verdict
     return verdict._replace(kind="unknown", doubt=f"{verdict.newer} may have come later")

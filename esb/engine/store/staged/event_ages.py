@@ -1,4 +1,8 @@
-"""A subscriber's message is as old as the message that has published its event, and shares that message's release."""
+"""Gives accepted messages that are older than their rows their ages, and passes them through the guard.
+
+A subscriber's message is as old as the message that has published its event, and shares that message's release. A
+message that its source has read late is as old as its `as_of`.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +14,12 @@ from contextlib import suppress
 from functools import cache, partial
 from typing import Final
 
-from esb.engine.store.outbox.ages import Age, age_reader, inherit_age, save_age
+from esb.engine.store.outbox.ages import Age, LateArrival, age_reader, inherit_age, save_age
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.other_stores import OtherStore, find_age, list_other_stores, read_time
 from esb.engine.store.outbox.rows import Draft, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import NewMessage, StoredDelivery
+from esb.engine.store.records import Acceptance, NewMessage, StoredDelivery
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import find_row
 from esb.engine.store.staged import inherited
@@ -36,28 +40,51 @@ def has_passed_guard(db: sqlite3.Connection, uids: Sequence[str]) -> bool:
     return any(row is not None and not select_value(db, _UNSENT, (row,)) for row in rows)
 
 
-def guard_events(transaction: Transaction, drafts: Sequence[Draft], new_guard: Callable[[], NewerValues]) -> None:
-    """Saves the ages of the subscribers' messages among these inserted drafts, and holds back outdated deliveries."""
-    messages = {it: it.acceptance.message for it in drafts if it.acceptance and "event" in it.acceptance.message.source}
-    if not messages:
+def guard_accepted(transaction: Transaction, drafts: Sequence[Draft], new_guard: Callable[[], NewerValues]) -> None:
+    """Saves the ages of the older messages among these inserted drafts, and holds back outdated deliveries."""
+    older = {it: it.acceptance for it in drafts if it.acceptance and _may_be_older(it.acceptance)}
+    if not older:
         return
     guard = new_guard()
     if not guard.targets:
         return
     list_others = cache(partial(list_other_stores, transaction.db, guard.records.config))
-    for draft, message in messages.items():
-        uid = message.source["event"]
-        event = find_row(transaction.db, uid) if isinstance(uid, str) else None
-        if event is not None:
-            inherit_age(transaction, message.uid, event)
-        elif RELEASED_KEY in message.source:
-            _inherit_from_others(transaction, message, list_others())
+    for draft, acceptance in older.items():
+        message = acceptance.message
+        if acceptance.as_of is None:
+            _save_event_age(transaction, message, list_others)
+        else:
+            _save_late_age(transaction, message.uid, acceptance.as_of)
         if RELEASED_KEY in message.source:
             transaction.add_repaired(draft)
     if transaction.repaired:
         guard.targets = guard.exact_targets
         due = guard.hold_outdated(transaction, [row for draft in drafts for row in draft.rows])
         transaction.after_commit.append(lambda: _replace_due(drafts, {delivery.row: delivery for delivery in due}))
+
+
+def _may_be_older(acceptance: Acceptance) -> bool:
+    return acceptance.as_of is not None or "event" in acceptance.message.source
+
+
+def _save_late_age(transaction: Transaction, uid: str, as_of: float) -> None:
+    """Places a message before all that have come in since that time."""
+    row = find_row(transaction.db, uid)
+    by_time = find_age(transaction.db, as_of)
+    if row is not None:
+        last_earlier = row - 1 if by_time is None else min(by_time[0], row - 1)
+        save_age(transaction, uid, LateArrival(round(as_of * 1e6), row).age_after(last_earlier))
+
+
+def _save_event_age(
+    transaction: Transaction, message: NewMessage, list_others: Callable[[], Sequence[OtherStore]]
+) -> None:
+    uid = message.source["event"]
+    event = find_row(transaction.db, uid) if isinstance(uid, str) else None
+    if event is not None:
+        inherit_age(transaction, message.uid, event)
+    elif RELEASED_KEY in message.source:
+        _inherit_from_others(transaction, message, list_others())
 
 
 def _inherit_from_others(transaction: Transaction, message: NewMessage, stores: Sequence[OtherStore]) -> None:

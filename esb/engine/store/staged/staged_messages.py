@@ -168,10 +168,10 @@ class StagedMessages:
         guard.targets = [name for name in guard.targets if name in targets]
         return bool(guard.targets) and await self._readers.read(guard.has_later, message)
 
-    def guard_events(self, transaction: Transaction, drafts: Sequence[Draft]) -> None:
-        """Passes the messages of subscribers among these accepted ones through the guard."""
+    def guard_accepted(self, transaction: Transaction, drafts: Sequence[Draft]) -> None:
+        """Passes the messages of subscribers and the late ones among these accepted ones through the guard."""
         if self.new_guard is not None:
-            event_ages.guard_events(transaction, drafts, self.new_guard)
+            event_ages.guard_accepted(transaction, drafts, self.new_guard)
 
     async def _mark_repeated(self, chunk: Progress) -> Progress:
         """Lets a chunk pass the guard of a release if it repeats or corrects a failed part. That keeps its age, and

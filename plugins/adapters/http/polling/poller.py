@@ -58,6 +58,8 @@ class HttpPoller:
         self._restarts = 0
         self._regular_progress: Progress | None = None
         """The position of the source, while `progress` is that of a repeat."""
+        self._as_of: float | None = None
+        """While a window is repeated: the time at which its items should have come."""
         self.current_forms: set[str] = set()
         """The forms of the unexpected pages since the latest regular poll began."""
         self.is_window_unread = False
@@ -117,6 +119,8 @@ class HttpPoller:
         and StoreError; any other failure concerns only this poll."""
         regular = self.progress
         self._regular_progress = regular
+        # A request without an end also brings the newest items, so they have no common age.
+        self._as_of = poll.since if self._options.sends_window_end else None
         self.progress = replace(poll.position, doubts=Doubts(confirmed=regular.doubts.confirmed))
         try:
             await self._read_pages(accept)
@@ -130,15 +134,23 @@ class HttpPoller:
             reached = self.progress
             self.progress = regular
             self._regular_progress = None
+            self._as_of = None
         unread = reached.doubts.polls[0].position if reached.doubts.polls else reached
         if is_late and self._options.sends_window_end and unread.count > poll.position.count:
-            meaning = "the items of a repeated window arrive after newer ones"
-            remedy = "check the records of that window, or write strict = true to keep the order"
-            is_ordered = self._context.accepted_format().is_ordered
-            note_guess(meaning, remedy, is_notice=True, is_information=not is_ordered)
+            self._note_late_items(poll)
         if reached.doubts.polls:
             return reached.doubts.polls[0]
         return None if is_complete else replace(poll, position=replace(reached, doubts=Doubts()))
+
+    def _note_late_items(self, poll: DoubtedPoll) -> None:
+        """Reports items that follow newer ones. It is a problem where their order counts and no guard covers them."""
+        route = self._context.accepted_format()
+        is_guarded = self._context.clock.now() - poll.since < route.guarded_for_s
+        meaning = "the items of a repeated window arrive after newer ones"
+        remedy = "check the records of that window, or write strict = true to keep the order"
+        if is_guarded:
+            remedy = "esb held lists those that would overwrite a newer value. To keep the order, write strict = true"
+        note_guess(meaning, remedy, is_notice=True, is_information=is_guarded or not route.is_ordered)
 
     async def _read_pages(self, accept: Accept) -> None:
         """Fetches, reads and commits page after page, up to the last one or the limit `pages`."""
@@ -370,7 +382,9 @@ class HttpPoller:
         ids = source_message_ids(prefix, page.digests)
         about = {"url": url.partition("#")[0], "count": len(page.bodies)}
         messages = [
-            Incoming(body=body, source_id=source_id, media_type=media, about={**about, "index": index})
+            Incoming(
+                body=body, source_id=source_id, media_type=media, about={**about, "index": index}, as_of=self._as_of
+            )
             for index, (body, source_id) in enumerate(zip(page.bodies, ids, strict=True), 1)
         ]
         messages[-1] = replace(messages[-1], checkpoint=self._encode_checkpoint(position))
