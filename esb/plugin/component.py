@@ -16,6 +16,7 @@ from msgspec import UNSET, Struct, UnsetType
 from esb.errors import OptionError
 from esb.message.built_request import BuiltRequest
 from esb.message.message import Delivery
+from esb.message.trees.path_spelling import PathForm
 from esb.message.trees.tree_rules import TreeRules
 from esb.plugin.context import Context
 from esb.plugin.declarations.effects import StepEffect
@@ -245,6 +246,9 @@ class _CommonFields(Struct, Generic[O], frozen=True, kw_only=True):
     own_braces: Sequence[str] = ()
     """The options of the type `str` whose braces the component reads itself. In any other, `esb check` warns of a
     placeholder."""
+    path_options: Mapping[str, PathForm] = {}
+    """The options whose items or keys name fields, each with its form. `esb check` warns of a spelling that matches
+    nothing. The paths in a step's `effect` need no entry."""
     defaults_in_format_1: Mapping[str, Any] = {}
     """For a source, target or step: options that have another default in a configuration with `esb = 1`."""
     reach: Callable[[O], Reach] | None = None

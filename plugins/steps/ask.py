@@ -160,6 +160,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             about="Calls a target, or several at the same time, and adds their responses to the body.",
             options=AskOptions,
             main="targets",
+            path_options={"arrays": "lists"},
             open=_open,
             trusted=True,
             effect=_effect,

@@ -180,6 +180,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             about="Repeats steps, or calls a target repeatedly, while a condition is true",
             options=LoopOptions,
             main="rounds",
+            path_options={"into": "into"},
             open=_open,
             trusted=True,
             traits=lambda options: ["pure"],

@@ -216,6 +216,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             trusted=True,
             traits=lambda options: ["pure"],
             warnings=_warnings,
+            path_options={"types": "fields", "arrays": "lists"},
             body_fields=lambda options: options.types,
             effect=lambda options: StepEffect(body="read", shape=options.shape),
             example='do = [{ read = "csv", delimiter = ";", bad = "quarantine" }]',

@@ -111,6 +111,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             about="Checks a message against a contract, corrects invalid fields, and checks it again",
             options=RepairOptions,
             main="contract",
+            path_options={"set": "into"},
             open=_open,
             trusted=True,
             effect=lambda options: StepEffect(body="changed", contract=options.contract),

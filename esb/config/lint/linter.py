@@ -18,6 +18,7 @@ from esb.config.lint.fields.bodies_aside import BodiesAside
 from esb.config.lint.fields.body_flow import BodyFlow
 from esb.config.lint.fields.body_state import BodyState
 from esb.config.lint.fields.given_fields import check_given_fields
+from esb.config.lint.fields.idle_paths import IdlePaths
 from esb.config.lint.fields.unknown_fields import FieldAccessChecker
 from esb.config.lint.fields.unsent_values import UnsentValues
 from esb.config.lint.fields.untyped_columns import check_untyped_columns
@@ -231,6 +232,7 @@ class Linter:
         check_given_fields(self._config, self._diagnostics, self._expressions)
         check_spelt_values(self._config, self._diagnostics, self._expressions, self._bodies)
         check_idle_spellings(self._config, self._diagnostics, self._expressions)
+        IdlePaths(self._config, self._diagnostics, self._context.components, self._fields).check(self._bodies)
         check_untyped_columns(self._config, self._diagnostics, self._expressions)
         check_escaped_values(self._config, self._diagnostics, self._expressions, self._context.components.parsed)
         for spec in self._context.components.parsed:

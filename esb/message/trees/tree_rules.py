@@ -55,6 +55,8 @@ class TreeRules(Struct, frozen=True, kw_only=True):
     """Replaces `TreePath.drop`. Both return the same object when the path reaches nothing, and never change a tree."""
     calendar_times: bool = False
     """Times are digits of the calendar, as in `2026011510`, so `timestamp()` never takes them for seconds."""
+    flat: bool = False
+    """The fields of a row or a form have no fields of their own, so `esb check` takes `km/h` or `tags[]` for a name."""
 
     @staticmethod
     def of(format: str) -> TreeRules:

@@ -444,6 +444,7 @@ TARGET: Final = Component(
     about="Sends each delivery as an HTTP request",
     options=HttpTarget,
     main="http",
+    path_options={"secrets": "request"},
     reach=lambda options: Reach(reads=[options.ca, options.cert, options.key]),
     calls=calls,
     secret_options=("http", "headers", "upload.fields"),

@@ -397,11 +397,12 @@ def esb_codecs() -> list[Component[Any]]:
             about="CSV with fields by column name. Values are strings unless `types` names their type",
             options=Options,
             main="format",
+            path_options={"types": "fields"},
             escapes=lambda field: '^""$',
             source_fields=lambda options: ["head", "foot"],
             reach=Reach.nothing,
             traits=lambda options: ["pure", *_traits(options)],
-            tree=TreeRules(only_texts=True),
+            tree=TreeRules(only_texts=True, flat=True),
             reading=frozenset(
                 {
                     "row_names",

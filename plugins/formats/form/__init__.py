@@ -11,7 +11,20 @@ from esb_plugins.formats.form.writer import MULTIPART, URLENCODED, fields_of, wr
 from esb_plugins.formats.limits import check_size
 from msgspec import Struct
 
-from esb import Component, Context, Decoded, DecodeError, Encoding, OptionError, Part, Reach, Sample, Size, hook
+from esb import (
+    Component,
+    Context,
+    Decoded,
+    DecodeError,
+    Encoding,
+    OptionError,
+    Part,
+    Reach,
+    Sample,
+    Size,
+    TreeRules,
+    hook,
+)
 
 BOUNDARY: Final = "esb-form-7c1f5d0a93e64b28b6d4"
 """A codec has one media type for all its bodies. A value that has this text in it is refused."""
@@ -74,6 +87,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="The fields of an HTML form, URL-encoded or multipart with files",
             options=Options,
             main="format",
+            tree=TreeRules(flat=True),
             escapes=lambda field: r"^urlEncode\(\)|%[0-9A-F]{2}",
             reach=Reach.nothing,
             reading=frozenset({"max_size"}),

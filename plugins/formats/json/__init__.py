@@ -267,6 +267,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="JSON. All digits of numbers are kept, and duplicate keys are errors",
             options=Options,
             main="format",
+            path_options={"arrays": "lists"},
             escapes=lambda field: r'^\\"$',
             reach=Reach.nothing,
             traits=lambda options: (
@@ -287,6 +288,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="JSON Lines: a JSON document in each line",
             options=LineOptions,
             main="format",
+            path_options={"arrays": "lists"},
             escapes=lambda field: r'^\\"$',
             reach=Reach.nothing,
             traits=lambda options: ["pure", "lists", "no days", "rows"],

@@ -17,7 +17,7 @@ from zoneinfo import ZoneInfo
 from esb_plugins.formats.format_rules import FormatRule
 from esb_plugins.formats.xlsx.options import Options, Rules, check_options
 
-from esb import Codec, Component, Context, Reach, Sample, Trait, hook
+from esb import Codec, Component, Context, Reach, Sample, Trait, TreeRules, hook
 
 _SCHEMAS: Final = "http://schemas.openxmlformats.org"
 _LINKS: Final = (
@@ -90,6 +90,8 @@ def esb_codecs() -> list[Component[Any]]:
             about="The table of one sheet of an Excel workbook, with fields by column name",
             options=Options,
             main="format",
+            tree=TreeRules(flat=True),
+            path_options={"types": "fields"},
             source_fields=lambda options: ["foot"] if options.foot else [],
             reach=Reach.nothing,
             traits=_traits,

@@ -102,6 +102,7 @@ def esb_codecs() -> list[Component[Any]]:
             about="XML with local names. Only changed parts of a document are written anew",
             options=Options,
             main="format",
+            path_options={"types": "fields", "arrays": "lists"},
             escapes=lambda field: r"<!\[CDATA\[|&(?:amp|lt|gt|quot|apos|#\w+);",
             reach=Reach.nothing,
             traits=lambda options: ["pure", *_traits(options)],
