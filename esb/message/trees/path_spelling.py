@@ -79,7 +79,8 @@ def find_misspelling(text: str, form: PathForm, names: FormatNames = ANY_NAMES) 
     meant = _rewrite(text.strip(), *_rewrites(form, names))
     parts = [part.removesuffix("[*]") if form == "lists" else part for part in text.split(".")]
     is_known = meant != text and not _ANY_DEPTH.search(text)
-    if names.is_xml and text and (impossible := _impossible_in_xml(parts, names)) is not None:
+    impossible = _impossible_in_xml(parts, names) if names.is_xml and text else None
+    if impossible is not None:
         return Misspelling(impossible or text, meant if is_known else "", is_certain=True)
     if names.is_xml and form != "request" and len(parts) == 1:
         return Misspelling(text, "", lacks_root=True)
@@ -89,7 +90,9 @@ def find_misspelling(text: str, form: PathForm, names: FormatNames = ANY_NAMES) 
 
 
 def find_body_misspelling(text: str, names: FormatNames, *, has_items: bool = True) -> Misspelling | None:
-    """The fault in a valid `TreePath`. A name in quotes is meant as it is. `has_items`: the option takes brackets."""
+    """The fault in a valid `TreePath`. A name in quotes is meant as it is. `has_items`: the option takes brackets.
+
+    No fault is certain, because an earlier step may have put any name into the body."""
     if re.search(_QUOTED_NAME, text) or _URL.search(text):
         return None
     rewrites: list[_Rewrite] = [(r"^body\.(?:\$\.|/(?!/))", "body.")]
@@ -102,8 +105,7 @@ def find_body_misspelling(text: str, names: FormatNames, *, has_items: bool = Tr
     if meant == text:
         return None
     name = _changed_name(text, meant).partition("[")[0]
-    is_certain = names.is_xml and not _XML_NAME.fullmatch(name)
-    return Misspelling(name, "" if _ANY_DEPTH.search(text) else meant, is_certain)
+    return Misspelling(name, "" if _ANY_DEPTH.search(text) else meant)
 
 
 def _rewrites(form: PathForm, names: FormatNames) -> Iterator[_Rewrite]:

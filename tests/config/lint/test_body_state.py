@@ -179,7 +179,7 @@ def test_a_target_that_cannot_recognise_a_repeat_is_reported_r16() -> None:
 TEXTS = {
     '{ read = "csv" }, { split = "rows" }, { write = "json" }': "csv",
     '{ read = "xml" }': "xml",
-    '{ read = "xml", types = { "total" = "int" } }': "",
+    '{ read = "xml", types = { "order.total" = "int" } }': "",
     '{ read = "json" }': "",
     '{ read = "csv" }, { split = "rows" }, { cases = [{ when = \'body.a == "1"\', do = [{ log = "x" }] }, '
     '{ otherwise = true, do = [{ set = { "body.total" = "int(body.total)" } }] }] }, { write = "json" }': "",
