@@ -7,7 +7,8 @@ from datetime import date
 from esb.clock import SystemClock
 from esb.config.contracts.review import check_contracts
 from esb.config.key_files import check_key_files
-from esb.config.lint.component_files import check_component_files
+from esb.config.lint.component_files import read_component_files
+from esb.config.lint.fields.boolean_texts import find_boolean_texts
 from esb.config.lint.fields.unencrypted_fields import UnencryptedFields
 from esb.config.lint.named_files import find_missing_files
 from esb.config.lint.remotes import find_unchecked_adapters, find_unlisted_hosts
@@ -26,10 +27,12 @@ async def open_components(config: Config, registry: Registry, today: date | None
         services.environment = build_environment(config, registry)
         problems = await try_open_steps(config, services.open)
         services.open_auths()
-        problems += check_component_files(config, services.context)
+        files = read_component_files(config, services.context)
+        problems += files.problems
         problems += find_unlisted_hosts(config, registry, services.context)
         if today is not None:
             problems += UnencryptedFields(config, services.contract, services.context).check()
+            problems += find_boolean_texts(config, registry, files.peers)
             problems += check_contracts(services.contracts, lambda name: services.codec(name, {}), today)
             problems += check_key_files(config)
             problems += find_missing_files(config)

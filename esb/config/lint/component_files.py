@@ -2,31 +2,63 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
 from esb.config.lint.linter import locate_option_error
 from esb.config.model import Config
-from esb.config.specs.components import ComponentSpec, SourceSpec
+from esb.config.specs.components import ComponentSpec, Place, SourceSpec
 from esb.errors import OptionError, Problem
 from esb.plugin.context import Context
 from esb.plugin.sources import AcceptedFormat
 
+if TYPE_CHECKING:
+    from esb.message.xml.xml_order import ElementOrder
+
+
+@runtime_checkable
+class DescribedPeer(Protocol):
+    """A result of `check_files` that describes the XML which a shipped source or target receives."""
+
+    @property
+    def outer_elements(self) -> Sequence[str]:
+        """The names of the elements around the root of the schema."""
+        ...
+
+    def received_schema(self) -> ElementOrder: ...
+
+
+class ComponentFiles(NamedTuple):
+    """The problems in the files, and the peers that they describe, by the place of the source or target."""
+
+    problems: list[Problem]
+    peers: dict[Place, DescribedPeer]
+
 
 def check_component_files(config: Config, context_of: Callable[[ComponentSpec, str], Context]) -> list[Problem]:
+    """The problems in the files of all sources and targets."""
+    return read_component_files(config, context_of).problems
+
+
+def read_component_files(config: Config, context_of: Callable[[ComponentSpec, str], Context]) -> ComponentFiles:
     """Calls each `check_files`. Nothing is opened or started."""
     problems: list[Problem] = []
+    peers: dict[Place, DescribedPeer] = {}
     for name, spec in _sources_and_targets(config):
         if spec.component.check_files is not None:
             answered = isinstance(spec, SourceSpec) and spec.reply.kind == "from"
             context = replace(context_of(spec, name), accepted_format=partial(AcceptedFormat, answered=answered))
             try:
-                spec.component.check_files(spec.options, context)
+                result = spec.component.check_files(spec.options, context)
             except OptionError as error:
                 problems += locate_option_error(spec, error, config)
-    return problems
+                continue
+            if isinstance(result, DescribedPeer):
+                peers[spec.place] = result
+    return ComponentFiles(problems, peers)
 
 
 def _sources_and_targets(config: Config) -> Iterator[tuple[str, ComponentSpec]]:

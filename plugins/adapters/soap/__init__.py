@@ -12,6 +12,7 @@ from typing import Any, Final
 from esb_plugins.adapters.soap.options import SoapSource, SoapTarget, check_source, check_target, target_warnings
 from esb_plugins.adapters.soap.peers import BODY, OTHER_BODY, SECRET, WSDL, source_peer, target_peer
 from esb_plugins.adapters.soap.route import SoapRoute
+from esb_plugins.adapters.soap.service import received_bodies
 from esb_plugins.adapters.soap.source import answer_closed, open_source, remove_route
 from esb_plugins.adapters.soap.target import envelope_builder, open_target, prepare, response_reader
 
@@ -69,7 +70,7 @@ SOURCE: Final = Component(
     trusted=True,
     traits=lambda options: ["callers", "reply headers", "arranges xml", *_guards(options)],
     check=check_source,
-    check_files=SoapRoute,
+    check_files=lambda options, context: received_bodies(SoapRoute(options, context).service, options),
     exclusive_names=exclusive_names,
     answers=True,
     on_closed=answer_closed,
@@ -111,7 +112,7 @@ TARGET: Final[Component[SoapTarget]] = Component(
     probe=probe,
     check=check_target,
     warnings=target_warnings,
-    check_files=prepare,
+    check_files=lambda options, context: received_bodies(prepare(options, context)[0], options),
     sample=SAMPLE,
     example="""
 esb = 2

@@ -287,6 +287,14 @@ def _schema_files(documents: Sequence[Document], wrappers: str) -> tuple[dict[st
     return files, {name: schema.get("targetNamespace") or included.get(name, "") for name, schema in files.items()}
 
 
+def describe_bodies(documents: Sequence[Document], shapes: Sequence[Shape]) -> ElementOrder:
+    """The declarations of these requests or responses, as the bus has them. Nothing is compiled."""
+    wrapped = {local_name(shape.tag): shape.parts for shape in shapes if shape.parts is not None}
+    wrappers = _schema(RPC, "".join(_declare_wrapper(name, parts) for name, parts in wrapped.items()))
+    roots = [shape.tag if shape.parts is None else f"{{{RPC}}}{local_name(shape.tag)}" for shape in shapes]
+    return ElementOrder([*(schema for _, (_, schema) in _schemas(documents)), wrappers], roots)
+
+
 def _schemas(documents: Sequence[Document]) -> Iterator[tuple[str, tuple[Document, Any]]]:
     for number, document in enumerate(documents):
         for position, schema in enumerate(document.root.iter(f"{XS}schema")):

@@ -9,11 +9,11 @@ from esb_plugins.adapters.soap.encoding import Encoding
 from esb_plugins.adapters.soap.envelope import Envelope, Fault, Payload, Version, detach, reparse
 from esb_plugins.adapters.soap.operations import Definitions, Operation, Shape, choose
 from esb_plugins.adapters.soap.options import SoapSource, SoapTarget
-from esb_plugins.adapters.soap.schemas import Schemas
+from esb_plugins.adapters.soap.schemas import Schemas, describe_bodies
 from esb_plugins.adapters.soap.values import Value, write_value
 from msgspec import Struct
 
-from esb import Context, Invalid, OptionError, one_line
+from esb import Context, ElementOrder, Invalid, OptionError, one_line
 
 
 class Bodies:
@@ -92,6 +92,30 @@ class Service(Struct, frozen=True):
     operations: Sequence[Operation]
     offered: Sequence[Operation]
     bodies: Bodies
+
+
+class ReceivedBodies(Struct, frozen=True):
+    """The requests that a source receives, or the response of a target, for `esb check`."""
+
+    documents: Sequence[Document]
+    shapes: Sequence[Shape]
+    has_envelope: bool
+
+    @property
+    def outer_elements(self) -> Sequence[str]:
+        return ("Envelope", "Body") if self.has_envelope else ()
+
+    def received_schema(self) -> ElementOrder:
+        return describe_bodies(self.documents, self.shapes)
+
+
+def received_bodies(service: Service, options: SoapSource | SoapTarget) -> ReceivedBodies | None:
+    """None if each received Body is empty."""
+    is_source = isinstance(options, SoapSource)
+    received = (operation.request if is_source else operation.response for operation in service.operations)
+    shapes = [shape for shape in received if shape is not None and shape.tag]
+    has_envelope = isinstance(options, SoapTarget) and options.envelope
+    return ReceivedBodies(service.documents, shapes, has_envelope) if shapes else None
 
 
 def read_service(options: SoapSource | SoapTarget, context: Context) -> Service:

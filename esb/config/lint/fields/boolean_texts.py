@@ -1,0 +1,317 @@
+"""Warns of booleans that a WSDL or a contract declares, and that leave as strings in a format which has booleans."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import cache
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.contracts.folder import ContractFolder
+from esb.config.lint.component_files import DescribedPeer
+from esb.config.lint.fields.boolean_advice import boolean_warning
+from esb.config.lint.fields.known_fields import path_keys
+from esb.config.lint.fields.text_values import NO_TEXT, Origin, TextValue, ValueTracer, Variables, either_value
+from esb.config.lint.option_texts import expressions_in
+from esb.config.model import Config
+from esb.config.route_graph import RouteGraph
+from esb.config.sections.expressions import ExpressionChecker
+from esb.config.sections.option_values import leaves
+from esb.config.sections.unavailable import each_of_step
+from esb.config.specs.components import ComponentSpec, Place, StepSpec
+from esb.config.specs.routes import RecipientSpec
+from esb.config.toml.diagnostics import Diagnostics, SourceMap
+from esb.config.ways import links_of_step, steps_of_config, with_linked_targets
+from esb.errors import Problem
+from esb.expressions.syntax.syntax_tree import field_text
+from esb.groups import group_pairs
+from esb.message.shapes.shape import Field, Shape
+from esb.message.trees.tree_path import TreePath
+from esb.message.trees.tree_rules import TreeRules
+from esb.plugin.option_types import RequestMap, RequestTemplate
+from esb.plugin.registry import Registry
+
+_WITH_BOOLEANS: Final = ("json", "jsonl", "yaml", "msgpack")
+"""The formats that tell a boolean from a string, and have no schema by which they would convert it."""
+_CONVERTING: Final = frozenset({"arranges xml", "typed columns"})
+"""The traits of a source or target that does not pass JSON on as it is."""
+
+
+class _State(Struct, frozen=True):
+    """A message on its way through the `routes`. `format` is the one in which its body would be sent now, and
+    `has_booleans` whether that format has them. `written_at` is the place of its write. `senders` are the steps that
+    have sent it as a copy or a request."""
+
+    routes: tuple[str, ...]
+    body: TextValue = NO_TEXT
+    local: TextValue = NO_TEXT
+    format: str = ""
+    has_booleans: bool = False
+    written_at: Place = ()
+    senders: tuple[Place, ...] = ()
+
+    @property
+    def variables(self) -> Variables:
+        return {"body": self.body, "local": self.local}
+
+    def in_format_of(self, step: StepSpec) -> _State:
+        """The state with the format that a read or a write names."""
+        written_at = (*step.place, step.component.name) if step.effect.body == "written" else ()
+        has_booleans = step.main_value in _WITH_BOOLEANS
+        return replace(self, format=str(step.main_value), has_booleans=has_booleans, written_at=written_at)
+
+    def as_json(self, body: TextValue) -> _State:
+        """The state with a new body, which the bus itself would write as JSON."""
+        return replace(self, body=body, format="json", has_booleans=True, written_at=())
+
+    def with_value(self, path: TreePath | None, value: TextValue) -> _State:
+        if path is None:
+            return self
+        if path.root == "local":
+            return replace(self, local=self.local.with_field(path.keys, value))
+        return replace(self, body=self.body.with_field(path.keys, value))
+
+
+def find_boolean_texts(config: Config, registry: Registry, peers: Mapping[Place, DescribedPeer]) -> list[Problem]:
+    """The warnings for all routes. `peers` describe the XML that the sources and targets at these places receive."""
+    if not peers and not any(step.effect.contract for step in steps_of_config(config)):
+        return []
+    expressions = ExpressionChecker(config, registry, Diagnostics(SourceMap()))
+    return _BooleanFlow(config, ValueTracer(config.maps, expressions), peers).check()
+
+
+class _BooleanFlow:
+    """Follows each route to its receivers, also through other routes and topics."""
+
+    def __init__(self, config: Config, tracer: ValueTracer, peers: Mapping[Place, DescribedPeer]) -> None:
+        self._config = config
+        self._tracer = tracer
+        self._peers = peers
+        self._shape_of = cache(ContractFolder(config.contracts_folder, compiled=config.compiled_schemas).shape)
+        self._graph = RouteGraph(config.routes)
+        self._entered: dict[str, list[tuple[TextValue, str]]] = {}
+        self._received: dict[Place, TextValue] = {}
+        self._found: list[Problem] = []
+
+    def check(self) -> list[Problem]:
+        for route in self._config.routes.values():
+            described = [self._received_by(source) for source in route.sources if source.place in self._peers]
+            for body in described or [NO_TEXT]:
+                self._follow_route(route.name, _State((), body, format="xml" if described else ""))
+        return list(dict.fromkeys(self._found))
+
+    def _received_by(self, spec: ComponentSpec) -> TextValue:
+        """The XML that a source or a target receives."""
+        if spec.place not in self._received:
+            peer = self._peers[spec.place]
+            shape = peer.received_schema().shape
+            for name in reversed(peer.outer_elements):
+                shape = _with_root(name, shape)
+            self._received[spec.place] = TextValue(shape=shape, declared_by=str(spec.main_value))
+        return self._received[spec.place]
+
+    def _follow_route(self, name: str, state: _State) -> None:
+        route = self._config.routes.get(name)
+        entered = self._entered.setdefault(name, [])
+        if route is None or name in state.routes or (state.body, state.format) in entered:
+            return
+        entered.append((state.body, state.format))
+        state = self._after_steps(route.do, replace(state, routes=(*state.routes, name)))
+        for steps, recipients in route.branches:
+            after = self._after_steps(steps, state)
+            for to in recipients:
+                self._follow_recipient(to, after)
+
+    def _follow_recipient(self, to: RecipientSpec, state: _State) -> None:
+        state = self._after_steps(to.do, state)
+        if to.response is not None:
+            self._follow_route(to.response, _State(state.routes, self._response_of(to.name), state.local, "xml"))
+        self._send(to.name, to.place, state)
+
+    def _send(self, name: str, place: Place, state: _State) -> None:
+        """Follows a body to a target, a route or a topic."""
+        kind, _, own_name = name.partition(":")
+        if name in self._config.targets:
+            self._send_to_target(name, place, state)
+        elif kind == "topic":
+            for route in self._graph.subscribers(own_name):
+                self._follow_route(route, state)
+        else:
+            self._follow_route(own_name, state)
+
+    def _send_to_target(self, name: str, place: Place, state: _State) -> None:
+        config = self._config
+        state = self._after_steps(config.targets[name].do, state)
+        members = config.find_targets(with_linked_targets([name], config.targets, without=("question",)))
+        if state.has_booleans and all(_CONVERTING.isdisjoint(member.traits) for member in members):
+            self._report(state, state.written_at or place)
+
+    def _response_of(self, name: str) -> TextValue:
+        """The response of a target, or of the members of a group."""
+        members = self._config.find_targets(with_linked_targets([name], self._config.targets, without=("question",)))
+        return next((self._received_by(member) for member in members if member.place in self._peers), NO_TEXT)
+
+    def _after_steps(self, steps: Sequence[StepSpec], state: _State) -> _State:
+        """A step with an `if` is taken to run."""
+        for step in steps:
+            self._follow_side_ways(step, state)
+            state = self._after_inner_steps(step, state) if step.inner else self._after_step(step, state)
+        return state
+
+    def _after_inner_steps(self, step: StepSpec, state: _State) -> _State:
+        states = [self._after_steps(inner, state) for inner in step.inner]
+        body = either_value([one.body for one in states])
+        return next(one for one in states if one.body == body)
+
+    def _after_step(self, step: StepSpec, state: _State) -> _State:
+        effect = step.effect
+        if effect.contract is not None:
+            return replace(state, body=self._checked(state, effect.contract))
+        match effect.body:
+            case "read":
+                return replace(state.in_format_of(step), body=_after_read(step, state))
+            case "written":
+                return state.in_format_of(step)
+            case "mapped":
+                return state.as_json(self._mapped(step, state))
+            case "parts":
+                keys = ("rows",) if step.main_value == "rows" and not TreeRules.of(state.format).xml else None
+                return replace(state, body=state.body.at(keys or path_keys(str(step.main_value))))
+            case "tree" if effect.needs_tree:  # a list or a union of bodies
+                return state.as_json(state.body)
+            case "same":
+                return self._edited(step, state)
+            case "reference":
+                return state
+        return replace(state, body=NO_TEXT)
+
+    def _checked(self, state: _State, contract: str) -> TextValue:
+        """The body with the declarations of a contract. An XML Schema also describes bytes, for a later read."""
+        body = state.body
+        shape = self._shape_of(contract)
+        is_written_xml = TreeRules.of(state.format).xml and bool(state.written_at)
+        if shape.is_xml_body and (is_written_xml or (body.origin is None and not body.fields)):
+            return TextValue(shape=shape, declared_by=contract)
+        if shape.is_xml_body and body.path:
+            shape = shape.at([body.path[-1].name])
+        return body.declared(shape, contract)
+
+    def _mapped(self, step: StepSpec, state: _State) -> TextValue:
+        each = each_of_step(step)
+        if each is not None:
+            return self._tracer.of_entry(each, state.variables)
+        return self._tracer.of_map(str(step.effect.map), state.variables)
+
+    def _edited(self, step: StepSpec, state: _State) -> _State:
+        """The state after a step that sets or removes fields."""
+        after = state
+        for text in step.effect.edits:
+            path = _variable_path(text)
+            value = NO_TEXT if path is None or text not in step.effect.sets else self._new_value(step, path, state)
+            after = after.with_value(path, value)
+        return after
+
+    def _new_value(self, step: StepSpec, path: TreePath, state: _State) -> TextValue:
+        """The value that a step sets at a path: the result of a map, responses, or the value of an expression."""
+        if step.effect.map is not None:
+            return self._mapped(step, state)
+        if step.callees:
+            return self._responses(step, path.text)
+        variables = state.variables
+        if path.choices:
+            variables = {**variables, "item": variables[path.root].at(path.keys[: path.choices[-1][0]])}
+        found = ((text, place) for text, place in expressions_in(step) if place[-1] == path.text)
+        return either_value([self._tracer.of_expression(text, place, variables) for text, place in found])
+
+    def _responses(self, step: StepSpec, into: str) -> TextValue:
+        """The response of the only target of a step, or the responses by the names of the targets."""
+        if getattr(step.options, "items", None) is not None:
+            return NO_TEXT
+        if isinstance(step.main_value, str):
+            return _as_response(self._response_of(step.main_value), into)
+        return TextValue(
+            fields={name: _as_response(self._response_of(name), into + field_text(name)) for name in step.callees}
+        )
+
+    def _follow_side_ways(self, step: StepSpec, state: _State) -> None:
+        """Follows the copies, the requests and the reply that a step sends."""
+        place = (*step.place, step.component.name)
+        if step.component.trusted and step.place not in state.senders:
+            for link, name in links_of_step(step):
+                sent = state if link == "copy" else self._request_of(step, name, state)
+                self._send(name, place, replace(sent, senders=(*state.senders, step.place)))
+        if step.component.trusted and step.effect.replies_to:
+            self._check_reply(step, state)
+
+    def _request_of(self, step: StepSpec, name: str, state: _State) -> _State:
+        """The request of a step. A single value, and the fields for a GET, go into the address."""
+        target = self._config.targets.get(name)
+        contents = [value for _, value in leaves(step.options) if isinstance(value, RequestTemplate)]
+        if not contents:
+            return state
+        if isinstance(contents[0], RequestMap):
+            body = self._tracer.of_map(contents[0].name, state.variables)
+        else:
+            body = self._tracer.of_template(contents[0], (*step.place, "with"), state.variables)
+        is_in_address = body.is_boolean or (target is not None and "reads" in target.traits)
+        is_known = len(contents) == 1  # a saga has several, each for another target
+        return state.as_json(body if is_known and not is_in_address else NO_TEXT)
+
+    def _check_reply(self, step: StepSpec, state: _State) -> None:
+        """The whole body is returned in its own format, and any other value as JSON."""
+        route = self._config.routes[state.routes[0]]
+        template = getattr(step.options, "value", None)
+        if not isinstance(template, str) or any(_CONVERTING & source.traits for source in route.sources):
+            return
+        place = step.option_place(("value",))
+        value = self._tracer.of_template(template, place, state.variables)
+        headers = {name.lower(): text for name, text in getattr(step.options, "headers", {}).items()}
+        is_plain_text = value.is_boolean and "json" not in headers.get("content-type", "json")
+        reply = state if value is state.body else state.as_json(value)
+        if reply.has_booleans and not is_plain_text:
+            self._report(reply, place)
+
+    def _report(self, sent: _State, place: Place) -> None:
+        """Warns at each expression that has copied such booleans, and at this place of all others."""
+        booleans = ((value.copy.place if value.copy else place, value) for value in sent.body.booleans())
+        for here, values in group_pairs(booleans).items():
+            self._found.append(self._config.locate(here, boolean_warning(sent.routes[-1], values, sent.format)))
+
+
+def _after_read(read: StepSpec, state: _State) -> TextValue:
+    """The tree of a read. A `shape` gives all values their types, and `types` those that it names."""
+    format = str(read.main_value)
+    if read.main_value in _WITH_BOOLEANS:
+        return state.body if format == state.format else NO_TEXT
+    options = read.option("codec_options", {})
+    is_xml = TreeRules.of(format).xml
+    has_texts = is_xml or not read.codec_traits.isdisjoint(("texts", "delimited"))
+    if read.effect.shape or options.get("mode") == "jsonml" or not has_texts:
+        return NO_TEXT
+    body = TextValue(Origin(has_rows="rows" in read.codec_traits))
+    if is_xml and state.body.shape.is_xml_body:
+        body = body.declared(state.body.shape, state.body.declared_by)
+    above = ["rows"] if "rows" in read.codec_traits else []
+    for path in (*getattr(read.options, "types", {}), *options.get("types", {})):
+        body = body.with_field([*above, *path.split(".")], NO_TEXT)
+    return body
+
+
+def _as_response(document: TextValue, into: str) -> TextValue:
+    return document if document == NO_TEXT else replace(document, origin=Origin(into))
+
+
+def _with_root(name: str, inner: Shape) -> Shape:
+    """The shape of a document with one more element around it."""
+    fields = {name: Field(name, lambda: inner, least=1)}
+    return Shape(is_xml_body=True, fields=lambda: fields)
+
+
+def _variable_path(text: str) -> TreePath | None:
+    """The path into the body or a variable; None for any other text."""
+    try:
+        return TreePath.parse(text, ("body", "local"), choices=True)
+    except ValueError:
+        return None
