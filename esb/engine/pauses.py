@@ -141,9 +141,10 @@ class Pauses:
             return route.off or route.paused, None
         return stored.reason, stored.until
 
-    async def pause_new_route(self, route: str, reason: str, cause: Cause) -> None:
-        """Pauses a route whose sources are not open yet, also if the disk is full."""
+    async def pause_changed_route(self, route: str, reason: str, cause: Cause) -> None:
+        """Pauses a route before its new or changed sources open, also if the disk is full."""
         self._stored["route", route] = StoredPause("route", route, reason, None, "bus", cause)
+        self._set_route_pause(route, reason, None)
         with suppress(StoreError):
             await self._store.pauses.set_pause("route", route, reason=reason, by="bus", cause=cause)
 

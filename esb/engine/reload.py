@@ -115,7 +115,7 @@ async def switch_config(
         await bus.planners.store_config(config)
         left_behind = await bus.review.count(bus.config, config, moved)
         await bus.pauses.reload()
-        await bus.review.pause_rereading(register, config, bus.config.routes, trusts_stores=bool(origin))
+        await bus.review.pause_rereading(register, bus.config, config, registry, trusts_stores=bool(origin))
         await bus.subscriptions.save_position()
         await bus.inbound.register.save(register)
         _check_accepting(bus)

@@ -20,9 +20,10 @@ from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.kept_access import keep_access
 from esb.admin.changes.lost_protection import describe_lost_protection
 from esb.admin.changes.memory_notes import describe_memory
-from esb.admin.changes.new_routes import describe_left_files, describe_moved_logins
+from esb.admin.changes.new_routes import describe_moved_logins
 from esb.admin.changes.other_stores import import_history, import_holds
 from esb.admin.changes.rule_check import require_no_new_breach
+from esb.admin.changes.source_moves import describe_source_moves
 from esb.admin.changes.target_probe import LookupProbe, probe_new_targets
 from esb.admin.changes.trial_components import require_listed_hosts
 from esb.admin.changes.unapplied_files import log_leftovers, log_start_changes
@@ -306,15 +307,16 @@ async def list_rollback_warnings(bus: Bus, config: Config, registry: Registry, k
     sides = (renamed, bus.registry), (config.written, registry)
     moved = await describe_moved_logins(*sides, kept) if kept else []
     lost = await asyncio.to_thread(describe_lost_protection, *sides)
-    lost += describe_left_files(renamed, config.written)
     register = bus.inbound.register.current
+    of_sources = await asyncio.to_thread(describe_source_moves, running, config, register, registry, is_rollback=True)
+    lost += [note for note in of_sources if note["is_serious"]]
     of_features = await asyncio.to_thread(list_feature_warnings, running, config)
     return [
         *of_features,
         *(problem.message for problem in verdict.errors),
         *(f"route {note['route']} {note['text']}" if note["route"] else note["text"] for note in (*moved, *lost)),
         *await asyncio.to_thread(describe_home_moves, running, config),
-        *await asyncio.to_thread(describe_memory, running, config, register, bus.clock.now(), is_rollback=True),
+        *await asyncio.to_thread(describe_memory, running, config, register, bus.clock.now()),
         *(f"the removed secret {name} comes back" for name in config.secrets if name not in running.secrets),
         *([f"the earlier contracts do not hide these fields: {', '.join(shown)}"] if shown else []),
     ]

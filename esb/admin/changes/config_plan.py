@@ -17,7 +17,7 @@ from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.impact_view import ChangeJson, ImpactJson
 from esb.admin.changes.lost_protection import describe_lost_protection
 from esb.admin.changes.memory_notes import describe_found_names, describe_memory
-from esb.admin.changes.new_routes import RouteNote, describe_left_files, describe_moved_logins, describe_new_routes
+from esb.admin.changes.new_routes import RouteNote, describe_moved_logins, describe_new_routes
 from esb.admin.changes.plan_basis import PlanBasis
 from esb.admin.changes.source_moves import describe_source_moves
 from esb.admin.changes.trial_components import require_listed_hosts
@@ -34,7 +34,7 @@ from esb.config.tools.diff import compare_configs, compare_files
 from esb.config.tools.leftovers import describe_leftovers
 from esb.dry_run.differences import DifferenceKind
 from esb.dry_run.impact import Impact, impact_on
-from esb.engine.register.naming import match_offline, read_known, with_names
+from esb.engine.register.naming import match_offline, match_parts, read_known, with_names
 from esb.engine.staged.topic_subscriptions import subscription_specs
 from esb.engine.store.outbox.engine_queries import waiting_by_target
 from esb.engine.store.outbox.retarget import count_duplicates
@@ -202,14 +202,14 @@ def _list_notes(running: PlanBasis, after: Config, registry: Registry, *, is_dra
     new = after.written
     sides = (old, running.registry), (new, registry)
     of_features = [] if is_draft else list_feature_warnings(before, after)
+    known = read_known(after)
     return [
         *asyncio.run(describe_new_routes(old, new, registry, is_draft=is_draft)),
-        *describe_found_names(before, after, read_known(after)),
-        *describe_source_moves(before, after),
+        *describe_found_names(before, after, known),
+        *describe_source_moves(before, after, match_parts(known, new), registry),
         *_as_warnings(of_features),
         *asyncio.run(describe_moved_logins(*sides)),
         *describe_lost_protection(*sides),
-        *describe_left_files(old, new),
     ]
 
 

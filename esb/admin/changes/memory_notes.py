@@ -15,7 +15,6 @@ from esb.config.specs.access import Grant, Right, Role
 from esb.engine.register.left_behind import find_left_behind
 from esb.engine.register.matching import Register
 from esb.engine.register.name_matching import list_names
-from esb.engine.register.rereading import find_rereading
 from esb.engine.register.source_marks import number_both
 from esb.engine.store.sqlite.locations import find_stores
 from esb.message.part_names import PartKind
@@ -30,22 +29,13 @@ _OF_ROLES: Final[Mapping[Role, tuple[Right, ...]]] = {
 
 
 def describe_memory(
-    before: Config,
-    after: Config,
-    register: Register,
-    now: float,
-    moved: Mapping[str, str] = {},
-    *,
-    is_rollback: bool = False,
+    before: Config, after: Config, register: Register, now: float, moved: Mapping[str, str] = {}
 ) -> list[str]:
     """The warnings for two bound configurations. It blocks."""
-    before, after, register = number_both(register, before, after)
+    before, after, _ = number_both(register, before, after)
     folders = list(find_stores(bus_data_folder(after.data_folder)).values())
     left_stores = plan_left_stores(before, after, now)
     lines = [str(item) for item in find_left_behind(before, after, folders, now, moved, left_stores)]
-    for route, reason in find_rereading(register, after, before.routes, trusts_stores=is_rollback).items():
-        effect = "starts paused" if after.is_strict(route) else "may send everything again"
-        lines.append(f"route {after.names.shown('route', route)} {effect}: {reason}")
     return [*lines, *_describe_rights(before, after)]
 
 

@@ -98,19 +98,6 @@ async def describe_new_routes(before: Config, after: Config, registry: Registry,
     return [*notes, *_check_overlaps(after, sources)]
 
 
-def describe_left_files(before: Config, after: Config) -> list[RouteNote]:
-    """A warning for each source that stops leaving its files: it then takes every file that it finds."""
-    leaving = {(route, _identify(old)) for route, old in _list_running(before) if old.option("after") == "leave"}
-    text = "may read everything again that it has left in place; move that away first, or it is delivered twice"
-    return [
-        {"route": route, "text": text, "is_serious": True}
-        for route, source in _list_running(after)
-        if (route, _identify(source)) in leaving
-        and source.option("after") != "leave"
-        and all(old.options != source.options for old in before.routes[route].sources)
-    ]
-
-
 async def describe_moved_logins(
     before: tuple[Config, Registry], after: tuple[Config, Registry], only: Collection[str] | None = None
 ) -> list[RouteNote]:

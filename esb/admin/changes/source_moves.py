@@ -1,46 +1,71 @@
-"""Says which position each source gets, when a change of `from` concerns a route with several sources."""
+"""The notes of a plan on the position with which each source continues."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from esb.admin.changes.new_routes import RouteNote
 from esb.config.model import Config
-from esb.config.specs.routes import RouteSpec
-from esb.engine.register.matching import RouteSources
-from esb.engine.register.naming import read_register
-from esb.engine.register.source_marks import match_config
-from esb.message.source_names import source_name
+from esb.engine.register.matching import Register
+from esb.engine.register.rereading import Forecast, forecast_sources
+from esb.engine.register.rereading_texts import explain_forecast, show_source
+from esb.engine.register.source_marks import number_both
+from esb.groups import group_by
+from esb.plugin.registry import Registry
 
 
-def describe_source_moves(before: Config, after: Config) -> list[RouteNote]:
-    """The notes of a plan. Raises StoreError."""
-    routes = [*before.routes.values(), *after.routes.values()]
-    with_several = {route.name for route in routes if len(route.sources) > 1}
-    if not with_several:
-        return []
-    earlier = match_config(read_register(after.data_folder), before)
-    later = match_config(earlier, after)
+def describe_source_moves(
+    before: Config, after: Config, register: Register, registry: Registry, *, is_rollback: bool = False
+) -> list[RouteNote]:
+    """Warns of each source that reads again or may skip, and lists the sources of a rearranged `from`. It blocks.
+
+    `forecast_sources` explains the arguments."""
+    forecasts = forecast_sources(register, before, after, registry, trusts_stores=is_rollback)
+    before, after, _ = number_both(register, before, after)
     notes: list[RouteNote] = []
-    for name in sorted(with_several.intersection(earlier.sources, after.routes)):
-        route = after.written.routes[after.names.shown("route", name)]
-        notes += _describe_route(route, earlier.sources[name], later.sources[name])
+    for route, of_route in group_by(forecasts, lambda forecast: forecast.source.route).items():
+        is_rearranged = route in before.routes and _is_rearranged(before, after, route)
+        notes += _describe_route(after, of_route, is_rearranged=is_rearranged)
     return notes
 
 
-def _describe_route(route: RouteSpec, earlier: RouteSources, later: RouteSources) -> Iterator[RouteNote]:
-    addresses = {entry.number: entry.marks.address for entry in (*earlier.present, *earlier.left_behind)}
-    for place, (source, entry) in enumerate(zip(route.sources, later.present, strict=False), 1):
-        if not source.may_reread:
-            continue
-        name = source_name(route.name, entry.number).removeprefix("route.")
-        if entry.number not in addresses:
-            text = f"starts source {place} as {name}, without a saved position"
-            yield {"route": route.name, "text": text, "is_serious": False}
-        elif addresses[entry.number] != entry.marks.address:
-            text = f"continues source {place} at a new address, from the position of {name}"
-            cure = "if it is an unrelated source, add it first, and remove the old one in a second change"
-            yield {"route": route.name, "text": f"{text}; {cure}", "is_serious": True}
-        elif later.numbers != earlier.numbers:
+def _is_rearranged(before: Config, after: Config, route: str) -> bool:
+    earlier = list(before.named_sources(route))
+    later = list(after.named_sources(route))
+    return earlier != later and max(len(earlier), len(later)) > 1
+
+
+def _describe_route(config: Config, forecasts: Sequence[Forecast], *, is_rearranged: bool) -> Iterator[RouteNote]:
+    for place, forecast in enumerate(forecasts, 1):
+        source = forecast.source
+        if forecast.outcome not in ("continues", "begins"):
+            yield _warn(config, forecast)
+        elif is_rearranged and source.spec.may_reread:
+            name = show_source(config, source)
             text = f"continues source {place} as {name}, from its own position"
-            yield {"route": route.name, "text": text, "is_serious": False}
+            if forecast.outcome == "begins":
+                text = f"starts source {place} as {name}, without a saved position"
+            yield {"route": config.names.shown("route", source.route), "text": text, "is_serious": False}
+
+
+def _warn(config: Config, forecast: Forecast) -> RouteNote:
+    """A warning that names another route belongs to no route, so users with rights for only one do not see it."""
+    stored = forecast.source.route
+    route = config.names.shown("route", stored)
+    text = f"{_name_effect(config, forecast)}: {explain_forecast(config, forecast)}"
+    if forecast.was_paused:
+        text = (
+            text.removesuffix(".")
+            + ". If this change only undoes the one that has paused the route, nothing is read again."
+        )
+    if forecast.other is not None and forecast.other.route != stored:
+        return {"route": "", "text": f"route {route} {text}", "is_serious": True}
+    return {"route": route, "text": text, "is_serious": True}
+
+
+def _name_effect(config: Config, forecast: Forecast) -> str:
+    if forecast.was_paused:
+        return "stays paused"
+    if forecast.reads_again:
+        return "starts paused" if config.is_strict(forecast.source.route) else "may send everything again"
+    return "stops reading" if forecast.outcome == "void position" else "may skip records"

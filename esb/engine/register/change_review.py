@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import sqlite3
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 from msgspec import DecodeError
 
@@ -24,7 +24,9 @@ from esb.engine.pauses import Pauses
 from esb.engine.register.left_behind import LeftBehind, count_losses, find_left_behind
 from esb.engine.register.losses import list_losses, list_unused
 from esb.engine.register.matching import Register
-from esb.engine.register.rereading import LEFT_BEHIND, find_rereading, may_reread, read_paused
+from esb.engine.register.rereading import forecast_sources
+from esb.engine.register.rereading_texts import explain_forecast
+from esb.engine.register.saved_positions import LEFT_BEHIND, read_paused
 from esb.engine.register.source_marks import number_both
 from esb.engine.running_config import RunningConfig
 from esb.engine.store.config_changes import read_history
@@ -34,6 +36,7 @@ from esb.engine.store.reader import open_any_format
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError
+from esb.plugin.registry import Registry
 
 log = logging.getLogger("esb.config")
 
@@ -43,9 +46,12 @@ def log_left_behind(found: Iterable[LeftBehind]) -> None:
         log.warning("%s", item)
 
 
-def _read_last_definition(db: sqlite3.Connection) -> bytes | None:
-    changes = read_history(db, 1)
-    return engine_queries.definition(db, changes[0].plan.after) if changes else None
+class _Run(NamedTuple):
+    """The last change of a store."""
+
+    at: float
+    definition: bytes | None
+    paused: dict[str, str]
 
 
 class ChangeReview:
@@ -57,8 +63,8 @@ class ChangeReview:
         self._pauses = pauses
         self._workers = workers
         self._clock = clock
-        self._last_routes: Collection[str] | None = None
-        """The routes before this start; None if they are unknown."""
+        self._last: Config | None = None
+        """The configuration before this start, until the sources open; None if it is unknown."""
 
     async def log_start(self, register: Register, config: Config) -> None:
         """Call it before the groups and deliveries of removed parts are ended."""
@@ -66,7 +72,7 @@ class ChangeReview:
         if last is None:
             log_left_behind(await self._count_unused(register, config))
             return
-        self._last_routes = set(last.routes)
+        self._last = last
         if last is not config:
             before, after, _ = number_both(register, last, config)
             log_left_behind(await self.count(before, after))
@@ -103,37 +109,62 @@ class ChangeReview:
 
     async def pause_at_start(self, register: Register, config: Config) -> None:
         """Call it after `log_start`, when the sources have their numbers."""
-        running = self._last_routes
-        if running is None and may_reread(register, config, ()):
-            running = await asyncio.to_thread(self._read_accepted_routes, config)
-        await self.pause_rereading(register, config, running or (), trusts_stores=self._last_routes is None)
+        last = self._last
+        self._last = None
+        is_changed = last is None or last.hash != config.hash
+        if is_changed and any(map(config.is_strict, config.routes)):
+            await self._pause_changed(register, last, config)
         await self.end_unused_pauses(register, config)
 
-    def _read_accepted_routes(self, config: Config) -> set[str]:
-        """The routes that another store has run last without such a pause. A new worker has no history of its own.
+    async def _pause_changed(self, register: Register, own_last: Config | None, config: Config) -> None:
+        """Follows the store that has changed last: a new worker has no history, and one that has rested an old one."""
+        last = own_last
+        if own_last is None or len(self._find_folders()) > 1:
+            latest, paused = await asyncio.to_thread(self._read_latest_run, config)
+            last = latest or own_last
+            if own_last is None or (latest is not None and latest.hash == config.hash):
+                for route in paused.keys() & config.routes.keys():
+                    await self._pause(config, route, paused[route])
+        await self.pause_rereading(register, last, config, self._running.registry, trusts_stores=own_last is None)
+
+    def _read_latest_run(self, config: Config) -> tuple[Config | None, dict[str, str]]:
+        """The configuration of the store that has changed last, and the result of `read_paused` there.
 
         A worker that starts at the same time saves its pauses before its history, so the history is read first."""
+        runs = []
         for folder in self._find_folders():
             with suppress(EsbError, OSError, DecodeError), open_any_format(folder) as db:
-                definition = _read_last_definition(db)
-                if definition is not None:
-                    paused = read_paused(db)
-                    return self._load(config.file, definition).routes.keys() - paused
-        return set()
+                changes = read_history(db, 1)
+                if changes:
+                    definition = engine_queries.definition(db, changes[0].plan.after)
+                    runs.append(_Run(changes[0].at, definition, read_paused(db)))
+        latest = max(runs, key=lambda run: run.at, default=None)
+        if latest is None or latest.definition is None:
+            return None, {}
+        try:
+            return self._load(config.file, latest.definition), latest.paused
+        except (EsbError, OSError, DecodeError):
+            return None, latest.paused
 
     async def pause_rereading(
-        self, register: Register, config: Config, running: Collection[str], *, trusts_stores: bool
+        self, register: Register, before: Config | None, after: Config, registry: Registry, *, trusts_stores: bool
     ) -> None:
-        """Call it before the sources of the configuration open. `find_rereading` explains the arguments."""
-        exempt = {name for name in config.routes if name in running or not config.is_strict(name)}
-        exempt |= self._find_accepted(register, config)
-        if not may_reread(register, config, exempt):
+        """Call it before the sources of `after` open. `forecast_sources` explains the arguments."""
+        strict = {name for name in after.routes if after.is_strict(name)}
+        running = set() if before is None else set(before.routes)
+        strict -= self._find_accepted(register, after) - running  # a running route may have been resumed long ago
+        if not strict:
             return
-        found = await asyncio.to_thread(find_rereading, register, config, exempt, trusts_stores=trusts_stores)
-        for route, reason in found.items():
-            shown = config.names.shown("route", route)  # the log knows only the names of the running configuration
-            log.warning("%s starts paused: %s", f"route {shown}", reason)
-            await self._pauses.pause_new_route(route, reason, LEFT_BEHIND)
+        ask = partial(forecast_sources, register, before, after, registry, trusts_stores=trusts_stores)
+        for forecast in await asyncio.to_thread(ask):
+            if forecast.reads_again and forecast.source.route in strict:
+                strict.remove(forecast.source.route)
+                await self._pause(after, forecast.source.route, explain_forecast(after, forecast))
+
+    async def _pause(self, config: Config, route: str, reason: str) -> None:
+        shown = config.names.shown("route", route)  # the log knows only the names of the running configuration
+        log.warning("%s starts paused: %s", f"route {shown}", reason)
+        await self._pauses.pause_changed_route(route, reason, LEFT_BEHIND)
 
     def _find_accepted(self, register: Register, config: Config) -> set[str]:
         """The routes that were resumed at a node that changed earlier. After a late `was`, a resume may be older."""
@@ -146,6 +177,6 @@ class ChangeReview:
         if not removed:
             return
         with suppress(StoreError):
-            unused = removed & await self._store.read(read_paused)
+            unused = removed.intersection(await self._store.read(read_paused))
             if unused:
                 await self._store.write(partial(delete_route_pauses, routes=unused))

@@ -6,9 +6,9 @@ A source gets a number when it first runs, and keeps it wherever it moves in the
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import count
-from typing import Final
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -36,6 +36,17 @@ class Entry(Struct, frozen=True):
     marks: Marks
 
 
+Rule = Literal["settings", "options", "address", "place"]
+"""The fact by which a source is recognised. Only "place" does not say that it has the same address as before."""
+
+
+class Match(NamedTuple):
+    """The entry that a source takes over, as it was before the change."""
+
+    entry: Entry
+    rule: Rule
+
+
 class RouteSources(Struct, frozen=True):
     """The sources of a route in the order of `from`, and the removed ones, whose numbers no other source gets.
 
@@ -50,6 +61,9 @@ class RouteSources(Struct, frozen=True):
     @property
     def numbers(self) -> tuple[int, ...]:
         return tuple(entry.number for entry in self.present)
+
+
+_Search = Callable[[RouteSources, Sequence[Marks], int], list[Entry]]
 
 
 class Register(Struct, frozen=True):
@@ -116,12 +130,7 @@ def _gives_other_numbers(theirs: RouteSources, ours: RouteSources) -> bool:
 def match_sources(before: RouteSources, wanted: Sequence[Marks]) -> RouteSources:
     """Gives each wanted source the number that it had before, or one that the route has never used."""
     known = (*before.present, *before.left_behind)
-    numbers: dict[int, int] = {}
-    for rule in (_with_equal_settings, _with_equal_options, _with_sole_address, _edited_in_place, _moved_in_place):
-        for place in range(len(wanted)):
-            free = [entry for entry in rule(before, wanted, place) if entry.number not in numbers.values()]
-            if free:
-                numbers.setdefault(place, free[0].number)
+    numbers = {place: found.entry.number for place, found in find_matches(before, wanted).items()}
     unused = count(len(known))
     present = []
     for place, marks in enumerate(wanted):
@@ -129,6 +138,30 @@ def match_sources(before: RouteSources, wanted: Sequence[Marks]) -> RouteSources
     left_behind = tuple(entry for entry in known if entry.number not in numbers.values())
     after = replace(before, present=tuple(present), left_behind=left_behind)
     return after if after.numbers == before.numbers else replace(after, revision=before.revision + 1)
+
+
+def find_matches(before: RouteSources, wanted: Sequence[Marks]) -> dict[int, Match]:
+    """The match of each wanted source that is not new, by its place. A rule serves all places before the next does."""
+    rules: Sequence[tuple[Rule, _Search]] = (
+        ("settings", _with_equal_settings),
+        ("options", _with_equal_options),
+        ("address", _with_sole_address),
+        ("place", _edited_in_place),
+        ("place", _moved_in_place),
+    )
+    matches: dict[int, Match] = {}
+    for rule, search in rules:
+        for place in range(len(wanted)):
+            taken = {found.entry.number for found in matches.values()}
+            free = [entry for entry in search(before, wanted, place) if entry.number not in taken]
+            if free:
+                matches.setdefault(place, Match(free[0], rule))
+    return matches
+
+
+def find_rule(old: Marks, new: Marks) -> Rule:
+    """The rule that would match two sources if each were the only one of a route."""
+    return find_matches(RouteSources(present=(Entry(0, old),)), [new])[0].rule
 
 
 def _with_equal_settings(before: RouteSources, wanted: Sequence[Marks], place: int) -> list[Entry]:

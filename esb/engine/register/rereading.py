@@ -1,170 +1,267 @@
-"""Finds the new routes that would read again what a removed source has read."""
+"""Says for each source of a changed configuration whether it reads again, or continues at the position of another."""
 
 from __future__ import annotations
 
-import sqlite3
-from collections.abc import Callable, Collection, Iterator
-from contextlib import suppress
-from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from collections.abc import Iterator, Mapping
+from functools import cached_property
+from typing import Final, Literal
 
-from esb.config.locations import bus_data_folder
+from msgspec import Struct
+from msgspec.structs import replace
+
 from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions
 from esb.config.specs.components import SourceSpec
-from esb.engine.register.left_behind import has_shared_position
-from esb.engine.register.matching import Marks, Register
-from esb.engine.register.source_marks import marks_of
-from esb.engine.store.memory_kinds import count_by_user, read_subscribed
-from esb.engine.store.pause_table import read_pauses
-from esb.engine.store.reader import open_any_format
-from esb.engine.store.sqlite.locations import find_stores
-from esb.errors import StoreError
+from esb.engine.register.matching import Entry, Match, Register, RouteSources, find_matches
+from esb.engine.register.saved_positions import SavedPositions
+from esb.engine.register.source_inputs import (
+    FolderChange,
+    Inputs,
+    Reader,
+    Source,
+    has_same_table,
+    leaves_files,
+    needs_position,
+)
+from esb.engine.register.source_marks import marks_of, match_config, number_both, with_numbers
 from esb.message.source_names import source_name
+from esb.plugin.registry import Registry
 
-T = TypeVar("T")
-
-LEFT_BEHIND: Final = "left-behind"
-"""The cause of the pause with which such a route starts, if it is strict."""
-
-
-class _Source(NamedTuple):
-    route: str
-    name: str
-
-
-class _Succession(NamedTuple):
-    """A source of a new route, and a removed source with the same input."""
-
-    spec: SourceSpec
-    new: _Source
-    old: _Source
-
-
-def find_rereading(
-    register: Register, config: Config, running: Collection[str], *, trusts_stores: bool = False
-) -> dict[str, str]:
-    """The reason for each such route that is not among the `running` ones. It blocks.
-
-    A node takes for granted that another node has a position, unless it `trusts_stores`."""
-    stores = _Stores(config)
-    found = {}
-    for item in _list_successions(register, config, running):
-        naming = register.routes.get(item.old.route)
-        if naming is None or naming.displaced_by != item.new.route:
-            if stores.would_read_again(item, trusts_stores=trusts_stores):
-                found[item.new.route] = _explain(config, item)
-        elif stores.has_position(item.old, item.spec) and not stores.is_paused(item.old.route):
-            found[item.new.route] = _explain_late_was(config, item.new.route)
-    return found
+Outcome = Literal[
+    "continues",  # at its own position, or it needs none
+    "begins",  # without a position, and no source before it has read its input
+    "foreign position",  # it continues at the position that it has saved for another input
+    "void position",  # its component refuses the saved position
+    "other folder",  # it leaves its files, and takes those of another folder for new
+    "unknown folder",  # it may do so, because its server cannot be asked
+    "drops position",  # it takes all that it has left in place
+    "takes over",  # it gets the input of another source, but not that position
+    "may have moved",  # it begins, and differs only in its address from a source that its route loses
+    "late was",  # it returns to an older position
+]
+_READS_AGAIN: Final[tuple[Outcome, ...]] = (
+    "other folder",
+    "unknown folder",
+    "drops position",
+    "takes over",
+    "may have moved",
+    "late was",
+)
+_OF_FOLDERS: Final[Mapping[FolderChange, Outcome]] = {
+    "none": "continues",
+    "server": "foreign position",
+    "folder": "other folder",
+    "unknown": "unknown folder",
+}
 
 
-def may_reread(register: Register, config: Config, running: Collection[str]) -> bool:
-    """Whether `find_rereading` has to ask the stores."""
-    return any(_list_successions(register, config, running))
+class Forecast(Struct, frozen=True):
+    """The outcome of a change for one source. `other` is the source that has read its input so far."""
+
+    source: Source
+    outcome: Outcome
+    other: Reader | None = None
+    was_paused: bool = False
+    """An earlier change has paused its route, so it has not read what the configuration before this change says."""
+
+    @property
+    def reads_again(self) -> bool:
+        return self.outcome in _READS_AGAIN
 
 
-def _list_successions(register: Register, config: Config, running: Collection[str]) -> Iterator[_Succession]:
-    new_routes = [name for name in config.routes if name not in running]
-    removed = _list_removed(register, config) if new_routes else {}
-    for route in new_routes:
-        for name, spec in config.named_sources(route).items():
-            for old, marks in removed.items():
-                if old.route != route and _has_same_input(config, spec, old, marks):
-                    yield _Succession(spec, _Source(route, name), old)
+def forecast_sources(
+    register: Register, before: Config | None, after: Config, registry: Registry, *, trusts_stores: bool = False
+) -> list[Forecast]:
+    """The forecast for each source of `after`, in the order of the file. It blocks.
+
+    Both configurations are bound, and `before` is None if it is unknown. `register` has the names of `after`, and the
+    sources of either side. `SavedPositions` explains `trusts_stores`."""
+    saved = SavedPositions(after, trusts_stores=trusts_stores)
+    change = _Change(register, before, after, saved, Inputs(after, registry))
+    return [forecast for route in after.routes for forecast in change.forecast_route(route)]
 
 
-def _list_removed(register: Register, config: Config) -> dict[_Source, Marks]:
-    present = {name for route in config.routes for name in config.named_sources(route)}
-    removed = {}
-    for route, sources in register.sources.items():
-        for entry in (*sources.present, *sources.left_behind):
-            name = source_name(route, entry.number)
-            if name not in present and route not in config.stopped_routes:
-                removed[_Source(route, name)] = entry.marks
-    return removed
+def _list_sources(config: Config, route: str) -> list[Source]:
+    named = config.named_sources(route).items()
+    return [Source(route, name, marks_of(spec), spec) for name, spec in named]
 
 
-def _has_same_input(config: Config, spec: SourceSpec, old: _Source, marks: Marks) -> bool:
-    """Only the store knows the topic of a removed subscription."""
-    if marks.kind != spec.component.name:
-        return False
-    if "subscription" in spec.traits:
-        is_removed = all(source.name != old.route for _, source in local_subscriptions(config))
-        return is_removed and spec.is_named_after_route and spec.options.start != "new"
-    if not _needs_position(spec):
-        return False
-    names_only_server = spec.component.locations is not None and not spec.locations
-    own = marks_of(spec)
-    return own.options == marks.options if names_only_server else own.address == marks.address
+class _Change:
+    """The sources before and after a change."""
 
+    def __init__(
+        self, register: Register, before: Config | None, after: Config, saved: SavedPositions, inputs: Inputs
+    ) -> None:
+        self._inputs = inputs
+        self._register = register
+        self._saved = saved
+        self._before = before
+        self._after = with_numbers(after, match_config(register, after))
+        self._old: dict[str, Source] = {}
+        if before is not None:
+            before, self._after, _ = number_both(register, before, after)
+            self._register = match_config(register, before)
+            self._old = {item.name: item for route in before.routes for item in _list_sources(before, route)}
+        self._new = {item.name: item for route in after.routes for item in _list_sources(self._after, route)}
 
-def _needs_position(spec: SourceSpec) -> bool:
-    """The broker of a source with `seek` keeps the position itself."""
-    component = spec.component
-    if component.position is not None:
-        return spec.rereads is not False and component.seek is None
-    is_timer = component.trusted and component.locations is None
-    return spec.may_reread and not is_timer
+    def forecast_route(self, route: str) -> Iterator[Forecast]:
+        """A route that this machine cannot run may lack some sources, so only a new one has a forecast."""
+        is_stopped = route in self._after.stopped_routes
+        if is_stopped and self._has_run(route):
+            return
+        sources = [source for source in self._new.values() if source.route == route]
+        known = self._register.sources.get(route, RouteSources())
+        matches = find_matches(known, [source.marks for source in sources])
+        for place, source in enumerate(sources):
+            forecast = self._forecast(source, None if is_stopped else matches.get(place))
+            was_paused = forecast.reads_again and self._has_run(route) and self._saved.is_paused(route)
+            yield replace(forecast, was_paused=was_paused)
 
+    def _has_run(self, route: str) -> bool:
+        return self._before is not None and route in self._before.routes
 
-def _explain(config: Config, item: _Succession) -> str:
-    old = config.names.shown("route", item.old.route)
-    new = config.names.shown("route", item.new.route)
-    texts = [f"it reads the same source as {old} did, but without that position"]
-    if item.old.route not in config.routes:
-        texts.append(f'to continue there, write was = "{old}" in [route.{new}]')
-    if config.is_strict(item.new.route):
-        texts.append(f"to start anew: esb resume route {new}")
-    return "; ".join(texts)
+    def _forecast(self, source: Source, match: Match | None) -> Forecast:
+        old = self._old.get(source.name)
+        if match is None or old is None:
+            return self._forecast_joining(source, match)
+        if match.rule in ("settings", "options"):
+            return Forecast(source, "continues")
+        if old.spec.rereads and source.spec.rereads is False:
+            return self._forecast_without_position(source, old)
+        if match.rule == "address" and self._inputs.is_same(old, source, match.rule):
+            return self._ask_component(source, "continues")
+        return self._forecast_redirected(source, old)
 
+    def _forecast_without_position(self, source: Source, old: Source) -> Forecast:
+        """A source that begins to remove or mark what it reads."""
+        if not self._saved.may_have_read(old, old.spec):
+            return Forecast(source, "continues")
+        if leaves_files(old.spec):
+            is_same = self._inputs.compare_folders(old, source) in ("none", "unknown")
+        else:
+            is_same = has_same_table(old.spec, source.spec)
+        return Forecast(source, "drops position" if is_same else "continues")
 
-def _explain_late_was(config: Config, route: str) -> str:
-    name = config.names.shown("route", route)
-    text = "it returns to the position of its former name, and sends again what it has read without `was`"
-    return f"{text}; to accept that: esb resume route {name}" if config.is_strict(route) else text
+    def _forecast_joining(self, source: Source, match: Match | None) -> Forecast:
+        """A source that has not run just before. It may have a position from an earlier time."""
+        saved = self._saved
+        others = list(self._list_predecessors(source))
+        for other in others:
+            if self._is_displaced(other, source) and self._has_read(other, source, only_here=True):
+                return Forecast(source, "late was", other)
+        others = [other for other in others if not self._is_displaced(other, source)]
+        twins = list(self._list_lost_twins(source))
+        # A paused route may have saved its first position, but has read nothing.
+        if (others or twins) and (not saved.has_position(source, source.spec) or saved.is_paused(source.route)):
+            for other in others:
+                if self._has_read(other, source):
+                    return Forecast(source, "takes over", other)
+            for twin in twins:
+                if self._has_read(twin, source):
+                    return Forecast(source, "may have moved", twin)
+        if match is None:
+            return Forecast(source, "begins")
+        if match.rule in ("settings", "options"):
+            return Forecast(source, "continues")
+        return self._ask_component(source, "foreign position" if match.rule == "place" else "continues")
 
+    def _forecast_redirected(self, source: Source, old: Source) -> Forecast:
+        """A source that keeps its name and its memory, but may get another input."""
+        for other in self._list_predecessors(source):
+            is_taken_over = other.name in self._old and not self._inputs.is_same(other, old)
+            if is_taken_over and self._has_read(other, source):
+                return Forecast(source, "takes over", other)
+        if leaves_files(old.spec) and leaves_files(source.spec):
+            has_read = self._saved.may_have_read(old, old.spec)
+            return Forecast(source, _OF_FOLDERS[self._inputs.compare_folders(old, source)] if has_read else "continues")
+        if old.marks.kind != source.marks.kind:
+            return self._forecast_joining(source, None)
+        return self._ask_component(source, "foreign position")
 
-class _Stores:
-    """The stores of this machine. One that is damaged, or is just being created, stops no change."""
+    def _ask_component(self, source: Source, outcome: Outcome) -> Forecast:
+        """Returns the outcome, unless the component refuses the saved checkpoint, or finds no position in it."""
+        spec = source.spec
+        if not needs_position(spec):
+            return Forecast(source, "continues")
+        describe = spec.component.position
+        checkpoint = None if describe is None else self._saved.read_checkpoint(source)
+        if describe is None or checkpoint is None:
+            has_read = outcome != "continues" and self._saved.may_have_read(source, spec)
+            return Forecast(source, outcome if has_read else "continues")
+        try:
+            position = describe(spec.options, checkpoint, self._saved.read_checkpoint(source, "reset"))
+            is_at_start = position == describe(spec.options, None, None)
+        except ValueError:
+            return Forecast(source, "void position")
+        except Exception:  # a fault of a plugin must not stop a change or a start
+            return Forecast(source, outcome)
+        return Forecast(source, "continues" if is_at_start else outcome)
 
-    def __init__(self, config: Config) -> None:
-        self._has_nodes = config.bus.broker != "embedded"
-        self._folders = list(find_stores(bus_data_folder(config.data_folder)).values())
+    def _list_predecessors(self, source: Source) -> Iterator[Reader]:
+        """The other sources with the same input, if they give it up or have given their route's name to this one.
 
-    def query(self, query: Callable[[sqlite3.Connection], T]) -> list[T]:
-        results = []
-        for folder in self._folders:
-            with suppress(StoreError), open_any_format(folder) as db:
-                results.append(query(db))
-        return results
+        A source that continues under its own name has no successor: a second reader beside it is a new one."""
+        is_subscription = "subscription" in source.spec.traits
+        if not (_replays_topic(source.spec) if is_subscription else needs_position(source.spec)):
+            return
+        for other in self._readers:
+            if other.name == source.name or other.marks.kind != source.marks.kind:
+                continue
+            if is_subscription:  # only the store knows the topic of a removed subscription
+                is_predecessor = self._has_passed_name(other, source) or not self._is_subscribed(other.route)
+            else:
+                makes_way = self._has_passed_name(other, source) or self._gives_up_input(other)
+                is_predecessor = makes_way and self._inputs.is_same(other, source)
+            if is_predecessor:
+                yield other
 
-    def would_read_again(self, item: _Succession, *, trusts_stores: bool) -> bool:
-        """A paused route may have saved its first position, but has read nothing."""
-        has_read = self.has_position(item.new, item.spec) and not self.is_paused(item.new.route)
-        if has_read or self.is_paused(item.old.route):
+    def _list_lost_twins(self, source: Source) -> Iterator[Reader]:
+        """The sources that the same route loses in this change, and that differ from this one only in their address."""
+        if needs_position(source.spec) and "subscription" not in source.spec.traits:
+            lost = [old for old in self._old.values() if old.route == source.route and old.name not in self._new]
+            yield from (old for old in lost if old.marks.other_options == source.marks.other_options)
+
+    @cached_property
+    def _readers(self) -> list[Reader]:
+        """All sources that have run before the change."""
+        readers: list[Reader] = []
+        for route, sources in self._register.sources.items():
+            if route not in self._after.stopped_routes:
+                readers += [self._reader_of(route, entry) for entry in (*sources.present, *sources.left_behind)]
+        return readers
+
+    def _reader_of(self, route: str, entry: Entry) -> Reader:
+        name = source_name(route, entry.number)
+        return self._old.get(name) or Reader(route, name, entry.marks)
+
+    def _gives_up_input(self, other: Reader) -> bool:
+        later = self._new.get(other.name)
+        if later is None:
+            return True
+        return later.marks != other.marks and not self._inputs.is_same(other, later)
+
+    def _has_passed_name(self, other: Reader, source: Source) -> bool:
+        """Whether the route of `source` has a name that the route of `other` had before a `was`."""
+        naming = self._register.routes.get(other.route)
+        if naming is None or not naming.former or other.route == source.route:
             return False
-        may_be_elsewhere = self._has_nodes and item.spec.has_shared_position and not trusts_stores
-        return may_be_elsewhere or self.has_position(item.old, item.spec)
+        return self._after.names.shown("route", source.route) in naming.former
 
-    def has_position(self, source: _Source, spec: SourceSpec) -> bool:
-        if "subscription" in spec.traits:
-            return any(topics.get(source.route) == spec.main_value for topics in self.query(read_subscribed))
-        with suppress(StoreError, OSError):
-            if any(has_shared_position(folder, source.name) for folder in self._folders):
-                return True
-        return any(self.query(partial(_has_read, source=source, spec=spec)))
+    def _is_subscribed(self, name: str) -> bool:
+        return any(spec.name == name for _, spec in local_subscriptions(self._after))
 
-    def is_paused(self, route: str) -> bool:
-        return any(route in paused for paused in self.query(read_paused))
+    def _is_displaced(self, other: Reader, source: Source) -> bool:
+        naming = self._register.routes.get(other.route)
+        return naming is not None and naming.displaced_by == source.route and not self._has_run(source.route)
 
-
-def _has_read(db: sqlite3.Connection, source: _Source, spec: SourceSpec) -> bool:
-    """A source that leaves its files in place has their IDs instead of a position."""
-    kinds = ("positions", "source IDs") if spec.rereads else ("positions",)
-    return any(source.name in count_by_user(db, memory, "route", source.route, 0.0) for memory in kinds)
+    def _has_read(self, other: Reader, source: Source, *, only_here: bool = False) -> bool:
+        """Whether `other` has read the input of `source`. A removed route that had started paused has read nothing."""
+        if other.route not in self._after.routes and self._saved.is_paused(other.route):
+            return False
+        ask = self._saved.has_position if only_here else self._saved.may_have_read
+        return ask(other, source.spec)
 
 
-def read_paused(db: sqlite3.Connection) -> set[str]:
-    """The routes with a pause of the cause `LEFT_BEHIND`."""
-    return {pause.name for pause in read_pauses(db) if pause.cause == LEFT_BEHIND}
+def _replays_topic(spec: SourceSpec) -> bool:
+    """Whether a subscription begins with the stored events when its route gets another stored name."""
+    return spec.is_named_after_route and spec.options.start != "new"

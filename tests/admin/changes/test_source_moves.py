@@ -11,6 +11,7 @@ from esb.admin.changes.source_moves import describe_source_moves
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.config.tools.diff import compare_configs
+from esb.engine.register.matching import Register
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 
@@ -21,25 +22,24 @@ def with_branches(folder: Path, names: str, further: str = "") -> Config:
     return load(write_config(folder, text, {}), load_plugins())
 
 
+def list_notes(before: Config, after: Config) -> list[str]:
+    notes = describe_source_moves(before, after, Register(), load_plugins())
+    return [note["text"].partition(",")[0] for note in notes]
+
+
 @pytest.mark.parametrize(
     ("names", "expected"),
-    [
-        ("ab", []),
-        ("bc", [("continues source 1 as sales.1", False), ("starts source 2 as sales.2", False)]),
-        ("cb", [("continues source 1 at a new address", True)]),
-    ],
+    [("ab", []), ("bc", ["continues source 1 as sales.1", "starts source 2 as sales.2"])],
 )
-def test_a_plan_names_the_position_of_each_source(tmp_path: Path, names: str, expected: list[tuple[str, bool]]) -> None:
-    notes = describe_source_moves(with_branches(tmp_path, "ab"), with_branches(tmp_path, names))
-    assert [(note["text"].partition(",")[0], note["is_serious"]) for note in notes] == expected
+def test_a_plan_names_the_position_of_each_source(tmp_path: Path, names: str, expected: list[str]) -> None:
+    assert list_notes(with_branches(tmp_path, "ab"), with_branches(tmp_path, names)) == expected
 
 
 def test_a_moved_source_continues_beside_a_new_one_that_reads_another_table(tmp_path: Path) -> None:
     returns = Branches(tmp_path).source("c", 'table = "returns"')
     after = with_branches(tmp_path, "b", further=returns)
-    notes = describe_source_moves(with_branches(tmp_path, "a"), after)
-    expected = ["continues source 1 at a new address", "starts source 2 as sales.1"]
-    assert [note["text"].partition(",")[0] for note in notes] == expected
+    expected = ["continues source 1 as sales", "starts source 2 as sales.1"]
+    assert list_notes(with_branches(tmp_path, "a"), after) == expected
 
 
 @pytest.mark.parametrize(

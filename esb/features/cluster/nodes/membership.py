@@ -24,7 +24,7 @@ from esb.engine.peers import (
     RequestHandler,
     refuse_request,
 )
-from esb.engine.register.rereading import LEFT_BEHIND
+from esb.engine.register.saved_positions import LEFT_BEHIND
 from esb.engine.store.outbox import handed_over
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.store import Store

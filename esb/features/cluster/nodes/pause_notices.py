@@ -6,7 +6,7 @@ import sqlite3
 
 from esb.engine.pauses import BEFORE_ALL
 from esb.engine.peers import CONNECTION_PREFIX, Notice
-from esb.engine.register.rereading import LEFT_BEHIND
+from esb.engine.register.saved_positions import LEFT_BEHIND
 from esb.engine.store.pause_table import read_pause_time, read_pauses
 from esb.engine.store.records import StoredPause
 from esb.engine.store.restored_copy import RESTORE_ACTOR

@@ -13,11 +13,10 @@ from esb_plugins.adapters.remote_files.source import RemoteSource
 from support.file_bus import file_bus
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of
 from support.remote_folders import tree
-from support.small_configs import HEAD, loaded
+from support.small_configs import HEAD
 from support.waiting import until, until_called
 
 from esb import Unavailable
-from esb.admin.changes import new_routes
 from esb.plugin.mounts import Mounts
 
 
@@ -111,11 +110,3 @@ async def test_left_files_are_remembered_while_their_subfolder_has_gone_with_its
             away.rename(lost)
             await source._poll_and_report(accept)
     assert [item.body for item in accept.taken] == [b"1\n", b"2\n"]
-
-
-def test_a_plan_warns_that_left_files_are_read_again() -> None:
-    leaves, moves = (loaded(config_with(f'after = "{after}"')) for after in ("leave", "move"))
-    (note,) = new_routes.describe_left_files(leaves, moves)
-    assert note["is_serious"]
-    for before, after in ((leaves, leaves), (moves, leaves), (moves, moves)):
-        assert new_routes.describe_left_files(before, after) == []
