@@ -2,49 +2,20 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from aiohttp import web
-from aiohttp.test_utils import RawTestServer
+from support.crm_lookups import DATA, DROP, PAGE, Crm, open_crm
 from support.released_orders import release
 
-from esb.admin.api.members import Members
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.notice_entries import notice_information, notice_problems
-from esb.config.loader import load
 from esb.engine.store.notice_table import read_notices
-from esb.plugin.registry import load_plugins
-from esb.testing.harness import Harness, open_config_harness, write_config
 
 pytestmark = pytest.mark.slow
 
-CONFIG = """esb = 2
-defaults = { owner = "tests@example.org", strict = STRICT }
-[target.either]
-any_of = ["crm", "spare"]
-[target.spare]
-http = "GET http://127.0.0.1:PORT/spare/{body}"
-[target.erp]
-memory = "erp"
-[route.passing]
-from = { route = true, reply = "from:crm" }
-do = [{ read = "json" }]
-to = ["crm"]
-[route.r]
-from = { memory = "in" }
-do = [{ read = "json" }, { STEP, with = "{body.id}", into = "body.x" }, { write = "json" }]
-to = ["erp"]
-[target.crm]
-http = "GET http://127.0.0.1:PORT/customers/{body}"
-"""
-DROP = 'enrich = "crm", miss = { drop = "unknown" }'
 WAIVER = '[[waive]]\ncode = "W481"\nat = "PLACE"\nreason = "its way to say so"\nuntil = 2999-01-01\n'
-PAGE = "<html><body>Unknown customer</body></html>"
-DATA = '{"rows": [7]}'
 DROPS = {
     "enrich": (DROP, "", 404),
     "gone": (DROP, "", 410),
@@ -58,48 +29,9 @@ DROPS = {
 }
 
 
-class Crm:
-    """A server with one response for all requests, and a bus that asks it."""
-
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.port: int | None = None
-        self.response = (200, DATA)
-        self.requests = 0
-
-    async def respond(self, request: web.BaseRequest) -> web.Response:
-        self.requests += 1
-        status, text = self.response
-        return web.Response(status=status, text=text, content_type="text/html" if text == PAGE else "application/json")
-
-    @asynccontextmanager
-    async def running(self, step: str, more: str = "", *, strict: bool) -> AsyncIterator[Harness]:
-        text = CONFIG.replace("STEP", step).replace("STRICT", json.dumps(strict)).replace("PORT", str(self.port))
-        registry = load_plugins()
-        config = load(write_config(self.folder, text + more, {}), registry)
-        async with open_config_harness(config, registry, self.folder, real=["crm", "spare"]) as self.bus:
-            yield self.bus
-
-    async def look_up(self, status: int, text: str) -> None:
-        self.response = (status, text)
-        await self.bus.send("r", json.dumps({"id": status}))
-        await self.bus.settled()
-
-    async def states(self) -> list[str]:
-        query = "SELECT state FROM message WHERE route = 'r' ORDER BY id"
-        return await self.bus.bus.store.query(lambda db: [state for (state,) in db.execute(query)])
-
-    def notices(self) -> list[bool]:
-        """Whether each notice about a web page is information."""
-        notices = self.bus.bus.notices.list_open()
-        return [made.guess.is_information for made, _ in notices if "web page" in made.guess.meaning]
-
-
 @pytest.fixture
 async def crm(tmp_path: Path) -> AsyncIterator[Crm]:
-    crm = Crm(tmp_path)
-    async with RawTestServer(crm.respond) as server:
-        crm.port = server.port
+    async with open_crm(tmp_path) as crm:
         yield crm
 
 
@@ -139,15 +71,6 @@ async def test_the_information_names_the_group_of_the_dropped_messages_also_afte
     assert entry["commands"][0] == f"esb messages replay --group {notice.name} --process-again"
     assert "[[waive]]" in entry["reason"]
     assert notice.named == 2
-
-
-async def test_processing_again_asks_again_only_for_the_doubtful_drops(crm: Crm) -> None:
-    async with crm.running(DROP, strict=False) as bus:
-        await crm.look_up(200, DATA)
-        await crm.look_up(404, "{}")
-        await crm.look_up(404, PAGE)
-        preview = await Members(create_control_bus(bus.bus)).read("/process-again", route="r")
-    assert (preview["compared"], preview["ready"]) == (3, 1)
 
 
 async def test_without_strict_the_response_is_still_cached(crm: Crm) -> None:

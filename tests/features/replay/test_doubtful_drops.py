@@ -1,0 +1,22 @@
+"""A message that was dropped for a web page in place of "not found" can be processed again."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from support.crm_lookups import DATA, DROP, PAGE, open_crm
+
+from esb.admin.api.members import Members
+from esb.admin.control_bus import create_control_bus
+
+pytestmark = pytest.mark.slow
+
+
+async def test_processing_again_asks_again_only_for_the_doubtful_drops(tmp_path: Path) -> None:
+    async with open_crm(tmp_path) as crm, crm.running(DROP, strict=False) as bus:
+        await crm.look_up(200, DATA)
+        await crm.look_up(404, "{}")
+        await crm.look_up(404, PAGE)
+        preview = await Members(create_control_bus(bus.bus)).read("/process-again", route="r")
+    assert (preview["compared"], preview["ready"]) == (3, 1)
