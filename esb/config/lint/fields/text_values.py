@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
@@ -31,6 +31,8 @@ from esb.message.xml.element_text import TEXT_KEY, is_attribute
 
 MAX_VISITED_FIELDS: Final = 5_000
 """The search in one value ends here. A schema such as UBL has millions of paths."""
+MAX_MAP_USES: Final = 8
+"""A map is followed so many times within another one. Maps that share inner maps can have millions of ways."""
 _PASSING_CALLS: Final = frozenset(
     {"orValue", "value", "dyn", "same", "optional.of", "first", "last", "flatten"}
     | {"sort", "distinct", "slice", "take", "reverse", "sortBy", "distinctBy", "minBy", "maxBy"}
@@ -146,6 +148,7 @@ class ValueTracer:
     def __init__(self, maps: Mapping[str, MapSpec], expressions: ExpressionChecker) -> None:
         self._maps = maps
         self._expressions = expressions
+        self._uses: Counter[str] = Counter()
 
     def of_template(self, text: str, place: Place, variables: Variables) -> TextValue:
         """The value of a template. Only a single placeholder gives something else than a composed string."""
@@ -163,7 +166,10 @@ class ValueTracer:
     def of_map(self, name: str, variables: Variables, outer_maps: tuple[str, ...] = ()) -> TextValue:
         """The result of a map. A map that uses itself is followed once."""
         result = NO_TEXT
-        if name not in self._maps or name in outer_maps:
+        if not outer_maps:
+            self._uses.clear()
+        self._uses[name] += 1
+        if name not in self._maps or name in outer_maps or self._uses[name] > MAX_MAP_USES:
             return result
         for entry in self._maps[name].entries:
             value = self.of_entry(entry.value, variables, (*outer_maps, name))
