@@ -32,8 +32,8 @@ class GuessedRows(Struct, frozen=True, omit_defaults=True):
     """Also if a part reaches no target: its wrong value may have dropped it, or it may come back without its file."""
     sign: bytes = b""
     """A regular expression for a few bytes that those later rows must have. Other bodies are not read ahead."""
-    ends_with_edit: bool = False
-    """A held row that an operator has corrected is no longer in doubt."""
+    is_shifted: bool = False
+    """Its cells may be shifted. Such a part is stored as `Part.original`, and an operator's edit ends the doubt."""
 
 
 class Guess(Struct, frozen=True):

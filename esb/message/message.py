@@ -115,6 +115,8 @@ class Part(Struct, frozen=True):
     """See `Decoded.found_mark`."""
     refusal: MessageError | None = None
     """See `Decoded.refusal`."""
+    original: bytes = b""
+    """The document with the values that `raw` leaves out. It is stored instead of `raw` if the row `is_shifted`."""
 
 
 class BadPart(Struct, frozen=True):

@@ -147,6 +147,8 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
     """The first rows of a packed body as text, from its chunks. Rejected rows that come back are recognised by it."""
     is_returned: Callable[[bytes], bool] | None = None
     """Whether a body that begins so, or has this `preview`, is rejected rows that come back, and no whole list."""
+    decode_original: Callable[[bytes], Any] | None = None
+    """Like `decode_part`, for a `Part.original`."""
 
     _rules: ClassVar[Mapping[str, Rule]] = {
         "memory_of": _METHOD,
@@ -162,6 +164,7 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
         "divides": _METHOD,
         "preview": _METHOD,
         "is_returned": _METHOD,
+        "decode_original": _METHOD,
         "typed_value": _METHOD,
         "with_texts": _METHOD,
         "with_columns": _METHOD,

@@ -55,6 +55,8 @@ class LineWatch:
         self._ends_with_totals = False
         self._title = title
         self._ends_with_title = False
+        self.totals_numbers: list[int] = []
+        """The numbers of the rows that were noted as totals."""
 
     def has_title(self, rows: Sequence[Sequence[str]]) -> bool:
         """Whether one of these rows passes the test by which the title was found."""
@@ -120,6 +122,7 @@ class LineWatch:
         *above, last = self._tail
         if self._ends_with_totals or _is_totals(last, above, self._count - 1):
             self._ends_with_title = False
+            self.totals_numbers.append(self._count)
             remedy = "write foot = 1 in the read to leave it out, or foot = 0 if it is a row"
             meaning = "the last line of a table looks like totals, and is read as a row"
             note_guess(meaning, remedy, is_notice=True, rows=GuessedRows((self._count,), cure=("foot", 0), foot=1))
@@ -127,6 +130,7 @@ class LineWatch:
     def _note_inner_totals(self) -> None:
         if self._ends_with_totals:
             self._ends_with_totals = False
+            self.totals_numbers.append(self._count)
             remedy = "leave it out by a keep or by the foot of the read, or write foot = 0 if it is a row"
             meaning = "a line within a table looks like totals, and is read as a row"
             note_guess(meaning, remedy, is_notice=True, rows=GuessedRows((self._count,), cure=("foot", 0)))

@@ -388,13 +388,16 @@ class PartReader:
     def _to_message(self, part: Part | BadPart, last: bool, index: int = 0) -> Unplanned:
         index = index or self._index
         pattern = self._pattern
+        doubts = self._doubts.of_parts.get(index, ())
         raw = part.raw
+        if doubts and isinstance(part, Part) and any(doubt.is_of_shifted_part for doubt in doubts):
+            raw = part.original or raw
         uid = self._uids.uid(index)
         place = (self._row.uid, index, last)
         begin = self._planner.begin_part
         body = NewBody(data=raw, size=len(raw), media=pattern.media_type)
         count = self._count or (part.count if isinstance(part, Part) else None)
-        decisions = DecisionLog(part=(index, count, last, part.line), doubts=self._doubts.of_parts.get(index, ()))
+        decisions = DecisionLog(part=(index, count, last, part.line), doubts=doubts)
         if self.body.raw_json:
             decisions.raw_json = True
             decisions.format = pattern.format

@@ -220,7 +220,14 @@ class CsvCodec:
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """Reads a stored part, which consists of the header and one row."""
-        reader = RowReader(find_part_form(raw, self._read_options), [raw], is_part=True)
+        return self._decode_row(raw, is_original=False)
+
+    def decode_original(self, raw: bytes, /) -> Decoded:
+        """Reads a stored part that may have values in nameless last columns, and leaves those values out."""
+        return self._decode_row(raw, is_original=True)
+
+    def _decode_row(self, raw: bytes, *, is_original: bool) -> Decoded:
+        reader = RowReader(find_part_form(raw, self._read_options), [raw], is_part=True, is_original=is_original)
         rows = values_of(reader.blocks())
         if len(rows) != 1:
             raise DecodeError(f"a part is one row, not {len(rows)}", code="M217", line=1)
@@ -270,6 +277,9 @@ class CsvCodec:
         for row in reader.rows():
             raw = (reader.header_text + row.text).encode(encoding, "surrogateescape")
             if isinstance(row, Row):
+                original = (
+                    (reader.header_text + row.original).encode(encoding, "surrogateescape") if row.original else b""
+                )
                 yield Part(
                     tree=row.values,
                     raw=raw,
@@ -278,6 +288,7 @@ class CsvCodec:
                     about=about,
                     found_mark=reader.found_mark,
                     refusal=row.refusal,
+                    original=original,
                 )
             else:
                 yield BadPart(raw, row.error, line=row.line, tree=row.values)

@@ -38,11 +38,11 @@ class NamelessEnd:
         self._first_lines: dict[int, int] = {}
         self._split_counts: Counter[int] = Counter()
 
-    def add(self, record: CsvRecord, number: int) -> None:
-        """Records a valid row with its number."""
+    def add(self, record: CsvRecord, number: int) -> bool:
+        """Records a valid row with its number. Returns whether it may be shifted."""
         self._row_count += 1
         if not "".join(record.cells[self._regular_width :]).strip():
-            return
+            return False
         if not self._wide_rows:  # only the later rows can tell, so the bus must read ahead
             note_guess("a row may have shifted cells", "", rows=GuessedRows((number,)))
         width = record.named_width()
@@ -50,10 +50,15 @@ class NamelessEnd:
         self._wide_rows[width].append(number)
         self._first_lines.setdefault(width, record.line)
         self._split_counts[width] += _SPLIT_NUMBER.fullmatch(last_cells) is not None
+        return True
 
-    def finish(self) -> None:
-        """Gives a notice at the end of the file about the rows that may be shifted."""
-        widths = self._find_doubtful_widths()
+    def finish(self, totals_numbers: Sequence[int]) -> None:
+        """Gives a notice at the end of the file about the rows that may be shifted.
+
+        The rows with `totals_numbers` are lines of totals. They do not count if they leave the watched columns empty.
+        """
+        narrow_totals = set(totals_numbers).difference(*self._wide_rows.values())
+        widths = self._find_doubtful_widths(self._row_count - len(narrow_totals))
         if not widths:
             return
         numbers = sorted(chain.from_iterable(self._wide_rows[width] for width in widths))
@@ -62,14 +67,14 @@ class NamelessEnd:
         columns = KnownHeader([*self._names, *nameless]).distinct_names()
         meaning = "a row has a value in a nameless last column that other rows leave empty, and that value is left out"
         remedy = (
-            f"look at the original file, in which line {line} is the first such row. "
+            f"look at the file, in which line {line} is the first such row. "
             "If a cell has the delimiter in it, correct the row, and put quotes around that cell. "
             f"If the row is right, write columns = {json.dumps(columns, ensure_ascii=False)} in the read"
         )
-        rows = GuessedRows(tuple(numbers), cure=("columns", columns[-1]), is_misread=True, ends_with_edit=True)
+        rows = GuessedRows(tuple(numbers), cure=("columns", columns[-1]), is_misread=True, is_shifted=True)
         note_guess(meaning, remedy, is_information="unless strict", rows=rows)
 
-    def _find_doubtful_widths(self) -> list[int]:
+    def _find_doubtful_widths(self, row_count: int) -> list[int]:
         """Returns the widths of the rows that reach beyond the last column of the export.
 
         A column belongs to the export if all rows reach it. If only most rows do, it must also have a value that is not
@@ -80,8 +85,8 @@ class NamelessEnd:
         for width in sorted(self._wide_rows, reverse=True):
             count = len(self._wide_rows[width])
             reaching_count += count
-            is_usual = 2 * reaching_count > self._row_count and self._split_counts[width] < count
-            if is_usual or reaching_count == self._row_count:
+            is_usual = 2 * reaching_count > row_count and self._split_counts[width] < count
+            if is_usual or reaching_count >= row_count:
                 break
             doubtful.append(width)
         return doubtful

@@ -50,11 +50,17 @@ class RowReader:
 
     `head`, `columns`, `header_text` and `foot` are set once the reading has passed them. With `is_part` the stream is a
     stored part, which has only a header and a row. With `by_line` a wrong byte makes only its row invalid, and not the
-    whole file.
+    whole file. With `is_original` a part may have values in its nameless last columns.
     """
 
     def __init__(
-        self, options: ReadOptions, chunks: Iterable[bytes], *, is_part: bool = False, by_line: bool = False
+        self,
+        options: ReadOptions,
+        chunks: Iterable[bytes],
+        *,
+        is_part: bool = False,
+        by_line: bool = False,
+        is_original: bool = False,
     ) -> None:
         returned = None
         if not is_part:
@@ -92,6 +98,7 @@ class RowReader:
         self._known_header = None if is_part or options.header else KnownHeader(options.columns)
         self._unnamed_count = 0
         self._nameless_end: NamelessEnd | None = None
+        self._has_unused_end = is_original
         self._long_rows: dict[int, array[int]] = {}  # the numbers of the rows, by their number of cells
         self._last_long_lines: dict[int, int] = {}
         self._bad_count = self._split_number_count = 0
@@ -145,7 +152,7 @@ class RowReader:
         watch.finish()
         self._note_long_rows()
         if self._nameless_end:
-            self._nameless_end.finish()
+            self._nameless_end.finish(watch.totals_numbers)
         self.foot = [self._cells_for_source(record) for record in possible_foot]
         if possible_foot and not options.has_totals:
             if last_row is None:
@@ -390,6 +397,7 @@ class RowReader:
             named = named[: record.named_width()]
         are_full = all(row.fault or not name_count <= len(row.cells) < len(record.cells) for row in first)
         if are_full and len(named) < len(record.cells):
+            self._has_unused_end = True
             self._nameless_end = NamelessEnd(named, first, self._dialect.delimiter)
 
     def _with_empty_end(self, record: CsvRecord, width: int, count: int) -> CsvRecord:
@@ -433,7 +441,7 @@ class RowReader:
             if quote_error:
                 return BadRow(quote_error, record.text, record.line)
         if len(cells) != len(columns):
-            if self._nameless_end and len(cells) == len(columns) + self._unnamed_count and any(cells[len(columns) :]):
+            if self._has_unused_end and len(cells) == len(columns) + self._unnamed_count and any(cells[len(columns) :]):
                 record = self._with_empty_end(record, len(columns), self._unnamed_count)
             if message := self._length_fault(record):
                 return BadRow(DecodeError(message, code="M217", line=record.line), record.text, record.line)
@@ -461,8 +469,8 @@ class RowReader:
             values = with_decimal_mark(values, self._options.mark)
         if self._spellings.may_be_in(record.text):
             self._spellings.check_row(values, cells)
-        if self._nameless_end:
-            self._nameless_end.add(as_read, self.row_count)
+        if self._nameless_end and self._nameless_end.add(as_read, self.row_count):
+            return Row(values, record.text, record.line, refusal, as_read.text)
         return Row(values, record.text, record.line, refusal)
 
     def _length_fault(self, record: CsvRecord) -> str:

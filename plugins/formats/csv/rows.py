@@ -11,12 +11,13 @@ from esb import DecodeError
 
 
 class Row(Struct, frozen=True):
-    """One row: its values by column, its original text and its first line. See `Part.refusal`."""
+    """One row: its values by column, its text and its first line. See `Part.refusal` and `Part.original`."""
 
     values: dict[str, Any]
     text: str
     line: int
     refusal: DecodeError | None = None
+    original: str = ""
 
 
 class BadRow(Struct, frozen=True):

@@ -51,10 +51,14 @@ class Doubt(Struct, frozen=True, omit_defaults=True):
     def to_guess(self) -> Guess:
         return Guess(self.meaning, self.remedy, self.place, True)
 
+    @property
+    def is_of_shifted_part(self) -> bool:
+        """Whether the message is a row whose cells may be shifted."""
+        return self.is_of_part and self.rows is not None and self.rows.is_shifted
+
     def stays_with_part(self, *, is_edited: bool) -> bool:
         """Whether a stored part still has this doubt when it is planned again."""
-        is_corrected = is_edited and self.rows is not None and self.rows.ends_with_edit
-        return self.is_of_part and not is_corrected
+        return self.is_of_part and not (is_edited and self.is_of_shifted_part)
 
     def with_numbers(self, numbers: Sequence[int]) -> Doubt:
         """The same doubt about other rows."""

@@ -6,9 +6,11 @@ import pytest
 from support import held_items
 from support.open_codecs import csv_codec
 
+from esb import Reply
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.sqlite import body_table
 from esb.message.csv.column_names import UsedColumns
 from esb.message.guesses import noting_guesses
 from esb.testing.harness import Harness, open_harness
@@ -17,6 +19,8 @@ BY_ROW = '{ split = "rows" }, { map = "line" }'
 WHOLE = '{ map = "line", each = "body.rows" }'
 NAMED = ', columns = ["name", "price", "column_3"]'
 HELD_UID = "SELECT uid FROM message WHERE state = 'quarantined'"
+HELD_BODIES = f"SELECT {body_table.content()} FROM message m JOIN body b ON b.id = m.body WHERE state = 'quarantined'"
+STOCK = '[target.stock]\nmemory = "stock"\nonly_reads = true\n'
 SHIFTED = "name,price,\nbolt,7,\nnut,12,50\npin,9,\n"
 
 
@@ -134,3 +138,45 @@ async def test_a_held_row_is_released_after_a_correction_or_with_the_advised_col
         await release_held(create_control_bus(harness.bus), {"kind": "quarantine", "all": True, "reason": "test"})
         await harness.advance(3)
         assert [json.loads(body)["price"] for body in harness.targets["out"].bodies[2:]] == prices
+
+
+async def read_held(harness: Harness) -> list[bytes]:
+    rows = await harness.bus.store.query(lambda db: db.execute(HELD_BODIES).fetchall())
+    return [row[0] for row in rows]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "steps",
+    [
+        BY_ROW,
+        '{ split = "rows", size = 25 }, { map = "line" }',
+        '{ split = "rows" }, { enrich = "stock", with = "{body.name}", into = "body.stock" }, { map = "line" }',
+    ],
+    ids=["alone", "size", "behind enrich"],
+)
+async def test_a_held_row_keeps_its_shifted_value_and_can_be_waived(steps):
+    async with open_harness(config(steps, is_strict=True) + STOCK) as harness:
+        harness.targets["stock"].answer(*[Reply(body=b"{}", media_type="application/json")] * 5)
+        await harness.send("prices", SHIFTED.encode())
+        await harness.settled()
+        assert await read_held(harness) == [b"name,price,\nnut,12,50\n"]
+        waiver = '[[waive]]\ncode = "W481"\nat = "route.prices"\nreason = "a remark"\nuntil = 2999-01-01\n'
+        await harness.apply_config(config(steps, is_strict=True) + STOCK + waiver)
+        await release_held(create_control_bus(harness.bus), {"kind": "quarantine", "all": True, "reason": "test"})
+        await harness.advance(3)
+        assert b'{"name":"nut","price":"12"}' in harness.targets["out"].bodies[-1]
+
+
+@pytest.mark.parametrize(
+    ("rows", "is_noted"),
+    [
+        ("a,7,10\nb,12,50\nTotal,19,\n", False),
+        ("a,7,10\nb,12,50\nSubtotal,19,\nc,1,20\nd,2,30\nSubtotal,3,\n", False),
+        ("a,7,\nb,12,50\nTotal,19,50\n", True),
+        ("a,7,\nb,12,50\nTotal,19,\n", True),
+    ],
+    ids=["totals", "subtotals", "shifted totals", "shifted row"],
+)
+def test_a_line_of_totals_may_leave_the_column_empty(rows, is_noted):
+    assert bool(list_noted(f"name,price,\n{rows}")) == is_noted
