@@ -206,7 +206,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             about="Adds a row of a [lookup.NAME], or the response of a target or route, to the body.",
             options=EnrichOptions,
             main="source",
-            path_options={"arrays": "lists"},
+            path_options={"arrays": "lists", "page": "parameter"},
             open=_open,
             trusted=True,
             traits=lambda options: ["pure"],

@@ -232,7 +232,9 @@ class Linter:
         check_given_fields(self._config, self._diagnostics, self._expressions)
         check_spelt_values(self._config, self._diagnostics, self._expressions, self._bodies)
         check_idle_spellings(self._config, self._diagnostics, self._expressions)
-        IdlePaths(self._config, self._diagnostics, self._context.components, self._fields).check(self._bodies)
+        IdlePaths(self._config, self._diagnostics, self._context.components, self._fields).check(
+            self._bodies, self._expressions
+        )
         check_untyped_columns(self._config, self._diagnostics, self._expressions)
         check_escaped_values(self._config, self._diagnostics, self._expressions, self._context.components.parsed)
         for spec in self._context.components.parsed:

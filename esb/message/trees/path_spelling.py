@@ -11,11 +11,12 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-PathForm = Literal["fields", "lists", "name", "request", "into"]
+PathForm = Literal["fields", "lists", "name", "request", "into", "parameter"]
 """The way in which an option names fields. "fields": names with dots, without `body.`, which pass through lists.
 "lists": the same, and `[*]` may follow a name. "name": one name, at any depth.
 "request": names with dots that a value is written to, where a number is an item and `body.` is optional.
-"into": a `TreePath` without brackets, to which a step writes."""
+"into": a `TreePath` without brackets, to which a step writes.
+"parameter": the name of a query parameter, or such a `TreePath` into a request if it begins with `body.`."""
 
 _Rewrite = tuple[str, str]
 """A pattern and its replacement."""
@@ -71,6 +72,8 @@ def find_misspelling(text: str, form: PathForm, names: FormatNames = ANY_NAMES) 
     """The fault in a path of an option. None for a path that is plausible as it is."""
     if not names.is_xml and _URL.search(text):
         return None
+    if form == "parameter":
+        return _misspelt_parameter(text)
     if form == "name":
         return _misspelt_name(text)
     if names.is_flat:
@@ -148,6 +151,12 @@ def _misspelt_name(text: str) -> Misspelling | None:
     path = _rewrite(text.strip(), _QUOTES, (_ITEM, ""), (r"\[\*\]|\.\*$|[./](?:#text|text\(\))$", ""))
     name = re.split(r"(?<!\s)[./@:](?=\S)", path)[-1]
     return None if name == text else Misspelling(text, name)
+
+
+def _misspelt_parameter(text: str) -> Misspelling | None:
+    """A query parameter may have any name. For an item of a list there is no right spelling."""
+    found = find_body_misspelling(text, ANY_NAMES) if text.startswith("body.") else None
+    return Misspelling(found.name, "") if found is not None and "[" in found.meant else found
 
 
 def _impossible_in_xml(parts: list[str], names: FormatNames) -> str | None:

@@ -145,6 +145,7 @@ TRIED_BELOW = {
     *(f"auth {key}" for key in ("caller_claim", "scope_claim", "groups_claim", "fields")),
     *(f"{adapter} secrets" for adapter in ("source.poll", "target.http", "target.soap")),
     *(f"{kind}.soap mtom" for kind in ("source", "target")),
+    *("source.poll page", "step.enrich page"),
     "step.check check",
     "step.read shape",
 }
@@ -155,7 +156,7 @@ WITHOUT_PATHS = {
     *("source successor", "auth resource", "auth claims", "source.http http", "source.http form"),
     *(f"source.{name} order" for name in ("file", "ftp", "s3", "sftp", "smb")),
     *(f"source.{name} done" for name in ("ftp", "sftp", "smb")),
-    *(f"{owner} {key}" for owner in ("source.poll", "step.enrich") for key in ("page", "cursor")),
+    *("source.poll cursor", "step.enrich cursor"),
     *("source.soap operation", "source.soap path", "target.soap ok", "target.read_file name", "target.http upload"),
     *(f"target.sql {key}" for key in ("lines", "arguments", "statement", "ignore")),
     *(f"step.{name} key" for name in ("decrypt", "encrypt", "hash", "tokenize")),
@@ -372,3 +373,47 @@ def test_the_warning_fails_no_check_of_a_strict_route_and_can_be_waived(tmp_path
     assert '"a/b" in types has no effect, unless a field is really named "a/b"; write "a.b"' in output
     text += '[[waive]]\ncode = "W956"\nat = "route.r0"\nreason = "the name"\nuntil = 2999-12-31\n'
     assert "unless a field" not in run_command("check", "-f", str(write_config(tmp_path, text, FILES)))[1]
+
+
+@pytest.mark.parametrize(
+    "sections",
+    [
+        '[target.t]\nmemory = "t"\naccepts = "c@1"\n[route.r]\nfrom = { memory = "r" }\n'
+        'do = [{ read = "json" }]\nto = ["t"]\n',
+        '[topic.t]\ncontract = "c@1"\n[route.r]\nfrom = { memory = "r" }\ndo = [{ read = "json" }]\nto = ["topic:t"]\n',
+    ],
+    ids=["target", "topic"],
+)
+def test_a_line_of_a_field_list_is_named_at_its_receiver(sections: str) -> None:
+    contract = '[field]\n"Order/Line/Qty" = { type = "int", class = "pii" }\n'
+    assert advised(sections, **{"contracts__c@1": contract}) == QTY
+    assert hints(sections, **{"contracts__c@1": contract.replace("/", ".")}) == []
+
+
+@pytest.mark.parametrize("path", ["Order/Line/Qty", "$.Order.Line[0].Qty"])
+async def test_the_advised_path_in_parse_xml_makes_a_list(path: str, tmp_path: Path) -> None:
+    steps = """{ read = "json" }, { set = { "body.x" = 'parseXml(body.x, [PATH])' } }"""
+    meant = advised(routes([steps.replace("PATH", json.dumps(path))]))
+    assert hints(routes([steps.replace("PATH", json.dumps(meant))])) == []
+    body = json.dumps({"x": XML})
+    [before], [after] = await deliver([(steps, body, path), (steps, body, meant)], tmp_path)
+    assert '"Qty":"007"' in before
+    assert '"Qty":["007"]' in after
+
+
+@pytest.mark.parametrize(
+    "section",
+    [
+        '[route.r]\nto = []\n[route.r.from]\npoll = "POST https://erp.example.org"\nevery = "1m"\n'
+        'body = "a=1"\nitems = "body.data"\npage = PATH\n',
+        '[target.t]\nhttp = "POST https://erp.example.org"\n'
+        + routes(
+            ['{ read = "json" }, { enrich = "t", with = "x", into = "body.r", items = "body.data", page = PATH }']
+        ),
+    ],
+    ids=["poll", "enrich"],
+)
+def test_the_field_of_a_page_number_is_named(section: str) -> None:
+    assert advised(section.replace("PATH", '"body.paging/number"')) == "body.paging.number"
+    for right in ('"body.paging.number"', '"page[number]"'):
+        assert hints(section.replace("PATH", right)) == []

@@ -13,10 +13,13 @@ from esb.config.lint.fields.unknown_fields import FieldAccessChecker
 from esb.config.lint.option_texts import option_place
 from esb.config.model import Config
 from esb.config.sections.component_options import ComponentReader
+from esb.config.sections.expressions import ExpressionChecker
 from esb.config.specs.access import AuthSpec
 from esb.config.specs.components import ComponentSpec, Place, StepSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.ways import steps_of_config
+from esb.expressions import Program
+from esb.expressions.syntax.syntax_tree import Call, Constant, ListLiteral, walk
 from esb.groups import group_pairs
 from esb.message.masking.masks import Mask
 from esb.message.trees.path_spelling import (
@@ -28,6 +31,7 @@ from esb.message.trees.path_spelling import (
 )
 
 _SENT_XML: Final = FormatNames(is_xml=True, has_prefixes=True)
+_PARSED_XML: Final = FormatNames(is_xml=True)
 _MAY_BE_COLUMNS: Final = FormatNames(is_flat=True)
 _NO_EFFECT: Final = "has no effect"
 _STAYS_READABLE: Final = "leaves the value readable"
@@ -35,7 +39,7 @@ _OTHER_FIELD: Final = "writes another field"
 
 
 class IdlePaths:
-    """Checks the paths of `Component.path_options`, the effects of steps, field lists, `hide` and logins."""
+    """Checks the paths of `Component.path_options`, of steps, field lists, `hide`, logins and `parseXml`."""
 
     def __init__(
         self, config: Config, diagnostics: Diagnostics, components: ComponentReader, fields: FieldAccessChecker
@@ -52,13 +56,16 @@ class IdlePaths:
                 self._names_of_format[codec.component.name] = self._names_at[place]
         self._reported: set[tuple[Place, str]] = set()
 
-    def check(self, bodies: Mapping[tuple[str, Place], BodyState]) -> None:
+    def check(self, bodies: Mapping[tuple[str, Place], BodyState], expressions: ExpressionChecker) -> None:
         """Runs the checks. `bodies` has the body in front of each step, by the route and the place."""
         self._check_hidden_names()
         for auth in self._config.auth.values():
             self._check_login(auth)
         for spec in self._components.parsed:
             self._check_options(spec)
+        for place, _, program in expressions.checked:
+            for text in _paths_of_parse_xml(program):
+                self._warn(place, "parseXml", text, find_misspelling(text, "lists", _PARSED_XML), _NO_EFFECT)
         formats = group_pairs((place, body.format) for (_, place), body in bodies.items())
         for step in steps_of_config(self._config):
             for format in formats.get(step.place, [""]):
@@ -90,7 +97,7 @@ class IdlePaths:
         for option, form in spec.component.path_options.items():
             if form == "into":  # `_check_step` knows the format of its body
                 continue
-            effect = _OTHER_FIELD if form == "request" else _NO_EFFECT
+            effect = _OTHER_FIELD if form in ("request", "parameter") else _NO_EFFECT
             for keys, text in _paths_of(spec, option):
                 found = find_misspelling(text, form, names)
                 self._warn(spec.option_place((option, *keys)), option, text, found, effect)
@@ -156,6 +163,14 @@ def _names_of(codec: ComponentSpec) -> FormatNames:
         resolves_names=rules.resolve is not None,
         is_flat=rules.flat,
     )
+
+
+def _paths_of_parse_xml(program: Program) -> Iterator[str]:
+    """The paths that are written as strings in the second argument of `parseXml`."""
+    for node in walk(program.tree):
+        match node:
+            case Call(name="parseXml", arguments=[_, ListLiteral(items=items)]):
+                yield from (item.value for item in items if isinstance(item, Constant) and isinstance(item.value, str))
 
 
 def _paths_of(spec: ComponentSpec, option: str) -> Iterator[tuple[Place, str]]:

@@ -50,7 +50,7 @@ POLL: Final = Component(
     about="Polls an HTTP API at an interval, page by page",
     options=HttpPoll,
     main="poll",
-    path_options={"secrets": "request"},
+    path_options={"secrets": "request", "page": "parameter"},
     source_fields=lambda options: ["url", "index", "count"],
     reach=lambda options: Reach(reads=[options.ca, options.cert, options.key]),
     calls=lambda options, context: [Remote.of_url(options.poll.partition(" ")[2]), *Remote.of_proxy(options.proxy)],
