@@ -159,3 +159,16 @@ def test_the_fields_of_a_header_in_xml_are_hidden() -> None:
     assert Mask().headers({"soap:header": blocks}) == {
         "soap:header": blocks.replace("hunter2", "***").replace("1", "***")
     }
+
+
+@pytest.mark.parametrize(
+    ("rows", "shown"),
+    [
+        ("Miller,Ann,DE123,Ulm\n", "Miller,***,***,Ulm\n"),
+        ("Bob,DE456,Kiel,\nMiller,Ann,DE123,Ulm\n", "Bob,***,Kiel,\nMiller,***,***,Ulm\n"),
+        ("Bob,DE456,Kiel,EUR\nAnn,DE123,Ulm,EUR\n", "Bob,***,Kiel,EUR\nAnn,***,Ulm,EUR\n"),
+    ],
+    ids=["held row", "file", "always filled"],
+)
+def test_a_hidden_value_stays_hidden_in_a_row_that_is_shifted_into_a_nameless_column(rows: str, shown: str) -> None:
+    assert Mask(["iban"]).body(f"name,iban,city,\n{rows}") == f"name,iban,city,\n{shown}"

@@ -7,7 +7,7 @@ import html
 import io
 import json
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice, pairwise
 from typing import Any, Final
 from urllib.parse import unquote_plus
@@ -120,8 +120,11 @@ class NamedFields:
         out = io.StringIO(newline="")
         writer = csv.writer(out, delimiter=delimiter, lineterminator="\r\n" if "\r\n" in text else "\n")
         writer.writerow(names)
+        usual_width = _usual_width(text, delimiter, names)
         for line in lines:
             extra = max(len(line) - len(names), 0) if line and line[-1] else 0  # a hidden value can have moved so far
+            if usual_width < len(names):
+                extra = max(extra, _filled_width(line) - usual_width)
             places = {
                 at: names[start]
                 for start, end in pairwise([*hidden, len(line)])
@@ -159,6 +162,20 @@ class NamedFields:
                 out += [text[done:at], self._alias(found[1], html.unescape(text[at:end]))]
                 done = at = end
         return "".join(out) + text[done:]
+
+
+def _usual_width(text: str, delimiter: str, names: Sequence[str]) -> int:
+    """The number of columns of CSV, without the nameless last ones that only a shifted row may fill."""
+    named_width = _filled_width(names)
+    if named_width == len(names):
+        return named_width
+    _, *widths = (_filled_width(line) for line in _read_rows(text, delimiter) if line)
+    return max(named_width, min(widths)) if len(widths) > 1 else named_width
+
+
+def _filled_width(cells: Sequence[str]) -> int:
+    """The number of cells up to the last one that has a value."""
+    return max((number for number, cell in enumerate(cells, 1) if cell.strip()), default=0)
 
 
 def _read_rows(text: str, delimiter: str) -> Iterator[list[str]]:
