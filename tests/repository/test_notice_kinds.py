@@ -57,6 +57,7 @@ CAUSES = {
     "corrected rows are": ["corrected rows may overwrite"],
     "a repaired request or event": ["a repaired message may overwrite"],
     "a [repeated window]": ["the items of a repeated window"],
+    "a [repeated poll]": ["the items of a repeated poll"],
     "bad rows come back": ["returned rows count as older"],
     "the key of `by`": ["only in the first row"],
     "an SQL statement compares": ["as one string of JSON"],

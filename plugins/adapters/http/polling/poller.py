@@ -136,8 +136,11 @@ class HttpPoller:
             self._regular_progress = None
             self._as_of = None
         unread = reached.doubts.polls[0].position if reached.doubts.polls else reached
-        if is_late and self._options.sends_window_end and unread.count > poll.position.count:
-            self._note_late_items(poll)
+        if is_late and unread.count > poll.position.count:
+            if self._options.sends_window_end:
+                self._note_late_items(poll)
+            else:
+                self._note_items_without_age()
         if reached.doubts.polls:
             return reached.doubts.polls[0]
         return None if is_complete else replace(poll, position=replace(reached, doubts=Doubts()))
@@ -151,6 +154,13 @@ class HttpPoller:
         if is_guarded:
             remedy = "esb held lists those that would overwrite a newer value. To keep the order, write strict = true"
         note_guess(meaning, remedy, is_notice=True, is_information=is_guarded or not route.is_ordered)
+
+    def _note_items_without_age(self) -> None:
+        """Reports a late repeat that no guard covers. It is no problem, because many APIs give the present values."""
+        if self._context.accepted_format().is_ordered:
+            meaning = "the items of a repeated poll arrive after newer ones, and may overwrite newer values"
+            remedy = "check their records at the target, or write strict = true to keep the order"
+            note_guess(meaning, remedy, is_information=True)
 
     async def _read_pages(self, accept: Accept) -> None:
         """Fetches, reads and commits page after page, up to the last one or the limit `pages`."""

@@ -15,7 +15,10 @@ from support.http_peer import Peer, answer, peer
 from support.waiting import until
 
 from esb.admin.control_bus import create_control_bus
+from esb.admin.held.outdated_watch import OutdatedWatch
 from esb.admin.monitoring.health import list_problems
+from esb.admin.monitoring.notice_entries import notice_information
+from esb.admin.store.dead_letter_queries import count_outdated
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.plugin.registry import load_plugins
@@ -33,10 +36,11 @@ TARGET
 to = ["stock", "log"]
 ROUTE
 [route.r.from]
-poll = "GET URL?from={{period.start}}&to={{period.end}}"
+poll = "GET URL?QUERY"
 every = "{EVERY_S}s"
 period.longest = "{EVERY_S}s"
 """
+WITH_END = "from={period.start}&to={period.end}"
 UPSERT = 'sql = "sqlite:///shop.db"\ntable = "stock"\nupsert = "sku"'
 PUT = 'http = "PUT https://shop.example.org/stock/{body.sku}"'
 FILE = 'file = "stock"\nname = "{body.sku}.json"\nexists = "replace"'
@@ -61,12 +65,14 @@ class Shop:
         self.folder = folder
         self.clock = VirtualClock()
         self.windows: list[tuple[float, dict[str, int]]] = []
+        self.query = WITH_END
         self.failing: set[int] = set()
         self.received: dict[str, list[tuple[str, int]]] = {"stock": [], "log": []}
         there.script = [self.respond] * 500
 
     def build_page(self, query: dict[str, str]) -> dict[str, object]:
-        start, end = (datetime.fromisoformat(query[key]).timestamp() for key in ("from", "to"))
+        start = datetime.fromisoformat(query["from"]).timestamp()
+        end = datetime.fromisoformat(query["to"]).timestamp() if "to" in query else self.clock.now()
         found = [number for number, (at, _) in enumerate(self.windows) if start <= at < end]
         if self.failing.intersection(found):
             return {"note": "Bericht wird erstellt"}
@@ -82,6 +88,7 @@ class Shop:
     @asynccontextmanager
     async def running(self, target: str, route: str, source: str) -> AsyncIterator[None]:
         text = CONFIG.replace("TARGET", target).replace("ROUTE", route).replace("URL", self.there.url()) + source
+        text = text.replace("QUERY", self.query)
         registry = load_plugins()
         config = load(write_config(self.folder, text, {}), registry)
         async with open_config_harness(config, registry, self.folder, clock=self.clock, sources=True) as self.bus:
@@ -134,6 +141,16 @@ async def test_a_newer_value_stays_and_all_other_late_items_arrive(shop: Shop, w
     assert sorted(shop.received["log"]) == [("bolt", 1), ("bolt", 2), ("nut", 1), ("nut", 2), ("nut", 3)]
 
 
+async def test_a_late_delivery_is_kept_as_outdated_and_does_not_block_its_key(shop: Shop) -> None:
+    async with shop.running(*WAYS["upsert"]):
+        await shop.pass_a_window()
+        await shop.repeat(1)
+        await OutdatedWatch(shop.bus.bus).check()
+        assert list(map(tuple, await shop.bus.bus.store.query(count_outdated))) == [("r", "stock", "dead", 1)]
+        await shop.poll(nut=4)
+    assert dict(shop.received["stock"]) == {"nut": 4, "bolt": 2}
+
+
 @pytest.mark.parametrize("order", [(1, 2), (2, 1)])
 async def test_two_late_windows_keep_their_order(shop: Shop, order: tuple[int, int]) -> None:
     async with shop.running(*WAYS["upsert"]):
@@ -152,6 +169,18 @@ async def test_a_message_that_has_waited_for_its_turn_keeps_its_age(shop: Shop) 
         await shop.repeat(1)
         assert "after newer ones" in await shop.problems(), "the order counts for the target without keys too"
     assert dict(shop.received["stock"]) == {"nut": 3, "bolt": 2}
+
+
+async def test_a_repeat_without_an_end_sends_all_items_and_says_that_they_are_late(shop: Shop) -> None:
+    """Many such APIs give the present values, so the result may be right."""
+    shop.query = "from={period.start}"
+    async with shop.running(UPSERT, "", f'{ITEMS}\nperiod.overlap = "1s"'):
+        await shop.pass_a_window()
+        await shop.repeat(1)
+        assert not await shop.problems()
+        assert "may overwrite newer values" in str(await notice_information(create_control_bus(shop.bus.bus)))
+    assert shop.received["stock"] == shop.received["log"]
+    assert dict(shop.received["stock"]) == {"nut": 2, "bolt": 2}
 
 
 UNGUARDED = {
