@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 
 from esb.config.model import Config
@@ -17,6 +17,7 @@ from esb.engine.delivery.flow_control import BY_TIME, Pause
 from esb.engine.delivery.lane import Lane
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.peers import Notice, PauseStore
+from esb.engine.register.saved_positions import LEFT_BEHIND
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store import restored_copy
 from esb.engine.store.pause_table import past_pauses, read_pauses
@@ -141,12 +142,48 @@ class Pauses:
             return route.off or route.paused, None
         return stored.reason, stored.until
 
+    def with_replaced_pause(self, route: str, reason: str) -> str:
+        """The reason for a new pause of a route. It names the operator's pause that it replaces: a resume ends both."""
+        earlier = self._stored.get(("route", route))
+        if earlier is None or earlier.by == "bus":
+            return reason
+        return f'{earlier.by or "an operator"} had already paused it ("{earlier.reason}"). Also, {reason}'
+
     async def pause_changed_route(self, route: str, reason: str, cause: Cause) -> None:
         """Pauses a route before its new or changed sources open, also if the disk is full."""
         self._stored["route", route] = StoredPause("route", route, reason, None, "bus", cause)
         self._set_route_pause(route, reason, None)
         with suppress(StoreError):
             await self._store.pauses.set_pause("route", route, reason=reason, by="bus", cause=cause)
+
+    @asynccontextmanager
+    async def undoing_on_failure(self) -> AsyncIterator[None]:
+        """Takes back each `pause_changed_route` of the block if that raises: the old sources then continue."""
+        stored = dict(self._stored)
+        states = {state.route.name: (state.paused, state.paused_until) for state in self._sources}
+        try:
+            yield
+        except Exception:
+            for key, pause in list(self._stored.items()):
+                if pause != stored.get(key):
+                    await self._undo_pause(pause, stored.get(key), states.get(pause.name, (None, None)))
+            self._stored = stored
+            raise
+
+    async def _undo_pause(self, pause: StoredPause, earlier: StoredPause | None, state: PauseState) -> None:
+        """Leaves a route as it is if an operator has paused or resumed it in the meantime."""
+        route = pause.name
+        if any(source.paused == pause.reason for source in self._sources if source.route.name == route):
+            self._set_route_pause(route, *state)
+        with suppress(StoreError):
+            if pause not in await self._store.read(read_pauses):
+                return
+            if earlier is None:
+                await self._store.pauses.clear_pause("route", route, by="bus")
+            else:
+                await self._store.pauses.set_pause(
+                    "route", route, reason=earlier.reason, until=earlier.until, by=earlier.by, cause=earlier.cause
+                )
 
     async def reload(self) -> None:
         """Reads the pauses again: a reload may bring back a target or a route that was paused."""
@@ -185,6 +222,9 @@ class Pauses:
         by_config = by_config and state.paused == old_reason
         if old_reason == new_reason or (state.paused and not by_config):
             return state.paused, state.paused_until
+        stored = self._stored.get(("route", route.name))
+        if stored is not None and stored.cause == LEFT_BEHIND:  # its sources have changed while it was off
+            return self.for_source(route)
         return new_reason, None
 
     async def pause(self, scope: str, name: str, reason: str, *, until: float | None = None, by: str = "") -> None:

@@ -115,13 +115,14 @@ async def switch_config(
         await bus.planners.store_config(config)
         left_behind = await bus.review.count(bus.config, config, moved)
         await bus.pauses.reload()
-        await bus.review.pause_rereading(register, bus.config, config, registry, trusts_stores=bool(origin))
-        await bus.subscriptions.save_position()
-        await bus.inbound.register.save(register)
-        _check_accepting(bus)
-        if commit is not None:
-            await commit()
+        async with bus.pauses.undoing_on_failure():
+            await bus.review.pause_rereading(register, bus.config, config, registry, trusts_stores=bool(origin))
+            await bus.subscriptions.save_position()
+            await bus.inbound.register.save(register)
             _check_accepting(bus)
+            if commit is not None:
+                await commit()
+        _check_accepting(bus)
         left = _swap(bus, ready, moved)
         log.info("configuration %s is running", config.hash[:12])
         log_left_behind(left_behind)

@@ -53,11 +53,6 @@ def _warn(config: Config, forecast: Forecast) -> RouteNote:
     stored = forecast.source.route
     route = config.names.shown("route", stored)
     text = f"{_name_effect(config, forecast)}: {explain_forecast(config, forecast)}"
-    if forecast.was_paused:
-        text = (
-            text.removesuffix(".")
-            + ". If this change only undoes the one that has paused the route, nothing is read again."
-        )
     if forecast.other is not None and forecast.other.route != stored:
         return {"route": "", "text": f"route {route} {text}", "is_serious": True}
     return {"route": route, "text": text, "is_serious": True}

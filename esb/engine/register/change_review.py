@@ -157,9 +157,11 @@ class ChangeReview:
             return
         ask = partial(forecast_sources, register, before, after, registry, trusts_stores=trusts_stores)
         for forecast in await asyncio.to_thread(ask):
-            if forecast.reads_again and forecast.source.route in strict:
-                strict.remove(forecast.source.route)
-                await self._pause(after, forecast.source.route, explain_forecast(after, forecast))
+            route = forecast.source.route
+            if forecast.reads_again and route in strict:
+                strict.remove(route)
+                reason = self._pauses.with_replaced_pause(route, explain_forecast(after, forecast))
+                await self._pause(after, route, reason)
 
     async def _pause(self, config: Config, route: str, reason: str) -> None:
         shown = config.names.shown("route", route)  # the log knows only the names of the running configuration

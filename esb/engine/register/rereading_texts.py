@@ -16,6 +16,8 @@ from esb.redaction import mask_login
 def explain_forecast(config: Config, forecast: Forecast) -> str:
     """The reason of a warning or a pause. `config` is the bound configuration after the change."""
     sentences = list(_list_sentences(config, forecast))
+    if forecast.was_paused:
+        sentences.append("If this change only undoes the one that has paused the route, nothing is read again.")
     if forecast.reads_again and config.is_strict(forecast.source.route):
         route = config.names.shown("route", forecast.source.route)
         sentences.append(f"To let it read, type: esb resume route {route}")

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
+from msgspec.structs import replace
 from support.remote_folders import COMPONENTS, login_for, services_for
 from support.servers.samba import running_samba
 from support.servers.sshd import running_sshd
@@ -22,6 +23,9 @@ from esb.config.loader import load
 from esb.engine.register.naming import match_parts, read_known, with_names
 from esb.engine.register.saved_positions import read_paused
 from esb.engine.register.source_inputs import leaves_files
+from esb.engine.reload import switch_config
+from esb.engine.store.pause_table import read_pauses
+from esb.errors import StoreError
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, write_config
 
@@ -92,6 +96,7 @@ C = table("c")
 TIMER = '{ timer = "tick", every = "1h" }'
 LEFT = '{ file = "in", after = "leave", match = "*.csv" }'
 LEFT_XML = LEFT.replace("csv", "xml")
+OTHER_LEFT = LEFT.replace('"in"', '"other"')
 X_AND_Y = route("x", A) + route("y", B)
 X_PAUSED = ["x starts paused"]
 Y_PAUSED = ["y starts paused"]
@@ -306,3 +311,56 @@ async def test_a_running_route_opens_its_other_folder_paused(tmp_path: Path) -> 
         assert "If this change only undoes" in warning
         await harness.bus.pauses.resume("route", "x")
         assert source.paused is None
+
+
+@asynccontextmanager
+async def start_with_left_files(folder: Path) -> AsyncIterator[Harness]:
+    for name in ("in", "other"):
+        (folder / name).mkdir()
+    async with start(folder, whole(route("x", LEFT)), sources=True) as harness:
+        await read_all(harness)
+        yield harness
+
+
+@pytest.mark.parametrize("reason", [None, "stocktaking"])
+async def test_a_change_that_fails_leaves_the_pauses_as_they_were(tmp_path: Path, reason: str | None) -> None:
+    async def fail() -> None:
+        raise StoreError("the change cannot be recorded")
+
+    async with start_with_left_files(tmp_path) as harness:
+        bus = harness.bus
+        if reason is not None:
+            await bus.pauses.pause("route", "x", reason, by="ann")
+        earlier = await bus.store.read(read_pauses)
+        bus.config.file.write_text(whole(route("x", OTHER_LEFT)))
+        config = replace(load(bus.config.file, bus.registry), bus=bus.config.bus)
+        with pytest.raises(StoreError):
+            await switch_config(bus, config, bus.registry, commit=fail)
+        assert [source.paused for source in bus.inbound.sources] == [reason]
+        assert await bus.store.read(read_pauses) == earlier
+
+
+async def test_the_pause_names_that_of_an_operator_which_it_replaces(tmp_path: Path) -> None:
+    async with start_with_left_files(tmp_path) as harness:
+        await harness.bus.pauses.pause("route", "x", "stocktaking", until=harness.bus.clock.now() + 60, by="ann")
+        await harness.apply_config(whole(route("x", OTHER_LEFT)))
+        [source] = harness.bus.inbound.sources
+        assert str(source.paused).startswith('ann had already paused it ("stocktaking"). Also, source x reads another')
+        assert source.paused_until is None
+
+
+async def test_the_pause_says_that_an_undone_change_reads_nothing_again(tmp_path: Path) -> None:
+    async with start_with_left_files(tmp_path) as harness:
+        await harness.apply_config(whole(route("x", OTHER_LEFT)))
+        await harness.apply_config(whole(route("x", LEFT)))
+        [source] = harness.bus.inbound.sources
+        assert "If this change only undoes" in str(source.paused)
+
+
+async def test_a_route_that_was_off_during_the_change_is_paused_when_it_is_switched_on(tmp_path: Path) -> None:
+    async with start_with_left_files(tmp_path):
+        pass
+    async with start(tmp_path, whole(route("x", OTHER_LEFT) + 'off = "moving"'), sources=True) as harness:
+        await harness.apply_config(whole(route("x", OTHER_LEFT)))
+        [source] = harness.bus.inbound.sources
+        assert "another folder" in str(source.paused)
