@@ -98,9 +98,11 @@ class LineWatch:
             self._ends_with_title = self.has_title([cells])
         self._tail.append(cells)
 
-    def finish(self) -> None:
-        """Checks the last row, for which weaker signs are enough."""
-        self._note_last_totals()
+    def finish(self, width: int | None = None) -> None:
+        """Checks the last row, for which weaker signs are enough.
+
+        The cells beyond `width` may be shifted, so the row above is not compared by them."""
+        self._note_last_totals(width)
         if self._foot != 0:
             self._note_title(foot=(self._foot or 0) + 1)
 
@@ -115,11 +117,13 @@ class LineWatch:
         rows = GuessedRows((self._count,), cure=self._title.cure, foot=foot)
         note_guess(meaning, remedy, is_information="unless strict", rows=rows)
 
-    def _note_last_totals(self) -> None:
+    def _note_last_totals(self, width: int | None) -> None:
         if self._foot is not None or self._count < 2:
             self._note_inner_totals()
             return
         *above, last = self._tail
+        if width is not None and not "".join(last[width:]).strip():
+            above[-1] = above[-1][:width]
         if self._ends_with_totals or _is_totals(last, above, self._count - 1):
             self._ends_with_title = False
             self.totals_numbers.append(self._count)

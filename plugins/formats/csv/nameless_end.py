@@ -32,7 +32,7 @@ class NamelessEnd:
         self._delimiter = delimiter
         # Columns that all first rows fill are not watched, so that the bus reads a regular export only once.
         least_width = min((record.named_width() for record in first if not record.fault), default=0)
-        self._regular_width = max(least_width, len(names))
+        self.regular_width = max(least_width, len(names))
         self._row_count = 0
         self._wide_rows: defaultdict[int, array[int]] = defaultdict(lambda: array("I"))  # their numbers, by width
         self._first_lines: dict[int, int] = {}
@@ -41,7 +41,7 @@ class NamelessEnd:
     def add(self, record: CsvRecord, number: int) -> bool:
         """Records a valid row with its number. Returns whether it may be shifted."""
         self._row_count += 1
-        if not "".join(record.cells[self._regular_width :]).strip():
+        if not "".join(record.cells[self.regular_width :]).strip():
             return False
         if not self._wide_rows:  # only the later rows can tell, so the bus must read ahead
             note_guess("a row may have shifted cells", "", rows=GuessedRows((number,)))

@@ -149,7 +149,7 @@ class RowReader:
                 ready = [possible_foot.popleft() for _ in range(len(possible_foot) - foot_size)]
                 last_row = ready[-1] if ready else last_row
                 yield self._rows_of_records(ready, watch)
-        watch.finish()
+        watch.finish(self._nameless_end.regular_width if self._nameless_end else None)
         self._note_long_rows()
         if self._nameless_end:
             self._nameless_end.finish(watch.totals_numbers)

@@ -180,3 +180,10 @@ async def test_a_held_row_keeps_its_shifted_value_and_can_be_waived(steps):
 )
 def test_a_line_of_totals_may_leave_the_column_empty(rows, is_noted):
     assert bool(list_noted(f"name,price,\n{rows}")) == is_noted
+
+
+async def test_the_row_below_a_shifted_row_is_not_taken_for_totals() -> None:
+    """Its price happens to be the number of rows, and it has fewer values than the shifted row."""
+    async with open_harness(config(is_strict=True)) as harness:
+        sent = await send(harness, "name,price,\nbolt,7,\nnut,12,50\nscrew,3,\n")
+    assert [row["name"] for row in sent] == ["bolt", "screw"]
