@@ -417,3 +417,11 @@ def test_the_field_of_a_page_number_is_named(section: str) -> None:
     assert advised(section.replace("PATH", '"body.paging/number"')) == "body.paging.number"
     for right in ('"body.paging.number"', '"page[number]"'):
         assert hints(section.replace("PATH", right)) == []
+
+
+def test_the_advice_for_a_star_names_both_of_its_meanings(tmp_path: Path) -> None:
+    steps = ['{ read = "xml" }, { encrypt = ["body.Order.*.Note"] }']
+    _, problems = load_with_problems(write_config(tmp_path, HEAD + SECTIONS + routes(steps), FILES), registry(), {})
+    [hint] = [problem.hint for problem in problems if problem.code == "W956"]
+    assert '"body.Order[*].Note" if the star means the items of a list' in hint
+    assert "write the name of that field in its place" in hint

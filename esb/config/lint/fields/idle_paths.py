@@ -151,6 +151,9 @@ class IdlePaths:
         elif found.lacks_root:
             message = f'"{text}" in {owner} {effect} on an element below the root'
         hint = f'write "{found.meant}"' if found.meant else "write each name from the root, with dots between them"
+        if found.meant and "*" in text.split("."):
+            hint += " if the star means the items of a list"
+            hint += ". If it means any field, write the name of that field in its place"
         self._diagnostics.warn(place, "W956", message_prefix(place) + message, hint)
 
 
