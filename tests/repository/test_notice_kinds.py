@@ -29,6 +29,7 @@ CAUSES = {
     "another line has": ["a line within a table"],
     "a line repeats the header": ["repeats the header in another"],
     "a row of CSV has a value": ["a nameless last column"],
+    "a path of `encrypt`": ["differs in upper and lower case"],
     "two sources of a route": ["two sources have brought"],
     "a line of texts": ["names of the header in other places"],
     "a skipped header": ["a skipped header"],

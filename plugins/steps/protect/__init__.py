@@ -6,7 +6,7 @@ values.py has the replacements.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from itertools import count
@@ -33,6 +33,7 @@ from esb import (
     TreePath,
     TreeRules,
     hook,
+    note_guess,
 )
 
 Steps = tuple[str | PathChoice, ...]
@@ -43,10 +44,12 @@ Conversion = Callable[[Keys, Message, TreePath], Callable[[Any], Any]]
 """Makes the function that replaces each value at one path of one message."""
 
 
-def replace_values(body: Any, path: TreePath, rules: TreeRules, convert: Callable[[Any], Any]) -> tuple[Any, int]:
+def replace_values(
+    body: Any, path: TreePath, rules: TreeRules, convert: Callable[[Any], Any], listed_names: Collection[str]
+) -> tuple[Any, int]:
     """Replaces the single values that a path reaches. It reaches the same places as in `remove`, so that a field that
     repeats is never left readable. Returns the new body, and the number of replaced values. Null and empty texts stay.
-    Raises MessageError."""
+    `listed_names` are the names in all paths of the step. Raises MessageError."""
     walk = _Walk(rules, convert)
     steps = rules.resolved(path)[0].steps
     try:
@@ -60,6 +63,9 @@ def replace_values(body: Any, path: TreePath, rules: TreeRules, convert: Callabl
     if rules.drop is not None and _count(body) - _count(rules.without(body, path)) != walk.replaced:
         text = f"{path.text} is a path of its format that this step cannot follow; name the field after a map"
         raise MessageError(text, code="M682", place=path.text)
+    if any(name not in listed_names for name in walk.similar_names):
+        meaning = f"{path.text} does not match a field whose name differs in upper and lower case, so its value stays"
+        note_guess(meaning, "write the name as the message has it, or list both spellings", is_information=True)
     return changed, walk.replaced
 
 
@@ -68,6 +74,8 @@ class _Walk:
         self._rules = rules
         self._convert = convert
         self.replaced = 0
+        self.similar_names: set[str] = set()
+        """The names that would have matched a missing name of the path, but for their letter case."""
 
     def follow(self, tree: Any, steps: Steps) -> Any:
         if not steps or tree is None or tree == "":
@@ -82,7 +90,11 @@ class _Walk:
         if type(tree) is list:
             return [self.follow(item, steps) for item in tree]
         if isinstance(tree, dict):
-            return {**tree, step: self.follow(tree[step], steps[1:])} if step in tree else tree
+            if step in tree:
+                return {**tree, step: self.follow(tree[step], steps[1:])}
+            missing = step.casefold()
+            self.similar_names.update(name for name in tree if str(name).casefold() == missing)
+            return tree
         if not (rules.numbered or rules.xml):
             raise MessageError("cannot be reached: it leads through a single value", code="M282")
         return self.follow(tree, steps[1:]) if step == ("#text" if rules.xml else "1") else tree
@@ -132,6 +144,7 @@ class ReplaceFields:
     def __init__(self, name: str, options: DecryptOptions, convert: Conversion, context: Context) -> None:
         self._name = name
         self._paths = [path.in_format(context.config_format) for path in _parse_paths(options)]
+        self._names = {name for path in self._paths for name in path.keys}
         self._secret = options.key
         self._key_id = options.key_id if isinstance(options, ProtectOptions) else None
         self._convert = convert
@@ -162,7 +175,8 @@ class ReplaceFields:
         body = message.body
         missed = []
         for path in self._paths:
-            body, replaced = replace_values(body, path, message.tree_rules, self._convert(keys, message, path))
+            convert = self._convert(keys, message, path)
+            body, replaced = replace_values(body, path, message.tree_rules, convert, self._names)
             if not replaced:
                 missed.append(path)
         return body, missed
