@@ -71,7 +71,8 @@ def building_config() -> Iterator[None]:
     if gc.get_threshold() != GC_THRESHOLDS:
         yield
         return
-    gc.collect(1)  # Collect first: freeze() would keep this garbage for ever.
+    gc.unfreeze()  # else a replaced configuration would stay for ever
+    tune_gc()
     gc.disable()
     try:
         yield

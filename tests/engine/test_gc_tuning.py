@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import weakref
 from collections.abc import Iterator
 
 import pytest
@@ -42,3 +43,19 @@ def test_a_process_that_only_uses_the_bus_keeps_its_collector_as_it_is() -> None
         config = [[]]
         assert gc.isenabled()
     assert looked_at(config)
+
+
+class Cycle:
+    def __init__(self) -> None:
+        self.itself = self
+
+
+@pytest.mark.usefixtures("settled")
+def test_a_cycle_that_was_alive_at_a_reload_is_freed_later() -> None:
+    with building_config():
+        cycle = Cycle()
+    left = weakref.ref(cycle)
+    del cycle
+    with building_config():
+        pass
+    assert left() is None
