@@ -259,6 +259,7 @@ __all__ = [
     "serve_stand_in",
     "serve_streams",
     "shown",
+    "sized_cache",
     "spell_columns",
     "spell_moment",
     "spell_number",

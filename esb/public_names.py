@@ -3,6 +3,7 @@
 # mypy: implicit-reexport
 # ruff: noqa: F401
 
+from esb.caches import sized_cache
 from esb.clock import Clock
 from esb.config.tables.csv_cells import CellType, Mark, cell_number, cell_value, typed_value
 from esb.errors import (

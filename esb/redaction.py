@@ -8,10 +8,10 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
+from esb.caches import sized_cache
 from esb.errors import SecretMissing
 
 MAX_CACHED_NAMES: Final = 4096
@@ -60,7 +60,7 @@ def is_hidden_name(name: str) -> bool:
     return is_secret(name) or _KEY_NAME.search(name) is not None
 
 
-@lru_cache(maxsize=MAX_CACHED_NAMES)
+@sized_cache(MAX_CACHED_NAMES)
 def is_login_header(name: str) -> bool:
     """Whether the name of a header says that it carries a login."""
     return name.lower() in LOGIN_HEADERS or is_secret(name) or _LOGIN_WORD.search(name) is not None

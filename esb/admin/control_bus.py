@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from esb.admin.access.redactor import Redactor, open_redactor
 from esb.admin.messages.backlog import Backlog
-from esb.admin.messages.past_configs import LoadedConfig, PastConfigs
+from esb.admin.messages.past_configs import LoadedConfig, PastConfigs, create_router_cache
 from esb.admin.request_parsing import BusNotRunning, check_name
 from esb.admin.request_types import Unmasking
 from esb.admin.store import message_queries
@@ -17,7 +17,6 @@ from esb.admin.store.route_figures import AcceptedCounter
 from esb.admin.store_access import StoreAccess, writable_access
 from esb.config.model import Config
 from esb.engine.bus import Bus
-from esb.engine.routing.content_router import Router
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.message.part_names import Names
 
@@ -34,7 +33,7 @@ class ControlBus:
         self.query = access.query
         self.accepted = AcceptedCounter()
         self.edit_lock = asyncio.Lock()
-        self._routers: dict[tuple[str, str], tuple[Router | None, bool]] = {}
+        self._routers = create_router_cache()
         self._loaded: dict[str, LoadedConfig] = {}
         self._remembered: tuple[Config, dict[str, Any]] = (config, {})
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from functools import lru_cache
 from types import CodeType
 from typing import Any, Final
 
+from esb.caches import sized_cache
 from esb.errors import ExpressionError, MissingField
 from esb.expressions.checks.operator_types import variable_type
 from esb.expressions.error_mapping import ErrorMapper, hide_values
@@ -143,7 +143,7 @@ def _paths(node: Any, known_paths: Mapping[str, str | None]) -> Iterator[str]:
                 yield from _paths(part, known_paths)
 
 
-@lru_cache(4096)
+@sized_cache(4096, max_bytes=32_000_000)
 def compile_source(source: str) -> CodeType:
     """Compiles generated source. Cached: most expressions are the same in the next configuration."""
     return compile(source, CODE_FILE_NAME, "exec")

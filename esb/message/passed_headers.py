@@ -9,12 +9,12 @@ from base64 import b64decode
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 from fnmatch import translate
-from functools import lru_cache
 from typing import Any, Final, Literal
 
 import msgspec
 from msgspec import Struct
 
+from esb.caches import sized_cache
 from esb.message.message import Delivery
 
 FORMS_HEADER: Final = "esb-header-forms"
@@ -209,14 +209,14 @@ def _matcher(patterns: Sequence[str]) -> Callable[[str], bool]:
     """Returns whether a name matches one of the patterns. The headers of esb match none."""
     pattern = re.compile("|".join(map(translate, patterns)) or "(?!)", re.IGNORECASE)
 
-    @lru_cache(1024)
+    @sized_cache(1024)
     def passes(name: str) -> bool:
         return not name.lower().startswith(("esb-", KAFKA_NAMES_HEADER)) and pattern.match(name) is not None
 
     return passes
 
 
-@lru_cache(256)
+@sized_cache(256)
 def _forms_of(text: str) -> Mapping[str, _Form]:
     try:
         return _decode_forms(text)
@@ -224,7 +224,7 @@ def _forms_of(text: str) -> Mapping[str, _Form]:
         return {}
 
 
-@lru_cache(256)
+@sized_cache(256)
 def _kafka_names_of(text: str) -> Mapping[str, str]:
     try:
         return _decode_names(text)

@@ -9,11 +9,11 @@ import tempfile
 import threading
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from functools import lru_cache
 from importlib import resources
 from pathlib import Path
 from typing import Any, Final
 
+from esb.caches import sized_cache
 from esb.message.schemas import Schema, reference_file
 
 _ROOT: Final = "esb-schema.proto"
@@ -42,7 +42,7 @@ _CONFLUENT_FILES: Final = {
 _LOCK: Final = threading.Lock()
 
 
-@lru_cache(maxsize=64)
+@sized_cache(64, max_bytes=16_000_000)
 def compile_proto(schema: Schema) -> Any:
     """The `FileDescriptor` of a Protobuf schema, in a pool of its own. Raises ValueError with the compiler's first
     error, which has line and column."""

@@ -9,17 +9,18 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
-from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future, wait
 from typing import Any, Final, NamedTuple, TypeVar
 
+from esb.caches import SizedCache, measure_bytes
 from esb.errors import DecodeError, NotReady, describe
 from esb.network.schema_registry import SchemaRegistry
 from esb.plugin.watchdog import allow_waiting
 
 MAX_ANSWERS: Final = 1000
 """Schemas and ids in memory, and as many refusals. The one that was not used for the longest time is dropped."""
+MAX_CACHE_BYTES: Final = 64_000_000
 MAX_REQUESTS: Final = 16
 """Answers that are fetched at the same time."""
 REFUSAL_LIFE_S: Final = 5.0
@@ -53,8 +54,8 @@ class SchemaCache:
     def __init__(self, registry: SchemaRegistry, report: Callable[[str, str], None]) -> None:
         self._registry = registry
         self._report = report
-        self._answers: OrderedDict[Hashable, Any] = OrderedDict()
-        self._refusals: OrderedDict[Hashable, _Refusal] = OrderedDict()
+        self._answers: SizedCache[Hashable, Any] = SizedCache(max_entries=MAX_ANSWERS, max_bytes=MAX_CACHE_BYTES)
+        self._refusals: SizedCache[Hashable, _Refusal] = SizedCache(max_entries=MAX_ANSWERS, max_bytes=MAX_CACHE_BYTES)
         self._requests: dict[Hashable, _Request] = {}
         self._lock = threading.Lock()
         self._closed = threading.Event()
@@ -77,9 +78,8 @@ class SchemaCache:
 
     def _get_or_request(self, key: Hashable, subject: str, fetch: Callable[[SchemaRegistry], T]) -> T:
         with self._lock:
-            if key in self._answers:
-                self._answers.move_to_end(key)
-                answer: T = self._answers[key]
+            answer: T | None = self._answers.get(key)
+            if answer is not None:
                 return answer
             refusal = self._refusals.get(key)
             if refusal is not None and time.monotonic() < refusal.until:
@@ -119,12 +119,10 @@ class SchemaCache:
                 return
             delay_s = min(delay_s * 2, MAX_RETRY_DELAY_S)
 
-    def _end(self, key: Hashable, results: OrderedDict[Hashable, Any], result: Any) -> None:
+    def _end(self, key: Hashable, results: SizedCache[Hashable, Any], result: Any) -> None:
+        size = measure_bytes((key, result), MAX_CACHE_BYTES)  # before the lock, for which the event loop may wait
         with self._lock:
-            results.pop(key, None)
-            results[key] = result
-            if len(results) > MAX_ANSWERS:
-                results.popitem(last=False)
+            results.put(key, result, size)
             del self._requests[key]
             self._report_health()
 

@@ -13,12 +13,13 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from esb.admin.changes.applying import load_config
 from esb.admin.request_parsing import NotFound, NotStored
 from esb.admin.store_access import StoreAccess
+from esb.caches import SizedCache
 from esb.clock import SystemClock
 from esb.config.hidden_rows import find_hidden_comparison, name_row
 from esb.config.loader import load
@@ -43,9 +44,13 @@ from esb.plugin.registry import Registry
 
 MAX_ROUTERS = 64
 """Compiled case lists that are cached."""
+MAX_ROUTER_CACHE_BYTES = 32_000_000
+"""A case list of 5,000 rows with three conditions has 23 MB."""
 KEEP_LOADED_S = 300.0
-"""Seconds for which a loaded configuration is cached. An operator views several of its messages, and loading 500 routes
-takes half a second."""
+"""Seconds for which a loaded configuration or a case list is cached. An operator views several of its messages, and
+loading 500 routes takes half a second."""
+
+RouterCache = SizedCache[tuple[str, str], tuple[Router | None, bool]]
 
 _decode_decisions = msgspec.msgpack.Decoder(DecisionLog).decode
 
@@ -67,6 +72,10 @@ class LoadedConfig:
         self.config = replace(load_definition(file, registry, stored, folder / "files"), hash=name)
 
 
+def create_router_cache() -> RouterCache:
+    return SizedCache(max_entries=MAX_ROUTERS, max_bytes=MAX_ROUTER_CACHE_BYTES)
+
+
 @hook_spec
 def esb_unstored() -> Callable[[sqlite3.Connection, str], str] | None:
     """Returns a query for the whereabouts of an accepted message that is in no store. It gives "" for an unknown id."""
@@ -79,7 +88,7 @@ class PastConfigs(Struct, frozen=True):
     config: Config
     access: StoreAccess
     bus: Bus | None
-    routers: dict[tuple[str, str], tuple[Router | None, bool]]
+    routers: RouterCache = field(default_factory=create_router_cache)
     loaded: dict[str, LoadedConfig] = {}
 
     @property
@@ -180,11 +189,7 @@ class PastConfigs(Struct, frozen=True):
         if not (decisions.cases or decisions.missing or decisions.step == "cases"):
             return ()
         key = unpack_values(journey.trace).get(DECIDED_BY_KEY, journey.config_hash), journey.message.route
-        if key not in self.routers:
-            if len(self.routers) >= MAX_ROUTERS:
-                self.routers.clear()
-            self.routers[key] = await self._build_router(*key)
-        router, has_hidden_rows = self.routers[key]
+        router, has_hidden_rows = await self._find_router(key)
         if router is None:
             return []
         cases = router.restore(decisions.cases, decisions.missing, decisions.leaves)
@@ -193,6 +198,14 @@ class PastConfigs(Struct, frozen=True):
         mask = Mask(self.config.hidden_fields)
         return [_hide_constants(case, mask) for case in cases]
 
+    async def _find_router(self, key: tuple[str, str]) -> tuple[Router | None, bool]:
+        found = self.routers.get(key)
+        if found is None:
+            found = await self._build_router(*key)
+            await asyncio.to_thread(self.routers.put, key, found)  # measuring a large table takes a second
+            asyncio.get_running_loop().call_later(KEEP_LOADED_S, self.routers.discard, key)
+        return found
+
     async def _build_router(self, name: str, route: str) -> tuple[Router | None, bool]:
         """The router, and whether the keys of its table are hidden values."""
         try:
@@ -200,7 +213,7 @@ class PastConfigs(Struct, frozen=True):
                 spec = config.routes.get(route)
                 if spec is None:
                     return None, False
-                router = build_router(spec, build_environment(config, self.registry))
+                router = await asyncio.to_thread(build_router, spec, build_environment(config, self.registry))
                 return router, find_hidden_comparison(config, route) is not None
         except ConfigUnavailable:
             return None, False

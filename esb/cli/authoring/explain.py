@@ -204,5 +204,5 @@ async def _open_config_at(today: Config, at: str | None) -> AsyncIterator[Config
         if not changes:
             raise ConfigUnavailable(f"no configuration was running here at {at}")
         change, access = max(changes, key=lambda item: item[0].at)
-        async with PastConfigs(today, access, None, {}).open_config(change.plan.after) as config:
+        async with PastConfigs(today, access, None).open_config(change.plan.after) as config:
             yield config

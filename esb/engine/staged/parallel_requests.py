@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from hashlib import sha256
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.caches import SizedCache
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.purpose import call_as_repeat
 from esb.engine.routing.requests import (
@@ -29,6 +29,14 @@ from esb.plugin.remote_steps import Answer, Question, requested_route
 MAX_CACHED_REPLIES = 10_000
 """The number of replies that are cached for other messages."""
 MAX_CACHED_REPLY_BYTES = 65_536
+MAX_REPLY_CACHE_BYTES = 64_000_000
+"""Room for the full number of replies of 5 kB each."""
+
+
+class _CachedReply(Struct, frozen=True):
+    since: float
+    answer: Answer
+    target: str
 
 
 class ReplyCache:
@@ -36,28 +44,32 @@ class ReplyCache:
     restart."""
 
     def __init__(self) -> None:
-        self._answers: OrderedDict[str, tuple[float, Answer, str]] = OrderedDict()
+        self._replies: SizedCache[str, _CachedReply] = SizedCache(
+            max_entries=MAX_CACHED_REPLIES, max_bytes=MAX_REPLY_CACHE_BYTES
+        )
+        self._longest_reuse_s = 0.0
 
     def get(self, key: str, reuse_seconds: Callable[[Answer], float], now: float) -> Answer | None:
         """The cached reply to a request; None when there is none, or it is too old for the step that asks."""
-        since, answer, _ = self._answers.get(key, (0.0, None, ""))
-        return answer if answer is not None and since <= now < since + reuse_seconds(answer) else None
+        cached = self._replies.get(key)
+        if cached is None:
+            return None
+        reuse_s = reuse_seconds(cached.answer)
+        self._longest_reuse_s = max(self._longest_reuse_s, reuse_s)
+        return cached.answer if cached.since <= now < cached.since + reuse_s else None
 
-    def put(self, key: str, target: str, answer: Answer, now: float) -> None:
-        """Caches a reply, unless it is too large."""
-        if len(answer.body) > MAX_CACHED_REPLY_BYTES:
-            return
-        self._answers[key] = now, answer, target
-        self._answers.move_to_end(key)
-        while len(self._answers) > MAX_CACHED_REPLIES:
-            self._answers.popitem(last=False)
+    def put(self, key: str, target: str, answer: Answer, now: float, reuse_s: float) -> None:
+        """Caches a reply, unless it is too large. Steps share replies, so only those that are too old for every step
+        are removed."""
+        self._longest_reuse_s = max(self._longest_reuse_s, reuse_s)
+        self._replies.discard_oldest_while(lambda cached: cached.since + self._longest_reuse_s <= now)
+        if len(answer.body) <= MAX_CACHED_REPLY_BYTES:
+            self._replies.put(key, _CachedReply(now, answer, target))
 
     def forget(self, targets: Collection[str]) -> None:
         """Removes the replies of these targets and of all routes, which may reply differently under a new
         configuration."""
-        for key, (_, _, target) in list(self._answers.items()):  # a thread may add to them meanwhile
-            if target in targets or requested_route(target) is not None:
-                self._answers.pop(key, None)
+        self._replies.discard_where(lambda item: item.target in targets or requested_route(item.target) is not None)
 
 
 class NewRequest(Struct, frozen=True):
@@ -152,9 +164,11 @@ class ParallelRequests:
 
     def _cache_reply(self, waiting: Resumed, request: Question, reply: Answer, now: float) -> None:
         """Plans the request again for its key, because the steps of its target may have set headers."""
-        if waiting.step.step.reuse_seconds(reply) > 0:
+        reuse_s = waiting.step.step.reuse_seconds(reply)
+        if reuse_s > 0:
             planned = call_as_repeat(waiting.request, request, request_numbers(waiting.stop).start, None)
-            self.cache.put(_cache_key(waiting, request, planned.delivery, reply.about), request.target, reply, now)
+            key = _cache_key(waiting, request, planned.delivery, reply.about)
+            self.cache.put(key, request.target, reply, now, reuse_s)
 
     def replay(self, waiting: Resumed, reply_to: ReplySource) -> dict[str, Answer] | UnknownReplies | None:
         """The known replies, if they are enough for the step."""

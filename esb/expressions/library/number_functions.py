@@ -6,11 +6,11 @@ import math
 import re
 from collections.abc import Callable
 from decimal import ROUND_CEILING, ROUND_DOWN, ROUND_FLOOR, ROUND_HALF_UP, Decimal
-from functools import lru_cache
 from typing import Any, Final
 
 from msgspec import Struct
 
+from esb.caches import sized_cache
 from esb.errors import ExpressionError
 from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.library.argument_values import NUMBER_OR_TEXT, text_argument
@@ -89,7 +89,7 @@ class NumberPattern(Struct, frozen=True):
     negative: tuple[str, str]
 
 
-@lru_cache(1000)
+@sized_cache(1000)
 def parse_pattern(text: str) -> NumberPattern:
     """Reads a pattern. A second one behind a semicolon gives the signs of a negative number. Raises ExpressionError."""
     first, semicolon, second = text.partition(";")

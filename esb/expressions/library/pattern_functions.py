@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from functools import lru_cache
 from itertools import islice
 from typing import Any, Final
 
+from esb.caches import sized_cache
 from esb.errors import ExpressionError
 from esb.expressions.library.text_functions import compile_pattern, require_int, require_texts, text_too_long
 from esb.expressions.operators import MAX_LENGTH, Meter, UnreadableValue
@@ -27,7 +27,7 @@ def _matches(meter: Meter, text: str, pattern: str) -> Iterator[Any]:
             yield found
 
 
-@lru_cache(maxsize=1000)
+@sized_cache(1000)
 def parse_replacement(replacement: str, pattern: str) -> tuple[str | int, ...]:
     """Returns the texts and the numbers of groups in a replacement. Raises ExpressionError."""
     groups = compile_pattern(pattern).groups

@@ -5,9 +5,9 @@ from __future__ import annotations
 import base64
 import binascii
 from collections.abc import Mapping
-from functools import lru_cache
 from typing import Any, Final
 
+from esb.caches import sized_cache
 from esb.errors import BudgetExceeded, ExpressionError
 from esb.expressions.library.conversions import to_string
 from esb.expressions.operators import MAX_LENGTH, TypeMismatch, UnreadableValue
@@ -176,7 +176,12 @@ def quote(value: Any) -> str:
     return f'"{value.translate(_QUOTE_ESCAPES)}"'
 
 
-@lru_cache(maxsize=1000)
+def _measure_pattern(pattern: Any) -> int:
+    """RE2 allocates its programs itself: one for each direction, with about 16 bytes for an instruction."""
+    return 32 * int(pattern.programsize)
+
+
+@sized_cache(1000, max_bytes=64_000_000, measure=_measure_pattern)
 def compile_pattern(text: str) -> Any:
     """Compiles an RE2 pattern. Raises ExpressionError."""
     import re2  # here, because it takes 3 MB of memory

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
-from functools import lru_cache
 from typing import Any, Final
 
+from esb.caches import sized_cache
 from esb.expressions.file_numbers import Mark, cell_number
 from esb.redaction import quoted
 
@@ -52,7 +52,7 @@ def number_of(value: Any, mark: Mark = ".") -> Decimal | None:
     return Decimal(value) if is_number(value) else None
 
 
-@lru_cache(_CACHED_VALUES)
+@sized_cache(_CACHED_VALUES, max_bytes=64_000_000)
 def _read_number(text: str, mark: Mark) -> Decimal | None:
     return cell_number(text.strip(), mark) if _NUMBER_LIKE.fullmatch(text.strip()) else None
 
@@ -79,7 +79,7 @@ def leaves_of(tree: Any, most_items: int = 20) -> Iterator[Any]:
         yield tree
 
 
-@lru_cache(_CACHED_VALUES)
+@sized_cache(_CACHED_VALUES, max_bytes=64_000_000)
 def loose_keys(text: str) -> frozenset[str]:
     """Keys that other spellings and parts of a value share with it: the text, its words, and its digits."""
     folded = text.casefold().strip()[:200]

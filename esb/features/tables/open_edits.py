@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -15,6 +14,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.caches import sized_cache
 from esb.config.durable_write import write_whole
 from esb.config.locations import bus_data_folder, read_companion_files
 from esb.config.model import Config
@@ -100,7 +100,7 @@ def read_edits(data: Path, name: str) -> OpenEdits | None:
         raise ConfigError(Problem("E350", f"{path} cannot be read: {error}", hint)) from None
 
 
-@lru_cache(maxsize=32)
+@sized_cache(32, max_bytes=16_000_000)
 def _decode(path: Path, cache_key: object) -> OpenEdits:
     return msgspec.msgpack.decode(path.read_bytes(), type=OpenEdits)
 

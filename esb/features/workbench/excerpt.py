@@ -6,11 +6,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from functools import lru_cache
 from typing import Final
 
 from msgspec import Struct
 
+from esb.caches import sized_cache
 from esb.config.toml.positions import Positions
 from esb.groups import group_by, group_pairs
 
@@ -47,7 +47,7 @@ class Section(Struct, frozen=True):
         return self.key.partition(".")[2]
 
 
-@lru_cache(64)
+@sized_cache(64)
 def split_sections(text: str) -> Sequence[Section]:
     """The sections of a text, which together are that text."""
     starts = [(0, "")]

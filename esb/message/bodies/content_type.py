@@ -5,12 +5,12 @@ from __future__ import annotations
 import codecs
 import re
 from collections.abc import Callable, Iterable, Iterator
-from functools import lru_cache
 from itertools import chain
 from typing import Final
 
 from msgspec import Struct
 
+from esb.caches import sized_cache
 from esb.errors import DecodeError
 
 _PARAMETER: Final = re.compile(r';\s*([^\s=;]+)\s*=\s*("[^"]*"|[^;]*)')
@@ -41,7 +41,7 @@ class ContentType(Struct, frozen=True):
     """The whole header without that parameter."""
 
     @staticmethod
-    @lru_cache(256)
+    @sized_cache(256)
     def parse(text: str) -> ContentType:
         """Reads a header. Any text is accepted."""
         name = text.partition(";")[0].strip().lower()

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from functools import lru_cache
 from itertools import islice
 from typing import Final
+
+from esb.caches import sized_cache
 
 _WESTERN: Final = (
     "äöüßÄÖÜ",
@@ -74,7 +75,7 @@ def _foreign_words(data: bytes) -> tuple[bytes, ...]:
     return tuple(islice(words, _MAX_WORDS))
 
 
-@lru_cache(maxsize=32)
+@sized_cache(32)
 def _score(words: tuple[bytes, ...], encoding: str) -> int:
     """Scores the words in an encoding. Below 0 they have more impossible letters than usual ones."""
     languages = _CANDIDATES.get(encoding, _WESTERN)

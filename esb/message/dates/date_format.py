@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 from datetime import UTC, datetime, tzinfo
-from functools import lru_cache
 from typing import Final
 
 from msgspec import Struct
+
+from esb.caches import sized_cache
 
 YEARS: Final = frozenset("YyG")
 HOURS: Final = frozenset("HIkl")
@@ -52,7 +53,7 @@ class ParsedFormat(Struct, frozen=True, cache_hash=True):
     has_time: bool
 
 
-@lru_cache(1000)
+@sized_cache(1000)
 def parse_format(text: str) -> ParsedFormat:
     """Splits any text. A directive that does not exist is a part too: `faults` reports it."""
     parts = _split(text)

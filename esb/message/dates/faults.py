@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from functools import lru_cache
 from typing import Final, NamedTuple
 
+from esb.caches import sized_cache
 from esb.message.dates.date_format import DAYS, FRACTIONS, HOURS, YEARS, ParsedFormat, Part, parse_format
 from esb.message.dates.reading import READABLE, meaning_of
 
@@ -35,7 +35,7 @@ class Fault(NamedTuple):
     hint: str
 
 
-@lru_cache(1000)
+@sized_cache(1000)
 def find_fault(text: str, *, is_read: bool) -> Fault | None:
     """The first fault of a format for reading or for writing; None for a sound one."""
     if len(text) > MAX_FORMAT_CHARACTERS:

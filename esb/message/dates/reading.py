@@ -11,6 +11,7 @@ from zoneinfo import ZoneInfo
 
 from msgspec import Struct
 
+from esb.caches import sized_cache
 from esb.message.dates.date_format import FRACTIONS, ParsedFormat, Part, fraction_digits, read_offset
 from esb.message.dates.names import ENGLISH, Language, month_numbers, weekday_numbers
 
@@ -128,7 +129,7 @@ _cached_day: Final = lru_cache(2048)(DateReader.parse_day)
 """The rows and messages of a business name the same few hundred days again and again."""
 
 
-@lru_cache(1000)
+@sized_cache(1000, max_bytes=16_000_000)
 def date_reader(form: ParsedFormat, language: Language = ENGLISH, first_year: int = 1950) -> DateReader:
     """The reader of a format."""
     return DateReader(form, language, first_year)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import UTC, date, datetime, timedelta, tzinfo
-from functools import lru_cache
 from operator import attrgetter
 from typing import Any, Final
 
+from esb.caches import sized_cache
 from esb.message.dates.date_format import FRACTIONS, ParsedFormat, Part, fraction_digits
 from esb.message.dates.names import ENGLISH, Language
 from esb.message.values.days import moment_in, shown_in
@@ -55,7 +55,7 @@ class DateWriter:
         return self._template % tuple([field(shown, nanosecond) for field in self._fields])
 
 
-@lru_cache(1000)
+@sized_cache(1000)
 def date_writer(form: ParsedFormat, language: Language) -> DateWriter:
     """The writer of a format."""
     return DateWriter(form, language)

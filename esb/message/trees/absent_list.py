@@ -8,6 +8,7 @@ from functools import lru_cache
 from itertools import islice
 from typing import Any, Final
 
+from esb.caches import sized_cache
 from esb.errors import MessageError
 from esb.message.xml.element_text import is_attribute
 
@@ -54,7 +55,7 @@ def _is_child(key: str) -> bool:
     return not is_attribute(key) and key != "links"
 
 
-@lru_cache(4096)
+@sized_cache(4096)
 def is_misspelling(name: str, other: str) -> bool:
     """Whether a name may be another one with a typing error, or with other capitals, prefix or `@`. `Line1` and `Line2`
     are two fields."""
@@ -64,7 +65,7 @@ def is_misspelling(name: str, other: str) -> bool:
     return one == two or (has_same_digits and not one.isdigit() and _is_typo(two, one))
 
 
-@lru_cache(1024)
+@sized_cache(1024)
 def is_list_of(owner: str, name: str) -> bool:
     """Whether a name is that of a list of the other: `Lines`, `OrderLines`, `LineList` or `ArrayOfLine` of `Line`."""
     item = _letters(name)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import UTC, tzinfo
-from functools import lru_cache
 from typing import Any, Final
 
+from esb.caches import sized_cache
 from esb.message.trees.tree_types import TreeTypes
 from esb.message.values.typed_keys import TypedFrom
 
@@ -115,7 +115,7 @@ def full_names(scope: Any, names: tuple[str, ...]) -> tuple[str, ...]:
     return (*(getattr(scope, "item_names", ()) or ("", ONE_ITEM)), *names[1:])
 
 
-@lru_cache(1024)
+@sized_cache(1024)
 def without_indexes(names: tuple[str, ...]) -> tuple[str, ...]:
     """The names of a path without `ONE_ITEM`."""
     return tuple(name for name in names if name != ONE_ITEM)

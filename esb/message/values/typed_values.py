@@ -16,9 +16,10 @@ plain texts. msgspec and some drivers refuse subclasses: give them `plain_text(v
 from __future__ import annotations
 
 import re
-from functools import lru_cache
 from operator import is_
 from typing import Any, ClassVar, Final
+
+from esb.caches import sized_cache
 
 DEFAULT_POINT: Final = "default"
 """The decimal mark of a table or a response that declares none: a point, and no separators of thousands."""
@@ -244,7 +245,7 @@ def may_repeat(value: Any) -> bool | None:
     return getattr(value, "repeats", None) if isinstance(value, TypedText) else None
 
 
-@lru_cache(4096)
+@sized_cache(4096)
 def _field_name(key: str, repeats: bool) -> _FieldName:
     name = _FieldName(key)
     name.repeats = repeats

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from functools import lru_cache
 from typing import Any, Final
 
+from esb.caches import sized_cache
 from esb.clock import Clock
 from esb.errors import NoCredentials, Unauthorized
 from esb.plugin.callers import Caller, Credentials
@@ -44,7 +44,7 @@ def comparable_name(name: str) -> str:
     return name if name.startswith(("URI:", "email:")) else re.sub(r"((?<!\\)(?:\\\\)*,) +", r"\1", name)
 
 
-@lru_cache(maxsize=256)
+@sized_cache(256)
 def _read_certificate(der: bytes) -> tuple[Mapping[str, Any], frozenset[str], float]:
     """The claims of a certificate, all its names, and its end."""
     from cryptography import x509

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from msgspec import Struct, msgpack
 
+from esb.caches import SizedCache
 from esb.clock import Clock, SystemClock
 from esb.errors import NoCredentials, Unauthorized
 from esb.plugin.callers import Caller, Credentials
@@ -19,6 +20,7 @@ LEEWAY_S: Final = 30.0
 MAX_TOKEN_CHARS: Final = 16_384
 MAX_ID_CHARS: Final = 255
 MAX_CACHED_TOKENS: Final = 4096
+MAX_TOKEN_CACHE_BYTES: Final = 32_000_000
 _ID_CLAIMS: Final[tuple[str, ...]] = ("sub", "client_id", "azp", "appid")
 _SCOPE_CLAIMS: Final = ("scope", "scp")
 _KIND_CLAIMS: Final = ("token_type", "token_use", "typ")
@@ -136,21 +138,22 @@ def check_binding(caller: Caller, credentials: Credentials) -> None:
 
 
 class TokenCache:
-    """The callers of the tokens that were last checked. The oldest entry makes room for a new one."""
+    """The callers of the tokens that were last checked. Expired and unused entries make room for a new one."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._entries: dict[str, tuple[Caller, float]] = {}
+        self._entries: SizedCache[str, tuple[Caller, float]] = SizedCache(
+            max_entries=MAX_CACHED_TOKENS, max_bytes=MAX_TOKEN_CACHE_BYTES
+        )
 
     def get(self, token: str) -> Caller | None:
         entry = self._entries.get(token)
         return entry[0] if entry is not None and self._clock.now() < entry[1] else None
 
     def put(self, token: str, caller: Caller, until: float) -> None:
-        self._entries.pop(token, None)
-        if len(self._entries) >= MAX_CACHED_TOKENS:
-            del self._entries[next(iter(self._entries))]
-        self._entries[token] = (caller, until)
+        now = self._clock.now()
+        self._entries.discard_oldest_while(lambda entry: entry[1] <= now)
+        self._entries.put(token, (caller, until))
 
     def clear(self) -> None:
         self._entries.clear()

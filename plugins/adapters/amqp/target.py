@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, aclosing, contextmanager, nullcontext
-from functools import lru_cache
 from typing import Final, Literal
 
 from esb_plugins.adapters.amqp.client import (
@@ -61,6 +60,7 @@ from esb import (
     Template,
     Unavailable,
     quoted,
+    sized_cache,
 )
 
 MAX_EXPIRATION_S: Final = 315_360_000.0
@@ -364,7 +364,7 @@ def _publish_error(error: BaseException, envelope: Envelope) -> DeliveryError:
     return MaybeSent(f"{where}: {error}, before the confirm", code="D484")
 
 
-@lru_cache(256)
+@sized_cache(256)
 def _parse_priority(text: str) -> int | None:
     """Returns a priority as a number, or None for an empty text. Raises OptionError."""
     if text and not (text.isdecimal() and len(text) <= 3 and int(text) <= 255):
@@ -372,7 +372,7 @@ def _parse_priority(text: str) -> int | None:
     return int(text) if text else None
 
 
-@lru_cache(256)
+@sized_cache(256)
 def _parse_expiration(text: str) -> str:
     """Converts a duration to the milliseconds that the broker takes. An empty text stays. Raises OptionError."""
     try:

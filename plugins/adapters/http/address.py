@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import re
-from functools import lru_cache
 from typing import Final
 from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from esb import OptionError
+from esb import OptionError, sized_cache
 
 _NOT_URL: Final = re.compile(r"[^\x21-\x7e]")
 
@@ -23,7 +22,7 @@ class Origin(Struct, frozen=True):
     authority: str
 
 
-@lru_cache(1024)
+@sized_cache(1024)
 def parse_origin(root: str) -> Origin:
     """Parses `scheme://host[:port]`. Raises ValueError."""
     parts = urlsplit(root)
@@ -37,7 +36,7 @@ def parse_origin(root: str) -> Origin:
     return Origin(parts.scheme, parts.hostname, port, parts.netloc)
 
 
-@lru_cache(16)
+@sized_cache(16)
 def split_url(url: str) -> tuple[Origin, str]:
     """Returns the origin and the path of a URL, without its fragment. Raises ValueError."""
     if _NOT_URL.search(url):

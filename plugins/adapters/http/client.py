@@ -13,7 +13,6 @@ from base64 import b64encode
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
-from functools import lru_cache
 from pathlib import Path
 from typing import Final, cast
 from urllib.parse import urlencode
@@ -24,7 +23,7 @@ from esb_plugins.adapters.http.options import CONTROL_CHARACTER
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Decompressor, Rejected, Tls, Unavailable, check_egress, connect_socket, unreachable
+from esb import Decompressor, Rejected, Tls, Unavailable, check_egress, connect_socket, sized_cache, unreachable
 
 _PACKED_BEGINS: Final = (b"\x1f\x8b", b"x\x01", b"x\x9c", b"x\xda")
 
@@ -329,7 +328,7 @@ def keep_alive_of(response: Response) -> float:
     return min(int(timeout[1]) - 1.0, 60.0) if timeout else IDLE_TIMEOUT_S
 
 
-@lru_cache(256)
+@sized_cache(256)
 def _default_headers(names: tuple[str, ...]) -> tuple[str, ...]:
     """Returns the lines of the default headers that are not among these names."""
     return tuple(line for name, line in _DEFAULT_HEADERS.items() if name not in map(str.lower, names))

@@ -21,7 +21,7 @@ from esb_plugins.adapters.soap.security import BASE64, SECURITY, TIMESTAMP, USER
 from esb_plugins.formats.xml.parser import Element
 from lxml import etree
 
-from esb import Unavailable
+from esb import Unavailable, sized_cache
 
 DS: Final = "{http://www.w3.org/2000/09/xmldsig#}"
 MAX_REFERENCES: Final = 32
@@ -57,7 +57,7 @@ def read_certificate(file: Path) -> str:
     return text
 
 
-@lru_cache(64)
+@sized_cache(64)
 def _public_key(certificate: str) -> Any:
     return xmlsec.Key.from_memory(b64decode(certificate), _TRANSFORMS.KeyDataFormatCertDer)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import lru_cache
 from typing import Any, Final
 
 import fastavro
@@ -11,7 +10,7 @@ import msgspec
 from esb_plugins.formats.avro.logical_types import PROMOTIONS, mark_types, read_default, with_own_readers
 from fastavro.schema import fingerprint, to_parsing_canonical_form
 
-from esb import Schema
+from esb import Schema, sized_cache
 
 MAX_SCHEMA_DEPTH: Final = 60
 """Levels that a schema may have. They also limit the data, because recursive types are refused."""
@@ -30,7 +29,7 @@ class InvalidSchema(ValueError):
     """The schema is invalid or not supported."""
 
 
-@lru_cache(maxsize=64)
+@sized_cache(64, max_bytes=32_000_000)
 def parse_schema(text: bytes) -> Any:
     """The parsed schema. Raises InvalidSchema."""
     if len(text) > _MAX_SCHEMA_BYTES:
@@ -54,7 +53,7 @@ class ReadingSchema(msgspec.Struct, frozen=True):
     text: bytes
 
 
-@lru_cache(maxsize=256)
+@sized_cache(256, max_bytes=32_000_000)
 def parse_reading_schema(text: bytes, wanted: bytes = b"") -> ReadingSchema:
     """`wanted` is the schema to which the records are converted. Raises InvalidSchema."""
     parse_schema(text)

@@ -5,12 +5,11 @@ from __future__ import annotations
 import codecs
 import re
 from contextlib import suppress
-from functools import lru_cache
 from typing import Final
 
 from msgspec import Struct
 
-from esb import ContentType, DecodeError, as_declared
+from esb import ContentType, DecodeError, as_declared, sized_cache
 
 _ENCODINGS: Final = {
     **{f"8859/{number}": f"iso8859-{number}" for number in (*range(1, 10), 15)},
@@ -70,7 +69,7 @@ class Charsets(Struct, frozen=True):
             raise DecodeError(f"{error.errors[0].message}{also}", code="M213", line=line) from None
 
 
-@lru_cache(64)
+@sized_cache(64)
 def _encoding_named(name: str) -> str:
     """ "" for ASCII, which many senders declare whatever they send, and for a name that is not usable."""
     encoding = _ENCODINGS.get(name) or (name and ContentType.parse(f"text/plain; charset={name}").encoding)

@@ -6,14 +6,13 @@ import posixpath
 import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import lru_cache
 from os import SEEK_END
 from typing import IO, Final, Protocol
 from urllib.parse import unquote
 from xml.parsers import expat
 from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile
 
-from esb import DecodeError, refuse_other_format
+from esb import DecodeError, refuse_other_format, sized_cache
 
 CHUNK_BYTES: Final = 65_536
 MAX_ITEM_BYTES: Final = 32_000_000
@@ -46,7 +45,7 @@ class Handler(Protocol):
     def end(self, name: str, /) -> None: ...
 
 
-@lru_cache(512)
+@sized_cache(512)
 def local_name(name: str) -> str:
     """A name without its prefix. Programs differ in prefixes, and the strict form of the format in namespaces."""
     return name.rpartition(":")[2]

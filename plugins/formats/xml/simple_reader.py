@@ -15,7 +15,6 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Iterator, Mapping
-from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
@@ -24,7 +23,7 @@ from esb_plugins.formats.xml.reader import TEXT_KEY, Reader, add_value
 from esb_plugins.formats.xml.shape_pattern import OtherShape, Shape, ShapePattern, Spelling, TooVaried, without_entities
 from lxml import etree
 
-from esb import DecodeError
+from esb import DecodeError, sized_cache
 
 log = logging.getLogger("esb.xml")
 
@@ -291,7 +290,7 @@ def _most_attributes(shape: Shape) -> int:
     return max([own, *map(_most_attributes, shape.entries.values())])
 
 
-@lru_cache(maxsize=64)
+@sized_cache(64)
 def _are_namespaces(declarations: str, prefix: str) -> bool:
     """Returns whether the parser takes all of these attributes as declarations of namespaces, and finds the prefix in
     them."""

@@ -5,13 +5,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from functools import lru_cache
 from typing import Any, Final
 
 from esb_plugins.formats.xml.patch import CannotPatch, is_same
 from esb_plugins.formats.xml.reader import TEXT_KEY
 from esb_plugins.formats.xml.writer import Writer
 from esb_plugins.formats.xml.written_values import SPECIAL_IN_ATTRIBUTE, escape
+
+from esb import sized_cache
 
 _SECTIONS: Final = re.compile(r"<!--.*?-->|<!\[CDATA\[.*?\]\]>|<\?.*?\?>", re.DOTALL)
 _NAME: Final = re.compile(r"[^ \t\r\n/>]+")
@@ -120,6 +121,6 @@ def _local_name(name: str) -> str:
     return name.rpartition(":")[2]
 
 
-@lru_cache(maxsize=256)
+@sized_cache(256)
 def _start_tag_pattern(name: str) -> re.Pattern[str]:
     return re.compile(rf"<(?:[^ \t\r\n<>:/]++:)?{re.escape(name)}(?=[ \t\r\n/>])")

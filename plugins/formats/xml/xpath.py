@@ -5,13 +5,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from decimal import Decimal
-from functools import lru_cache
 from typing import Any, Final
 
 from esb_plugins.formats.xml.parser import Element, Parser
 from lxml import etree
 
-from esb import ExpressionError, MissingField
+from esb import ExpressionError, MissingField, sized_cache
 
 _MAX_CACHED_BYTES: Final = 4_000_000
 _parser: Final = Parser()
@@ -71,6 +70,6 @@ def _exact_number(value: float, path: str) -> Decimal | int:
     return number
 
 
-@lru_cache(maxsize=256)
+@sized_cache(256)
 def _compile(path: str, prefixes: tuple[tuple[str, str], ...]) -> Any:
     return etree.XPath(path, namespaces=dict(prefixes), regexp=False, smart_strings=False)

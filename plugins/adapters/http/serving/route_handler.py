@@ -6,7 +6,6 @@ import asyncio
 import errno
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing, suppress
-from functools import lru_cache
 from hashlib import sha256
 from typing import Any, Final, cast
 
@@ -55,6 +54,7 @@ from esb import (
     EsbError,
     Incoming,
     Problem,
+    sized_cache,
 )
 
 _TREE_BEGINS: Final[Mapping[str, tuple[bytes, ...]]] = {"json": (b"{", b"[", b'"'), "xml": (b"<",)}
@@ -94,7 +94,7 @@ _DROPPED_HEADERS: Final = frozenset(
 """Headers that are not stored: credentials and framing."""
 
 
-@lru_cache(256)
+@sized_cache(256)
 def form_type(content_type: str) -> str:
     """Returns URLENCODED or MULTIPART for a form, else ""."""
     media = ContentType.parse(content_type).name
