@@ -169,7 +169,7 @@ def over_http(name: str, about: str, conversion: Conversion, media_type: str) ->
         read=read_document,
         count=1000,
         warm=200,
-        warm_s=5.0,
+        warm_s=10.0,
         senders=64,
         media_type=media_type,
     )

@@ -49,7 +49,7 @@ class Planning(Struct, eq=False):
     result: Plan | BaseException | None = None
     """The result of stepwise planning; GivenUp if a step took too long for the event loop."""
     used_s: float = 0.0
-    """The time of its steps in stepwise planning."""
+    """The processor time that the bus has spent on its steps."""
     adopt: Callable[[], Plan | None] | None = None
     """Adopts the answer of the pool, if that was asked."""
 
@@ -85,7 +85,8 @@ class PlanRunner:
         async with self._offering(plannings):
             if not any(planning.adopt for planning in plannings):
                 on_loop = [one for one in plannings if one.planner.placement.begins_on_loop(one.body.size)]
-                await self._plan_stepwise(on_loop)
+                if on_loop:
+                    await self._plan_stepwise(on_loop)
             await self._finish_in_order(plannings)
 
     async def _finish_in_order(self, plannings: Sequence[Planning]) -> None:
@@ -112,8 +113,7 @@ class PlanRunner:
         demand = self._pool.demand
         candidates = [one for one in plannings if self._pool.is_candidate(one.planner, one.body.size)]
         if candidates:
-            cost_s = sum(one.planner.placement.cost_of(one.body.size) for one in candidates)
-            demand.enter(len(candidates), cost_s, time.monotonic())
+            demand.enter(len(candidates), time.monotonic())
         try:
             if candidates or self._order.under_way:
                 await self._context.watchdog.wait_for(self._order.keep(self._ask_pool(candidates)))
@@ -123,6 +123,8 @@ class PlanRunner:
         finally:
             if any(planning.adopt for planning in candidates):
                 self._pool.reopen()
+            if candidates:
+                demand.add_work(sum(planning.used_s for planning in candidates), time.monotonic())
             # A plan on the event loop ends before the next begins. Messages of the same turn have waited for it.
             asyncio.get_running_loop().call_soon(demand.leave, len(candidates))
 
@@ -203,7 +205,9 @@ class PlanRunner:
         finally:
             AFFINITY.reset(token)
             self._journal.leave(slot)
-            placement.note_cost(planning.body.size, clock() - began)
+            used_s = clock() - began
+            planning.used_s += used_s
+            placement.note_cost(planning.body.size, used_s)
             if watchdog.was_slow:
                 placement.note_slow(planning.body.size)
 
@@ -236,6 +240,8 @@ class PlanRunner:
                 planning.message, planning.body, "source", may_refuse=planning.may_refuse, once=planning.incoming.once
             )
             running.append((planning, steps))
+        processor_s = 0.0
+        resumed_s = time.thread_time()
         began = time.monotonic()
         pause_at = began + BUDGET_S
         while running:
@@ -256,12 +262,24 @@ class PlanRunner:
                 planning.used_s += ended - began
                 began = ended
                 if ended > pause_at:
+                    processor_s += time.thread_time() - resumed_s
                     await asyncio.sleep(0)
+                    resumed_s = time.thread_time()
                     began = time.monotonic()
                     pause_at = began + BUDGET_S
             running = [(planning, steps) for planning, steps in running if planning.result is None]
-        for planning in plannings:
-            planning.planner.placement.note_cost(planning.body.size, planning.used_s)
+        _note_batch_costs(plannings, processor_s + time.thread_time() - resumed_s)
+
+
+def _note_batch_costs(plannings: Sequence[Planning], processor_s: float) -> None:
+    """Divides the processor time of a batch among its messages, by the time on the clock that each has in `used_s`.
+
+    Reading the processor's clock at each step would be a system call, which slows small messages."""
+    elapsed_s = sum(planning.used_s for planning in plannings)
+    share = processor_s / elapsed_s if elapsed_s else 0.0
+    for planning in plannings:
+        planning.used_s *= share
+        planning.planner.placement.note_cost(planning.body.size, planning.used_s)
 
 
 def _run_measured(planning: Planning, plan: Callable[[], Plan], *, is_second_run: bool) -> Plan:
@@ -271,4 +289,5 @@ def _run_measured(planning: Planning, plan: Callable[[], Plan], *, is_second_run
         return rerun(plan) if is_second_run else plan()
     finally:
         used_s = time.thread_time() - began
+        planning.used_s += used_s
         planning.planner.placement.note_thread_time(planning.body.size, used_s, is_second_run=is_second_run)

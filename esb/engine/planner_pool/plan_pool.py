@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, partial
@@ -15,12 +16,12 @@ from msgspec.structs import replace
 from esb.config.model import Config
 from esb.engine.planner_pool.arrival_order import ArrivalOrder
 from esb.engine.planner_pool.config_copy import encode_copy, without_code_of_others
+from esb.engine.planner_pool.demand import PoolDemand
 from esb.engine.planner_pool.process import NoAnswer
 from esb.engine.planner_pool.processes import ProcessPool
 from esb.engine.planner_pool.questions import PooledPlan, Question, Request, Returned, find_tallies
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.guesses.guess_places import MadeGuess
-from esb.engine.routing.placement import PoolDemand
 from esb.engine.routing.planner import Plan, Planner
 from esb.engine.store.records import NewBody
 from esb.message.bus_state import Tally
@@ -96,6 +97,8 @@ class PooledConfig:
             answers: Sequence[PooledPlan | Returned] = await self._processes.ask(self._key, question)
         except NoAnswer:
             return [Returned()] * len(requests)
+        used_s = sum(answer.used_s for answer in answers if isinstance(answer, PooledPlan))
+        self._pool.demand.add_work(used_s, time.monotonic())
         return answers
 
     def adopt(self, planner: Planner, body: NewBody, answer: PooledPlan | Returned) -> Plan | None:
@@ -163,11 +166,10 @@ class PlanPool:
         """The configuration that takes the candidates of this planner now, if any. A lasting load starts processes."""
         running = self._running
         route = planner.spec.name
-        is_forced = self.processes.is_forced
         if running is None or running.planners.get(route) is not planner or planner.listener is not None:
             return None
-        if not (is_forced or self.demand.is_crowded):
+        is_needed = self.demand.is_crowded and self.demand.is_lasting(time.monotonic())
+        if not (is_needed or self.processes.is_forced):
             return None
-        if is_forced or self.demand.is_lasting or self.processes.pids:
-            running.start(route)
+        running.start(route)
         return running if running.is_ready(route) else None

@@ -24,7 +24,8 @@ FORCE_VARIABLE: Final = "_ESB_FORCE_PLANNERS"
 """For esb's own tests: a number of processes that get all plans which they can make, however cheap."""
 MAX_DEFAULT_SIZE: Final = 4
 """One store cannot keep more processes busy."""
-IDLE_S = 60.0
+IDLE_S = 15.0
+"""The processes end when nobody has needed them for so long."""
 CHECK_S = 0.25
 FIRST_PAUSE_S = 1.0
 MAX_PAUSE_S: Final = 300.0
@@ -124,8 +125,8 @@ class ProcessPool:
         ready = self._find_ready(key)
         if not ready:
             raise NoAnswer("no process is ready")
-        self.start(key)
         answer = await min(ready, key=lambda process: len(process.waiting)).request("ask", key, question)
+        self.start(key)
         self.answers += 1
         return answer
 
@@ -166,8 +167,10 @@ class ProcessPool:
             self._notify()
 
     def _forget_idle(self) -> None:
+        is_busy = self.is_forced or any(process.waiting for process in self._processes)
+        in_use = self._find_needed() if is_busy else set()
         oldest = time.monotonic() - IDLE_S
-        self._needed_at = {key: moment for key, moment in self._needed_at.items() if moment > oldest}
+        self._needed_at = {key: moment for key, moment in self._needed_at.items() if moment > oldest or key in in_use}
         self._notify()
 
     async def _adjust(self) -> None:

@@ -1,6 +1,6 @@
 """Decides where a plan runs: on the event loop, in a thread, or in the pool of processes.
 
-- The pool gets the costly plans of a route while messages wait for each other, if all its steps have the trait `pure`.
+- The pool gets the costly plans of a route under lasting load, if all its steps have the trait `pure`.
   It also gets the costly parts of a split, which are otherwise planned in the thread that reads them.
 - A thread gets routes that block, large bodies, and small ones that have turned out to be slow.
 - The event loop gets all others, and the small bodies of routes with unmarked code of others.
@@ -52,13 +52,6 @@ MAX_POOLED_BYTES: Final = 1_000_000
 
 TREE_BYTES_PER_BYTE: Final = 30
 """About so much memory the bus needs to plan a body. The pool gives way if that is not free."""
-
-LASTING_S: Final = 1.0
-QUIET_SHARE: Final = 0.05
-"""A load lasts when costly plans have taken so many seconds more than this share of the time."""
-
-ALONE_IN_A_ROW: Final = 8
-"""After so many costly messages that have met no other one, the pool would only make their sender wait longer."""
 
 MAX_RETURNED: Final = 128
 REST_PLANS: Final = 4000
@@ -214,38 +207,6 @@ class Placement:
 
     def note_pooled_parts(self, count: int) -> None:
         self._unmeasured_parts += count
-
-
-class PoolDemand:
-    """Decides whether the costly messages of a whole bus call for the pool."""
-
-    def __init__(self) -> None:
-        self._under_way = 0
-        self._alone_in_a_row = ALONE_IN_A_ROW
-        self._load_s = 0.0
-        self._last_at = 0.0
-
-    @property
-    def is_crowded(self) -> bool:
-        """Whether messages wait for each other, so that a second core would help."""
-        return self._alone_in_a_row < ALONE_IN_A_ROW
-
-    @property
-    def is_lasting(self) -> bool:
-        """Whether the load is worth the start of processes."""
-        return self._load_s >= LASTING_S
-
-    def enter(self, count: int, cost_s: float, now: float) -> None:
-        """Counts costly messages until `leave`. `cost_s` is the usual time of all their plans."""
-        self._under_way += count
-        self._alone_in_a_row = 0 if self._under_way > 1 else self._alone_in_a_row + 1
-        self._load_s = max(self._load_s - QUIET_SHARE * (now - self._last_at), 0.0)
-        self._last_at = now
-        if self.is_crowded:
-            self._load_s = min(self._load_s + cost_s, 2 * LASTING_S)
-
-    def leave(self, count: int) -> None:
-        self._under_way -= count
 
 
 def follow_handovers(placements: Mapping[str, Placement], handovers: RouteGraph) -> None:

@@ -107,10 +107,11 @@ class PooledParts:
     async def _ask(self, requests: Sequence[PartRequest]) -> Adopters:
         """Runs on the event loop. Returns nothing while no process is ready."""
         demand = self._pool.demand
-        demand.enter(len(requests), len(requests) * self._placement.part_cost_s, time.monotonic())
+        demand.enter(len(requests), time.monotonic())
         try:
             pooled = self._pool.find_ready(self._planner)
             if pooled is None:
+                demand.add_work(len(requests) * self._placement.part_cost_s, time.monotonic())
                 return {}
             answers = await pooled.ask(requests)
         finally:

@@ -1,19 +1,14 @@
-"""The pool gets only costly plans of routes that only compute, and only while messages wait for each other."""
+"""The pool gets only costly plans of routes that only compute."""
 
-import asyncio
 import time
 
-import pytest
-
 from esb.engine.routing.placement import (
-    ALONE_IN_A_ROW,
     COSTLY_S,
     MAX_POOLED_BYTES,
     MAX_RETURNED,
     MEASURE_AFTER_PARTS,
     REST_PLANS,
     Placement,
-    PoolDemand,
 )
 from esb.testing.harness import open_harness
 
@@ -86,29 +81,3 @@ async def test_bodies_go_to_the_pool_by_the_usual_cost_of_their_size_unless_it_r
     assert not route.is_worth_pool(20_000)
     note_plans(route, REST_PLANS, size=20_000, used_s=COSTLY_S * 4)
     assert route.is_worth_pool(20_000)
-
-
-@pytest.mark.parametrize(
-    ("together", "count", "pause_s", "is_lasting"),
-    [(4, 200, 0.01, True), (1, 1000, 0.002, False), (4, 1000, 0.5, False), (150, 100, 60.0, False)],
-    ids=["a load", "one caller", "a quiet bus", "a batch each minute"],
-)
-def test_only_a_lasting_load_of_several_senders_starts_processes(together, count, pause_s, is_lasting) -> None:
-    demand = PoolDemand()
-    verdicts = []
-    for number in range(count):
-        demand.enter(together, cost_s=together * 0.002, now=100 + number * pause_s)
-        demand.leave(together)
-        verdicts.append(demand.is_lasting)
-    assert any(verdicts) == is_lasting
-
-
-async def test_callers_that_wait_for_each_other_are_told_from_one_that_waits_for_each_answer(monkeypatch) -> None:
-    async with open_harness(CONFIG) as bus:
-        pool = bus.bus.planners.pool
-        monkeypatch.setattr(pool, "is_candidate", lambda planner, size: True)
-        await asyncio.gather(bus.send("plain", '{"id":1}'), bus.send("plain", '{"id":2}'))
-        assert pool.demand.is_crowded
-        for _ in range(ALONE_IN_A_ROW):
-            await bus.send("plain", '{"id":3}')
-        assert not pool.demand.is_crowded

@@ -35,6 +35,7 @@ def machine():
 async def pool(machine, monkeypatch):
     monkeypatch.setattr(processes, "CHECK_S", 0.02)
     monkeypatch.setattr(processes, "FIRST_PAUSE_S", 0.02)
+    monkeypatch.setattr(processes, "IDLE_S", 600)
     pool = ProcessPool(lambda: machine.size, machine)
     pool.add_setup("a", PROGRAM, lambda: partial(str, "first"))
     yield pool
@@ -84,9 +85,24 @@ async def test_a_process_survives_a_reload_and_is_gone_while_the_bus_is_idle(poo
     monkeypatch.setattr(processes, "IDLE_S", 0)
     await until(lambda: not is_alive(pid))
     assert not pool.failure
-    monkeypatch.setattr(processes, "IDLE_S", 60)
+    monkeypatch.setattr(processes, "IDLE_S", 600)
     await pool.wait_until_ready("b")
     assert await pool.ask("b", None) != pid
+
+
+async def test_a_process_with_an_open_question_is_not_idle(pool, machine, monkeypatch):
+    pid = await start(pool)
+    os.kill(pid, signal.SIGSTOP)
+    monkeypatch.setattr(process, "ANSWER_S", 600)
+    asked = asyncio.create_task(pool.ask("a", None))
+    await until(lambda: pool._processes[0].waiting)
+    monkeypatch.setattr(processes, "IDLE_S", 0)
+    checks = []
+    machine.read_room = lambda: checks.append(1) or machine.room
+    await until(lambda: len(checks) > 2)
+    os.kill(pid, signal.SIGCONT)
+    assert await asked == "first"
+    await until(lambda: not is_alive(pid))
 
 
 async def test_the_processes_share_the_work_and_follow_a_new_size(pool, machine):

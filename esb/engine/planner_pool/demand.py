@@ -1,0 +1,77 @@
+"""Decides from the processor time of costly plans whether a bus needs its pool."""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+ALONE_IN_A_ROW: Final = 8
+"""After so many costly messages that have met no other one, the pool would only make their sender wait longer."""
+
+START_CORES: Final = 0.5
+KEEP_CORES: Final = 0.4
+"""The load for which processes start, and the load that keeps them. The gap keeps a steady load on one side."""
+
+START_SURPLUS_S: Final = 1.0
+"""A load lasts when its plans have taken so much more processor time than `START_CORES` gives them."""
+
+RESTART_SURPLUS_S: Final = 4.0
+RECENT_S: Final = 600.0
+"""After a recent load the next one must last longer, so that short bursts do not start processes again and again."""
+
+MAX_SURPLUS_S: Final = 6.0
+"""A lasting load begins with this surplus, and has ended when none is left."""
+
+
+class PoolDemand:
+    """The demand of all routes of a bus. It reads no clock: `now` is in seconds of a monotonic one."""
+
+    def __init__(self) -> None:
+        self._has_started = False
+        self._under_way = 0
+        self._alone_in_a_row = ALONE_IN_A_ROW
+        self._surplus_s = 0.0
+        self._counted_at = 0.0
+        self._loaded_at = -math.inf
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether messages wait for each other, so that a second core would help."""
+        return self._alone_in_a_row < ALONE_IN_A_ROW
+
+    def is_lasting(self, now: float) -> bool:
+        """Whether the load is worth processes."""
+        return self._has_started and self._surplus_at(now) > 0
+
+    def enter(self, count: int, now: float) -> None:
+        """Counts costly messages until `leave`, and decides whether the load lasts."""
+        self._under_way += count
+        self._alone_in_a_row = 0 if self._under_way > 1 else self._alone_in_a_row + 1
+        self.add_work(0.0, now)
+        if self.is_lasting(now):
+            self._loaded_at = now
+        elif self._surplus_s >= START_SURPLUS_S:
+            self._consider_start(now)
+        else:
+            self._has_started = False
+
+    def leave(self, count: int) -> None:
+        self._under_way -= count
+
+    def add_work(self, used_s: float, now: float) -> None:
+        """Counts the processor time of costly plans that have just ended, in the bus or in the pool."""
+        surplus_s = self._surplus_at(now)
+        if self.is_crowded:
+            surplus_s += used_s
+        self._surplus_s = min(max(surplus_s, 0.0), MAX_SURPLUS_S)
+        self._counted_at = now
+
+    def _surplus_at(self, now: float) -> float:
+        cores = KEEP_CORES if self._has_started else START_CORES
+        return self._surplus_s - cores * (now - self._counted_at)
+
+    def _consider_start(self, now: float) -> None:
+        if now - self._loaded_at > RECENT_S or self._surplus_s >= RESTART_SURPLUS_S:
+            self._has_started = True
+            self._surplus_s = MAX_SURPLUS_S
+        self._loaded_at = now
