@@ -1,0 +1,45 @@
+"""The benchmark of a year fits the present code, and its verdict notices growth."""
+
+from __future__ import annotations
+
+import importlib
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+from types import ModuleType
+from xml.etree import ElementTree
+
+import pytest
+from support.paths import ROOT
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def year(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
+    monkeypatch.syspath_prepend(ROOT)
+    return importlib.import_module("benchmarks.year.__main__")
+
+
+def test_only_a_lasting_growth_after_the_first_tenth_fails(year: ModuleType) -> None:
+    def sample(day: int) -> object:
+        figures = dict.fromkeys(year.verdict.JUDGED, 100.0)
+        figures["memory_mb"] = 100 + day * 0.02
+        figures["tasks"] = 100 + day * 0.01
+        figures["store_mb"] = min(day, 14)
+        figures["children"] = int(day == 365)
+        return year.Sample(day, figures, rows={}, table_bytes={}, tasks={})
+
+    samples = [sample(day) for day in range(1, 366)]
+    assert year.verdict.Comparison.of(samples).list_grown() == ["memory, MB"]
+    assert len(ElementTree.fromstring(year.plot.draw(samples)).findall(".//{*}polyline")) == len(year.verdict.JUDGED)
+
+
+def test_the_clock_of_esb_has_the_skipped_time(year: ModuleType, tmp_path: Path) -> None:
+    importlib.import_module("benchmarks.year.site").SharedClock(tmp_path).skip(365 * 86400)
+    environment = {**os.environ, "PYTHONPATH": str(ROOT / "benchmarks/year/startup"), "YEAR_FOLDER": str(tmp_path)}
+    code = "from esb.clock import SystemClock; print(SystemClock().now())"
+    now = float(subprocess.check_output([sys.executable, "-c", code], env=environment))
+    assert round((now - time.time()) / 86400) == 365
