@@ -18,7 +18,9 @@ class Deadline(Struct, eq=False):
     """The timeout of one attempt. `ended` is true after the attempt, `timed_out` when the timeout has cancelled its
     task. After a pause it has its own timer."""
 
-    task: asyncio.Task[Any]
+    task: asyncio.Task[Any] | None
+    """None after the attempt. Timers and other tasks may still refer to the deadline, and through a cancelled task they
+    would keep a closed lane and its configuration."""
     at: float
     ended: bool = False
     timed_out: bool = False
@@ -27,7 +29,7 @@ class Deadline(Struct, eq=False):
 
     def expire(self) -> None:
         """Cancels the task of the attempt, unless this timeout has done so already."""
-        if not self.timed_out:
+        if self.task is not None and not self.timed_out:
             self.timed_out = True
             self.task.cancel()
 
@@ -36,13 +38,14 @@ class Deadline(Struct, eq=False):
 
         The cancellation by the timeout is taken back. Every further call returns False.
         """
-        is_first_call = not self.ended
+        task = self.task
+        self.task = None
         self.ended = True
         if self.own_timer is not None:
             self.own_timer.cancel()
-        if not is_first_call or not self.timed_out:
+        if task is None or not self.timed_out:
             return False
-        other_cancellations = self.task.uncancel()
+        other_cancellations = task.uncancel()
         return other_cancellations <= 0
 
 
@@ -74,7 +77,7 @@ class Deadlines:
         while running:
             oldest = running[0]
             if not (oldest.ended or oldest.is_paused or oldest.own_timer):
-                loop = oldest.task.get_loop()
+                loop = asyncio.get_running_loop()
                 if loop.time() < oldest.at:
                     self._timer = loop.call_at(oldest.at, self._expire_overdue)
                     return
@@ -143,7 +146,7 @@ def pause_deadline() -> Iterator[None]:
     if deadline is None or deadline.ended or deadline.is_paused:
         yield
         return
-    loop = deadline.task.get_loop()
+    loop = asyncio.get_running_loop()
     if deadline.own_timer is not None:
         deadline.own_timer.cancel()
     remaining = deadline.at - loop.time()

@@ -21,11 +21,25 @@ class PooledAttempt(Struct, eq=False, kw_only=True):
     """The attempt of one task at a target with a shared pool. `record` notes its deliveries as under way, and
     `withdraw` takes that back."""
 
-    task: asyncio.Task[Any]
+    task: asyncio.Task[Any] | None
     record: Callable[[], None]
     withdraw: Callable[[], None]
     is_recorded: bool = True
     had_client: bool = False
+
+    def end(self) -> None:
+        """Drops the references to the lane.
+
+        The timers and clients that the attempt has started keep it in their context, even a timer that is cancelled.
+        They would keep a closed lane and its configuration.
+        """
+        self.task = None
+        self.record = _do_nothing
+        self.withdraw = _do_nothing
+
+
+def _do_nothing() -> None:
+    return None
 
 
 POOLED_ATTEMPT: Final[ContextVar[PooledAttempt | None]] = ContextVar("pooled_attempt", default=None)

@@ -171,6 +171,7 @@ class Admission:
         finally:
             del self._load.pooled[task]
             POOLED_ATTEMPT.reset(token)
+            attempt.end()
 
     async def _send_watched(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
         """Sends deliveries that another crash may park, under the watch of the journal of running attempts.
