@@ -11,6 +11,7 @@ import ctypes
 import gc
 import mmap
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -26,6 +27,10 @@ _M_MMAP_THRESHOLD: Final = -3
 GC_THRESHOLDS = (20_000, 20, 20)
 """Allocations between two collections, and their ratio for older generations. With Python's default of 700, collecting
 costs a tenth of the time of each message."""
+BUILDS_PER_CHECK: Final = 20
+"""A reload has two builds: it loads a configuration, and compiles it."""
+MAX_GROWTH: Final = 1.03
+"""The factor by which the number of Python's memory blocks may grow before frozen objects are collected."""
 
 
 def release_large_blocks_at_once() -> None:
@@ -58,10 +63,36 @@ def resident_bytes() -> int:
 
 
 def tune_gc() -> None:
-    """Excludes all objects of the start from collection, and collects less often."""
+    """Collects the objects that are not frozen yet, freezes the remaining ones, and collects less often."""
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
+
+
+class FrozenGarbage:
+    """Decides when frozen objects are collected too.
+
+    A frozen object is freed when its last reference ends, but not in a reference cycle. The configuration has none of
+    its own. Those of plugins, and of connections and errors that were alive at a reload, add up slowly."""
+
+    def __init__(self) -> None:
+        self._builds = 0
+        self._usual_blocks = 0
+
+    def collect_if_grown(self) -> None:
+        """Collects all objects when the process has grown. It looks only once in `BUILDS_PER_CHECK` calls."""
+        self._builds += 1
+        if self._builds % BUILDS_PER_CHECK:
+            return
+        if self._usual_blocks:  # until the first check the bus grows on purpose, by its older configurations
+            if sys.getallocatedblocks() <= self._usual_blocks * MAX_GROWTH:
+                return
+            gc.unfreeze()
+            tune_gc()
+        self._usual_blocks = sys.getallocatedblocks()
+
+
+_frozen_garbage = FrozenGarbage()
 
 
 @contextmanager
@@ -71,11 +102,10 @@ def building_config() -> Iterator[None]:
     if gc.get_threshold() != GC_THRESHOLDS:
         yield
         return
-    gc.unfreeze()  # else a replaced configuration would stay for ever
-    tune_gc()
     gc.disable()
     try:
         yield
-        gc.freeze()
+        tune_gc()
+        _frozen_garbage.collect_if_grown()
     finally:
         gc.enable()

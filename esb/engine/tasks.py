@@ -10,6 +10,16 @@ from typing import Any
 from esb.errors import StoreError
 
 
+def release_frames(task: asyncio.Task[Any]) -> None:
+    """Frees the frames of a cancelled task. They often refer to the task or its error, and such a reference cycle
+    stays in memory if it was frozen at a reload."""
+    if task.cancelled():
+        try:
+            task.result()
+        except asyncio.CancelledError as error:
+            error.__traceback__ = None
+
+
 class Tasks:
     """Starts tasks that run as long as the bus is open."""
 
@@ -21,6 +31,7 @@ class Tasks:
         task = self._group.create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(release_frames)
         return task
 
     def cancel(self) -> None:

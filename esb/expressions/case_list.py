@@ -59,13 +59,14 @@ class LiteralLookup:
         self.program = program
         self.cases_by_literal = cases_by_literal
         self._quick = cases_by_literal
-        self._find: Callable[[Any, Any], tuple[int, ...]] = self._by_letters
-        self._literals = list(cases_by_literal)
-        self._index = cache(partial(ValueIndex, self._literals))
+        self._find: Callable[[Any, Any], tuple[int, ...]] = partial(_by_letters, cases_by_literal)
+        literals = list(cases_by_literal)
+        self._index = cache(partial(ValueIndex, literals))
         subject = program.tree
         self.needed_field = rule_of(subject).place if needs_value(subject) else ""
         if subject.rules is not None and not is_text_cast(subject):
-            self._find = rule_of(subject).choose("equality", self._by_letters, self._by_value)
+            by_value = partial(_by_value, cases_by_literal, literals, self._index)  # a method would be a cycle
+            self._find = rule_of(subject).choose("equality", self._find, by_value)
         if is_new(subject):
             self._quick = {literal: cases for literal, cases in cases_by_literal.items() if self._is_unique(literal)}
 
@@ -81,12 +82,20 @@ class LiteralLookup:
                 return found
         return self._find(scope, operand_text(value))
 
-    def _by_letters(self, _scope: Any, value: Any) -> tuple[int, ...]:
-        return self.cases_by_literal.get(value, ()) if isinstance(value, str) or is_number(value) else ()
 
-    def _by_value(self, scope: Any, value: Any) -> tuple[int, ...]:
-        places = self._index(zone_of_scope(scope)).find(with_mark_of_scope(scope, value))
-        return tuple(sorted({case for place in places for case in self.cases_by_literal[self._literals[place]]}))
+def _by_letters(cases_by_literal: Mapping[Any, tuple[int, ...]], _scope: Any, value: Any) -> tuple[int, ...]:
+    return cases_by_literal.get(value, ()) if isinstance(value, str) or is_number(value) else ()
+
+
+def _by_value(
+    cases_by_literal: Mapping[Any, tuple[int, ...]],
+    literals: Sequence[Any],
+    index_in_zone: Callable[..., ValueIndex],
+    scope: Any,
+    value: Any,
+) -> tuple[int, ...]:
+    places = index_in_zone(zone_of_scope(scope)).find(with_mark_of_scope(scope, value))
+    return tuple(sorted({case for place in places for case in cases_by_literal[literals[place]]}))
 
 
 class SingleCase(Struct, frozen=True):

@@ -243,6 +243,14 @@ class Environment:
         """Registers a group: `prepare` generates the functions of the group in place of one function per expression."""
         self._groups.append(group)
 
+    def clear_cache(self) -> None:
+        """Forgets all programs and groups. They still work for their holders."""
+        self._programs = {}
+        self._named_programs = {}
+        self._comparisons = {}
+        self._templates = {}
+        self._groups = []
+
     def precompile(self, texts: Iterable[str]) -> None:
         """Compiles expressions ahead of time into the cache. Skips invalid ones."""
         for text in texts:

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import gc
+import sys
 import weakref
 from collections.abc import Iterator
 
 import pytest
 
-from esb.engine.process_memory import building_config, tune_gc
+from esb.engine import process_memory
+from esb.engine.process_memory import BUILDS_PER_CHECK, FrozenGarbage, building_config, tune_gc
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def settled() -> Iterator[None]:
+def settled(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.setattr(process_memory, "_frozen_garbage", FrozenGarbage())
     before = gc.get_threshold()
     tune_gc()
     yield
@@ -51,11 +54,30 @@ class Cycle:
 
 
 @pytest.mark.usefixtures("settled")
-def test_a_cycle_that_was_alive_at_a_reload_is_freed_later() -> None:
+def test_garbage_of_a_build_is_not_frozen() -> None:
+    with building_config():
+        left = weakref.ref(Cycle())
+    assert left() is None
+
+
+@pytest.mark.usefixtures("settled")
+def test_frozen_cycles_are_collected_when_the_process_has_grown_and_only_then() -> None:
+    garbage = FrozenGarbage()
+
+    def check() -> None:
+        for _ in range(BUILDS_PER_CHECK):
+            garbage.collect_if_grown()
+
     with building_config():
         cycle = Cycle()
     left = weakref.ref(cycle)
     del cycle
+    check()
+    check()
+    assert left() is not None
     with building_config():
-        pass
+        cycle = Cycle()
+        cycle.load = [object() for _ in range(sys.getallocatedblocks() // 20)]
+    del cycle
+    check()
     assert left() is None

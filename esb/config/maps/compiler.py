@@ -42,6 +42,10 @@ class MapCompiler:
         mapping = self.compile(request.name)
         return lambda scope: request.content(mapping.apply(scope))
 
+    def clear_cache(self) -> None:
+        """Forgets the compiled maps, which form a reference cycle with this compiler if they have inner maps."""
+        self._maps = {}
+
     def _spec(self, name: str) -> MapSpec:
         if name not in self._specs:
             raise OptionError("", f'no map named "{name}"', f"maps are {', '.join(self._specs)}", code="E207")

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import weakref
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from functools import partial
@@ -31,6 +32,7 @@ from esb.engine.delivery.sender import SendWrapper
 from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
+from esb.engine.tasks import release_frames
 from esb.errors import DeliveryError, MaybeSent, Unauthorized, Unavailable, cause_code, describe
 from esb.message.csv.joined_rows import DeliveryRows
 from esb.message.guesses import WORK
@@ -57,6 +59,18 @@ class Question(Protocol):
 
     async def ask(self, rows: Sequence[StoredDelivery], task: asyncio.Task[Any], /) -> Callable[[], None]:
         """Asks whether the deliveries have arrived. Returns a function that hands their outcomes to the store."""
+
+
+def _call_weakly(method: Callable[[], None]) -> Callable[[], None]:
+    """A callback that does not keep its object alive, so that a stopped lane is freed without the garbage collector."""
+    reference = weakref.WeakMethod(method)
+
+    def call() -> None:
+        alive = reference()
+        if alive is not None:
+            alive()
+
+    return call
 
 
 class Lane:
@@ -95,7 +109,7 @@ class Lane:
         self._draining = False
         """True after `close`: running attempts end, and no new one starts."""
         self._idle = asyncio.Event()
-        outcomes.commits.on_idle = self._notify_if_idle
+        outcomes.commits.on_idle = _call_weakly(self._notify_if_idle)
 
     @property
     def spec(self) -> TargetSpec:
@@ -181,7 +195,8 @@ class Lane:
             tasks.create_task(self.outcomes.outage.run(), name=f"outage {self.name}")
             tasks.create_task(self.outcomes.outage.release_untried(), name=f"deferred {self.name}")
             for number in range(self.load.workers):
-                tasks.create_task(self._work(), name=f"lane {self.name} {number}")
+                worker = tasks.create_task(self._work(), name=f"lane {self.name} {number}")
+                worker.add_done_callback(release_frames)
             await self._close_during_pauses()
 
     async def _close_during_pauses(self) -> None:

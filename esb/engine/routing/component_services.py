@@ -91,6 +91,28 @@ class CounterService:
         """Lets every counter begin at 1, for a test."""
 
 
+class ProtectedValues:
+    """The secrets and the mask of a configuration. Expressions and logins refer to this object, because a reference to
+    their `BusServices` would be a cycle."""
+
+    def __init__(self, config: Config) -> None:
+        self.config = config
+        self.secrets = Secrets(config.secrets, config.folder)
+
+    def secret(self, reference: str, /) -> str:
+        return self.secrets.read(reference)
+
+    @cached_property
+    def mask(self) -> Mask | None:
+        """Hides the configuration's hidden fields; None when it has none."""
+        return build_mask(self.config, secrets=self.secrets) if self.config.hidden_fields else None
+
+    def error_mask(self) -> Mask:
+        """The mask for the errors of expressions. Secrets are hidden even from a person who may see hidden fields."""
+        mask = None if PURPOSE.get().shows_hidden else self.mask
+        return mask or Mask(secrets=self.secrets)
+
+
 class BusServices(Services):
     """Implements `Services` for one configuration: compiles expressions, opens components, and shares resources."""
 
@@ -117,15 +139,15 @@ class BusServices(Services):
             for name, lookup in tables.lookups.items()
         }
         self._functions = expression_functions(msgspec.structs.replace(config, lookups=self._lookups), registry)
-        self.secrets = Secrets(config.secrets, config.folder)
+        self._protected = ProtectedValues(config)
+        self.secrets = self._protected.secrets
         self.environment = environment_of(
-            config, self._functions, self.format, secrets=self.secrets, mask=self._error_mask
+            config, self._functions, self.format, secrets=self.secrets, mask=self._protected.error_mask
         )
         rules = environment_of(config, registry.bound_functions(), self.format, RULE_VARIABLES, secrets=self.secrets)
         self.contracts = ContractFolder(config.contracts_folder, rules, config.compiled_schemas)
         self.healths: dict[str, Health] = {}
         self.open_connections: Counter[str] = Counter()
-        self.stragglers = Stragglers(self.health)
         self.logins = Logins(clock)
         self.auths: dict[str, Auth] = {}
         self.gate = Gate(clock, delays=not isinstance(clock, VirtualClock))
@@ -174,7 +196,7 @@ class BusServices(Services):
         services.counters = self.counters
         services.format.on_note = self.format.on_note
         if config.secrets == self.config.secrets:
-            services.secrets = self.secrets  # it has the values that must be masked
+            services.secrets = services._protected.secrets = self.secrets  # it has the values that must be masked
             unchanged = {name for name, spec in config.auth.items() if spec == self.config.auth.get(name)}
             if config.format != self.config.format:
                 unchanged = {name for name in unchanged if not config.auth[name].checks_callers}
@@ -182,15 +204,23 @@ class BusServices(Services):
             services._schema_caches = self._schema_caches
         return services
 
+    def retire(self) -> None:
+        """Frees the parts that only the compilation of routes needs. All services still work, since a source or target
+        keeps those with which it was opened, through any number of reloads."""
+        self.config = self._protected.config = _without_routing(self.config)
+        self._maps.clear_cache()
+        self.environment.clear_cache()
+        self._scope = (None, None)
+
+    @cached_property
+    def stragglers(self) -> Stragglers:
+        """Made at the first use, because it refers to these services, and most services get those of the bus."""
+        return Stragglers(self.health)
+
     @cached_property
     def mask(self) -> Mask | None:
         """Hides the configuration's hidden fields; None when it has none."""
-        return build_mask(self.config, secrets=self.secrets) if self.config.hidden_fields else None
-
-    def _error_mask(self) -> Mask:
-        """The mask for the errors of expressions. Secrets are hidden even from a person who may see hidden fields."""
-        mask = None if PURPOSE.get().shows_hidden else self.mask
-        return mask or Mask(secrets=self.secrets)
+        return self._protected.mask
 
     def open_auths(self) -> None:
         """Opens the configured logins that are not open yet."""
@@ -198,7 +228,7 @@ class BusServices(Services):
             if spec.name not in self.auths:
                 self.auths[spec.name] = open_auth(
                     spec,
-                    self,
+                    self._protected,
                     folder=self.config.folder,
                     data=self.config.data_folder,
                     clock=self.clock,
@@ -349,7 +379,8 @@ class BusServices(Services):
         if spec.kind in ("ntlm", "login") or spec.checks_callers or spec.keeps_refresh_token:
             hint = "write basic, bearer, header, or oauth2 without a refresh token"
             raise OptionError("auth", f"[auth.{name}] is no login for a schema registry", hint, code="E188")
-        return open_auth(spec, self, folder=self.config.folder, data=self.config.data_folder, clock=self.clock)
+        config = self.config
+        return open_auth(spec, self._protected, folder=config.folder, data=config.data_folder, clock=self.clock)
 
     def contract(self, name: str, /) -> Contract:
         return self.contracts.get(name)
@@ -486,6 +517,22 @@ class BusServices(Services):
 
     def waiting(self, seconds: float, /) -> AbstractContextManager[None]:
         return allow_waiting(seconds)
+
+
+def _without_routing(config: Config) -> Config:
+    """The configuration without the large parts that no open component reads."""
+    replace = msgspec.structs.replace
+    return replace(
+        config,
+        routes={name: replace(route, cases=(), decision=None) for name, route in config.routes.items()},
+        tests=(),
+        file_texts={},
+        stored_tables={},
+        raw_values={},
+        known_fields={},
+        source_map=None,
+        unbound=None,
+    )
 
 
 def _require(name: str, known: Mapping[str, T], kind: str) -> T:

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from zoneinfo import ZoneInfo
@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from esb.clock import Clock
 from esb.config.loader import load
 from esb.config.locations import decode_names, encode_config, lacks_included_companions, restore_config
+from esb.config.memory_size import estimate_bytes
 from esb.config.model import Config
 from esb.config.names.binding import bind
 from esb.config.route_graph import RouteGraph
@@ -46,6 +47,10 @@ _NOT_LOADED = "configuration %s cannot be loaded any more: %s"
 
 MAX_OLDER_CONFIGS = 8
 """Older configurations whose planners stay in memory. Other planners are built again when needed."""
+MAX_OLDER_BYTES = 64_000_000
+"""Fewer configurations stay if they are larger than this together."""
+MIN_OLDER_CONFIGS = 2
+"""These stay whatever their size: the previous configuration and one on trial may both plan messages."""
 
 
 class RoutePlanners(dict[str, Planner]):
@@ -57,6 +62,15 @@ class RoutePlanners(dict[str, Planner]):
     def __init__(self, steps: AsyncExitStack) -> None:
         super().__init__()
         self.steps = steps
+        self.retire_services: Callable[[], None] = lambda: None
+
+
+class OlderConfig(msgspec.Struct, frozen=True):
+    """The parts of a configuration that stay in memory for its messages, with an estimate of their size."""
+
+    planners: RoutePlanners
+    stopped_routes: Mapping[str, str]
+    size_bytes: int
 
 
 async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneInfo) -> RoutePlanners:
@@ -119,8 +133,7 @@ class PlanRegistry:
         self._store = store
         self._clock = clock
         self._planners = RoutePlanners(AsyncExitStack())
-        self._older: dict[str, RoutePlanners] = {}
-        self._stopped: dict[str, Mapping[str, str]] = {}
+        self._older: dict[str, OlderConfig] = {}
         self._rebuilding = asyncio.Lock()
 
     async def build(self, config: Config, services: BusServices) -> RoutePlanners:
@@ -133,6 +146,7 @@ class PlanRegistry:
             planner.steps.watch.lists.use_evidence(services.documents)
             planner.placement.warn_of_blocked_loop()
         _add_keepers(planners, RouteGraph(config.routes, ("handover",)), self._store.kept)
+        planners.retire_services = services.retire
         return planners
 
     async def store_config(self, config: Config) -> None:
@@ -157,16 +171,23 @@ class PlanRegistry:
 
     def add_older(self, config: Config, planners: RoutePlanners) -> None:
         """Adds the planners of a configuration that does not run, or no longer, for its messages."""
-        self._older.pop(config.hash, None)
-        self._older[config.hash] = planners
-        self._stopped[config.hash] = config.stopped_routes
-        while len(self._older) > MAX_OLDER_CONFIGS:
-            oldest = next(iter(self._older))
-            del self._older[oldest], self._stopped[oldest]
+        if config.hash in self._older:
+            self._remove_older(config.hash)
+        self._older[config.hash] = OlderConfig(planners, config.stopped_routes, estimate_bytes(config))
+        while self._has_too_many_older():
+            self._remove_older(next(iter(self._older)))
+
+    def _has_too_many_older(self) -> bool:
+        count = len(self._older)
+        size_bytes = sum(older.size_bytes for older in self._older.values())
+        return count > MAX_OLDER_CONFIGS or (count > MIN_OLDER_CONFIGS and size_bytes > MAX_OLDER_BYTES)
+
+    def _remove_older(self, config_hash: str) -> None:
+        self._older.pop(config_hash).planners.retire_services()
 
     async def close(self) -> None:
         """Closes the steps of all planners. No message can be planned afterwards."""
-        for planners in (self._planners, *self._older.values()):
+        for planners in (self._planners, *(older.planners for older in self._older.values())):
             await planners.steps.aclose()
 
     def current(self, route: str) -> Planner | None:
@@ -187,7 +208,7 @@ class PlanRegistry:
                 if config_hash not in self._older:
                     config, planners = await self._rebuild(config_hash)
                     self.add_older(config, planners)
-        return self._older[config_hash].get(route)
+        return self._older[config_hash].planners.get(route)
 
     def is_stopped(self, route: str, config_hash: str) -> bool:
         """Whether this machine cannot run a route, so that its messages wait.
@@ -195,7 +216,7 @@ class PlanRegistry:
         For an older configuration call `planner` first."""
         if config_hash in ("", self._config.hash):
             return route in self._config.stopped_routes
-        return route in self._stopped.get(config_hash, {})
+        return config_hash in self._older and route in self._older[config_hash].stopped_routes
 
     async def _rebuild(self, config_hash: str) -> tuple[Config, RoutePlanners]:
         """Builds an older configuration and its planners from the stored text.

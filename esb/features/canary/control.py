@@ -91,23 +91,14 @@ class CanarySync(Struct, frozen=True, eq=False):
         self.membership.message_handlers[EVIDENCE] = self._on_evidence
         self.membership.notice_handlers[UNDONE] = self._on_undone
         self.membership.notice_handlers[PROMOTED] = self._on_promoted
-        self.trial.group = TrialGroup(self._share, partial(self._announce, UNDONE), partial(self._announce, PROMOTED))
+        self.trial.group = TrialGroup(  # methods would be a reference cycle, which keeps both configurations in memory
+            share=partial(_share, self.membership, self.trial.plan),
+            undo=partial(_announce, self.membership, UNDONE, self.trial.config.hash),
+            promote=partial(_announce, self.membership, PROMOTED, self.trial.config.hash),
+        )
         known = self.membership.active_notice(PROMOTED, self.trial.config.hash)
         if known is not None:
             self._on_promoted(known)  # the notice came before this start
-
-    async def _share(self, seen: Evidence) -> None:
-        plan = self.trial.plan
-        try:
-            await self.membership.broadcast(
-                EVIDENCE,
-                _pack(EvidenceMessage(VERSION, self.membership.local_id, plan.before, plan.after, seen)),
-            )
-        except Disconnected as error:
-            log.info("trial results cannot be sent to the other nodes: %s", error)
-
-    def _announce(self, what: str, act: OperatorAction) -> None:
-        self.membership.announce(what, self.trial.config.hash, act.why, act.actor)
 
     async def _on_evidence(self, body: bytes) -> None:
         try:
@@ -134,6 +125,25 @@ class CanarySync(Struct, frozen=True, eq=False):
         """Another member runs the tried configuration now. Promotions from before this trial do not count."""
         if self._is_about_trial(notice) and notice.at > self.trial.began:
             self.trial.promoted_by = OperatorAction(what="promote", actor=notice.by, why=notice.reason)
+
+
+async def _share(membership: Peers, plan: Plan, seen: Evidence) -> None:
+    message = EvidenceMessage(VERSION, membership.local_id, plan.before, plan.after, seen)
+    try:
+        await membership.broadcast(EVIDENCE, _pack(message))
+    except Disconnected as error:
+        log.info("trial results cannot be sent to the other nodes: %s", error)
+
+
+def _announce(membership: Peers, what: str, config_hash: str, act: OperatorAction) -> None:
+    membership.announce(what, config_hash, act.why, act.actor)
+
+
+def _disconnect_trial(membership: Peers) -> None:
+    """Removes the handlers of `CanarySync`, which would keep an ended trial in memory."""
+    membership.message_handlers.pop(EVIDENCE, None)
+    membership.notice_handlers.pop(UNDONE, None)
+    membership.notice_handlers.pop(PROMOTED, None)
 
 
 async def load_candidate(bus: Bus, config: Config, spec: Canary, registry: Registry, config_hash: str = "") -> Config:
@@ -305,6 +315,7 @@ def install(bus: Bus, trial: CanaryTrial | None) -> None:
     bus.services.healths.pop("canary", None)
     slot.trial = trial
     if trial is None:
+        _disconnect_trial(bus.cluster.membership)
         return
     trial.on_end = partial(bus.outbound.wake, ())  # ends the groups of steps that only the canary has
     CanarySync(trial, bus.cluster.membership, bus.tasks).open()

@@ -129,6 +129,7 @@ def read_case_file(
         result, decision = _read_rule_rows(file, options, str(place[1]), match)
     else:
         result, decision = _read_key_rows(file, options.on)
+    file.end_reports()
     source = CaseFileSource(str(context.base_folder / file.name), context.base_folder, file)
     for index in range(len(result)):
         context.diagnostics.source_map.add((*place, index), source, (index,))

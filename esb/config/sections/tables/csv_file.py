@@ -324,6 +324,11 @@ class CsvFile:
         """The line and the column of a cell, both from 1."""
         return (row.line, index + 1) if self.is_workbook else row.position_of(index, self._dialect)
 
+    def end_reports(self) -> None:
+        """Lets go of the diagnostics. Their source map refers to this file for the positions of its cells, and a
+        reference cycle would keep a replaced configuration in memory."""
+        del self._diagnostics
+
     def has_errors(self) -> bool:
         """Whether an error was found in the file so far."""
         return self._error_count > 0
