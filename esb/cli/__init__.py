@@ -207,8 +207,10 @@ def _import_engine() -> None:
     gc.disable()
     try:
         import esb.cli.run  # noqa: F401
+        from esb.engine.process_memory import GC_THRESHOLDS
 
         gc.freeze()
+        gc.set_threshold(*GC_THRESHOLDS)  # a start creates many objects and little garbage
     finally:
         gc.enable()
 

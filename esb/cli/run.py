@@ -35,7 +35,7 @@ from esb.cli.options import config_option
 from esb.cli.output import CommandError, as_command_errors
 from esb.cli.terminal import print_line, print_text
 from esb.config.file_paths import LOCAL_ADMIN, data_folder, find_config
-from esb.config.locations import rejection_reason, save_last_good
+from esb.config.locations import read_last_good, rejection_reason, save_last_good
 from esb.config.model import Config
 from esb.config.rules import Verdict, check_rules, find_rules
 from esb.config.tools.describe import describe_inputs
@@ -267,6 +267,8 @@ def _select_by_rules(config: Config, registry: Registry) -> tuple[Config, Regist
 
 def _load_last_signed(file: Path, config: Config) -> tuple[Config, Registry] | None:
     """The last configuration that ran, when it requires signatures that the one on disk lacks; else None."""
+    if not config.bus.approve and _has_texts_of_last_good(config):
+        return None
     last_good = load_last_good(file)
     if last_good is None or not last_good[0].bus.approve or last_good[0].stable_hash == config.stable_hash:
         return None
@@ -278,6 +280,12 @@ def _load_last_signed(file: Path, config: Config) -> tuple[Config, Registry] | N
         if was_running or any(len(keys) >= last_good[0].bus.approve for keys in plans.values()):
             return None
     return last_good
+
+
+def _has_texts_of_last_good(config: Config) -> bool:
+    """Whether the last configuration that ran has the same settings. This is much quicker than to load it."""
+    snapshot = read_last_good(config.file)
+    return snapshot is not None and snapshot.texts == config.file_texts
 
 
 def _check_opens(config: Config, registry: Registry) -> None:

@@ -6,6 +6,7 @@ The loader builds it from `routes.toml`, and the higher layers read it.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -35,7 +36,7 @@ _BOUND_FIELDS = (
 )  # fmt: skip
 
 
-class Config(Struct, frozen=True, kw_only=True):
+class Config(Struct, frozen=True, kw_only=True, dict=True):
     """The whole configuration."""
 
     file: Path
@@ -165,7 +166,7 @@ class Config(Struct, frozen=True, kw_only=True):
         """The sections `[map.NAME]`. `maps` also has the inline maps of requests."""
         return {name: spec for name, spec in self.maps.items() if not spec.is_inline}
 
-    @property
+    @cached_property
     def passes_headers(self) -> bool:
         """Whether a target has `pass_headers`, so that messages keep the capitals and the types of their headers."""
         return any(getattr(target.options, "pass_headers", None) for target in self.targets.values())

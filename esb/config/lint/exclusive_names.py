@@ -150,6 +150,8 @@ def patterns_overlap(one: str, other: str) -> bool:
     """Whether some text matches both patterns. `*` is any text, `?` any character."""
     if "[" in one or "[" in other:
         return False  # character sets are not compared
+    if {"*", "?"}.isdisjoint(one + other):
+        return one == other
     # fits[b]: whether what is left of `one` and other[b:] can be the same text; from the ends to the beginnings.
     fits = [not other[b:].strip("*") for b in range(len(other) + 1)]
     for letter in reversed(one):

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping
+from functools import lru_cache
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import fields, replace
+from msgspec.structs import FieldInfo, fields, replace
 
 from esb.config.model import Config
 from esb.config.specs.components import SourceSpec
@@ -74,10 +75,16 @@ def _as_texts(value: object) -> object:
     return str(value)
 
 
+@lru_cache(256)
+def _fields_of(kind: type[Struct]) -> tuple[FieldInfo, ...]:
+    """Cached, because msgspec evaluates the annotations of the class at each call."""
+    return fields(kind)
+
+
 def _stated_fields(options: Struct) -> dict[str, object]:
     """Leaves out the defaults, so that a release with a further option keeps the digest."""
     stated = {}
-    for field in fields(options):
+    for field in _fields_of(type(options)):
         default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
         value = getattr(options, field.name)
         if value != default:
