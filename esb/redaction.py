@@ -73,7 +73,7 @@ def hide_quoted(text: str) -> str:
 
 def mask_login(text: str) -> str:
     """The text with `***` in place of the login in front of a URL's host."""
-    return _URL_LOGIN.sub("***@", text)
+    return _URL_LOGIN.sub("***@", text) if "@" in text else text
 
 
 def one_line(text: str, longest: int = MAX_SHOWN_CHARS) -> str:

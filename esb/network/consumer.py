@@ -380,9 +380,11 @@ class _Flow(Generic[Item]):
         in_order = self._session.in_order
         if self._odd_item and not _may_pass(message, in_order):
             raise Unavailable(f"{self._odd_item}; later items wait, so that it is not lost")
-        if can_refuse and not in_order:
+        can_reject = can_refuse and message.can_reject
+        keeps_order = in_order or message.in_order
+        if can_reject == message.can_reject and keeps_order == message.in_order:
             return message
-        return replace(message, can_reject=can_refuse and message.can_reject, in_order=in_order or message.in_order)
+        return replace(message, can_reject=can_reject, in_order=keeps_order)
 
     def _is_urgent(self, item: Item) -> bool:
         """Whether an item must not return once more. An urgent one also passes the `limit` of its source, so there

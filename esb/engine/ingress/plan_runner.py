@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from msgspec import Struct
@@ -77,17 +76,25 @@ class PlanRunner:
         """Plans a message. Raises the errors of `Planner.plan`."""
         if not (self._order.under_way or self._pool.is_candidate(planning.planner, planning.body.size)):
             return await self._plan_in_bus(planning)
-        async with self._offering([planning]):
+        candidates = self._enter([planning])
+        try:
+            await self._offer([planning], candidates)
             return await self._adopt_or_plan(planning)
+        finally:
+            self._leave(candidates)
 
     async def plan_all(self, plannings: Sequence[Planning]) -> None:
         """Plans small messages, and sets the `result` of each up to the first one that is not ready."""
-        async with self._offering(plannings):
+        candidates = self._enter(plannings)
+        try:
+            await self._offer(plannings, candidates)
             if not any(planning.adopt for planning in plannings):
                 on_loop = [one for one in plannings if one.planner.placement.begins_on_loop(one.body.size)]
                 if on_loop:
                     await self._plan_stepwise(on_loop)
             await self._finish_in_order(plannings)
+        finally:
+            self._leave(candidates)
 
     async def _finish_in_order(self, plannings: Sequence[Planning]) -> None:
         """Gives a result to each message that stepwise planning has left out or given up."""
@@ -107,26 +114,29 @@ class PlanRunner:
 
     # In the pool
 
-    @asynccontextmanager
-    async def _offering(self, plannings: Sequence[Planning]) -> AsyncIterator[None]:
-        """Offers messages to the pool. The block begins when all earlier messages of the route are back from it."""
-        demand = self._pool.demand
+    def _enter(self, plannings: Sequence[Planning]) -> list[Planning]:
+        """Returns the messages that are worth the pool. They count for its demand until `_leave`."""
         candidates = [one for one in plannings if self._pool.is_candidate(one.planner, one.body.size)]
         if candidates:
-            demand.enter(len(candidates), time.monotonic())
-        try:
-            if candidates or self._order.under_way:
-                await self._context.watchdog.wait_for(self._order.keep(self._ask_pool(candidates)))
-                for planning in plannings:
-                    planning.renew(planning)
-            yield
-        finally:
-            if any(planning.adopt for planning in candidates):
-                self._pool.reopen()
-            if candidates:
-                demand.add_work(sum(planning.used_s for planning in candidates), time.monotonic())
-            # A plan on the event loop ends before the next begins. Messages of the same turn have waited for it.
-            asyncio.get_running_loop().call_soon(demand.leave, len(candidates))
+            self._pool.demand.enter(len(candidates), time.monotonic())
+        return candidates
+
+    def _leave(self, candidates: Sequence[Planning]) -> None:
+        if not candidates:
+            return
+        if any(planning.adopt for planning in candidates):
+            self._pool.reopen()
+        demand = self._pool.demand
+        demand.add_work(sum(planning.used_s for planning in candidates), time.monotonic())
+        # A plan on the event loop ends before the next begins. Messages of the same turn have waited for it.
+        asyncio.get_running_loop().call_soon(demand.leave, len(candidates))
+
+    async def _offer(self, plannings: Sequence[Planning], candidates: Sequence[Planning]) -> None:
+        """Offers the candidates to the pool. Returns when all earlier messages of the route are back from it."""
+        if self._order.under_way or (candidates and self._pool.is_needed):
+            await self._context.watchdog.wait_for(self._order.keep(self._ask_pool(candidates)))
+            for planning in plannings:
+                planning.renew(planning)
 
     async def _ask_pool(self, candidates: Sequence[Planning]) -> None:
         """Sets `adopt` of the messages that the pool takes. Of their planners only the running one can be ready."""
@@ -275,7 +285,7 @@ def _note_batch_costs(plannings: Sequence[Planning], processor_s: float) -> None
     """Divides the processor time of a batch among its messages, by the time on the clock that each has in `used_s`.
 
     Reading the processor's clock at each step would be a system call, which slows small messages."""
-    elapsed_s = sum(planning.used_s for planning in plannings)
+    elapsed_s = sum([planning.used_s for planning in plannings])
     share = processor_s / elapsed_s if elapsed_s else 0.0
     for planning in plannings:
         planning.used_s *= share

@@ -162,14 +162,18 @@ class PlanPool:
             return planner.placement.can_use_pool(size)
         return planner.placement.is_worth_pool(size) and self.processes.size > 0
 
+    @property
+    def is_needed(self) -> bool:
+        """Whether the load calls for processes now."""
+        return self.processes.is_forced or (self.demand.is_crowded and self.demand.is_lasting(time.monotonic()))
+
     def find_ready(self, planner: Planner) -> PooledConfig | None:
         """The configuration that takes the candidates of this planner now, if any. A lasting load starts processes."""
         running = self._running
         route = planner.spec.name
         if running is None or running.planners.get(route) is not planner or planner.listener is not None:
             return None
-        is_needed = self.demand.is_crowded and self.demand.is_lasting(time.monotonic())
-        if not (is_needed or self.processes.is_forced):
+        if not self.is_needed:
             return None
         running.start(route)
         return running if running.is_ready(route) else None

@@ -108,6 +108,8 @@ def to_incoming(record: Message, topic: str, partition: str, id_prefix: str) -> 
         },
         source_id=f"{id_prefix}{offset}",
         position=Position(partition, offset),
+        in_order=True,
+        can_reject=False,
         media_type=TOMBSTONE if value is None else media_type,
         problem=problem,
     )
