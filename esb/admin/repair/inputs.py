@@ -15,6 +15,8 @@ from esb.admin.messages.past_configs import LoadedConfig
 from esb.admin.repair.families import Member, SentRequest, are_all_rows_done, has_body, read_split_rows
 from esb.admin.repair.kinds import Cause
 from esb.admin.repair.row_order import are_in_place, hash_columns
+from esb.caches import SizedCache
+from esb.config.memory_size import estimate_bytes
 from esb.config.pseudonyms import build_mask
 from esb.dry_run.replan import Replanner, ReplanResult, with_successors
 from esb.dry_run.request_changes import RequestChange, find_request_change
@@ -37,6 +39,9 @@ CHUNK_ROWS: Final = 500
 """The rows of a split message that are compressed together."""
 MAX_ORIGINS: Final = 16
 """The origins that a run remembers. The rows of several files may be interleaved."""
+MAX_EARLIER_CONFIGS: Final = 64
+MAX_EARLIER_BYTES: Final = 16_000_000
+"""The configurations that stay loaded to build the requests of their time. Messages come in the order of their age."""
 
 
 class LeftOut(Exception):
@@ -158,6 +163,13 @@ Origins = dict[tuple[str, int], Origin]
 """The plans of one configuration, by the id and the input of their messages. A run keeps them, to split a file once."""
 
 
+class _EarlierBuilders(Struct, frozen=True):
+    """`loaded` keeps the files that the builders read."""
+
+    builders: RequestBuilders
+    loaded: LoadedConfig | None = None
+
+
 class Inputs:
     """Plans with one configuration, and compares its requests with the sent ones. Blocks."""
 
@@ -165,9 +177,9 @@ class Inputs:
         self.replanner = replanner
         self.mask = build_mask(replanner.config)
         self._origins = {} if origins is None else origins
-        self._builders = {replanner.config.hash: replanner.requests}
-        self._loaded: list[LoadedConfig] = []
-        """Keeps the files of the earlier configurations, each of which is loaded once."""
+        self._earlier: SizedCache[str, _EarlierBuilders] = SizedCache(
+            max_entries=MAX_EARLIER_CONFIGS, max_bytes=MAX_EARLIER_BYTES
+        )
 
     def plan(
         self,
@@ -238,10 +250,9 @@ class Inputs:
         """The change of a delivery whose `body` is the same."""
         old = request.recorded
         if request.definition is not None:
-            if request.config_hash not in self._builders:
-                self._builders[request.config_hash] = self._load_builders(request.config_hash, request.definition)
+            earlier = self._find_builders(request.config_hash, request.definition)
             stored = replace(new, values=sent.values, headers=sent.headers, media=sent.media)
-            old = self._builders[request.config_hash].of_planned(stored, body, sent.headers, sent.uid)
+            old = earlier.builders.of_planned(stored, body, sent.headers, sent.uid)
         if old is None:
             return None
         current = self.replanner.requests.of_planned(new, body, sent.headers, sent.uid)
@@ -255,16 +266,24 @@ class Inputs:
         current = self.replanner.requests.of_planned(stored, body, sent.headers, sent.uid)
         return current is None or current.compared != request.recorded.compared
 
-    def _load_builders(self, name: str, stored: bytes) -> RequestBuilders:
+    def _find_builders(self, name: str, stored: bytes) -> _EarlierBuilders:
         services = self.replanner.requests.services
-        if services is None:
-            return self.replanner.requests
-        try:
-            loaded = LoadedConfig(name, services.config.file, services.registry, stored)
-        except (ConfigError, DecodeError):
-            return RequestBuilders(None)
-        self._loaded.append(loaded)
-        return RequestBuilders(BusServices(loaded.config, services.registry, services.clock))
+        if services is None or name == self.replanner.config.hash:
+            return _EarlierBuilders(self.replanner.requests)
+        earlier = self._earlier.get(name)
+        if earlier is None:
+            earlier = _load_builders(services, name, stored)
+            size = 0 if earlier.loaded is None else estimate_bytes(earlier.loaded.config)
+            self._earlier.put(name, earlier, size)
+        return earlier
+
+
+def _load_builders(services: BusServices, name: str, stored: bytes) -> _EarlierBuilders:
+    try:
+        loaded = LoadedConfig(name, services.config.file, services.registry, stored)
+    except (ConfigError, DecodeError):
+        return _EarlierBuilders(RequestBuilders(None))
+    return _EarlierBuilders(RequestBuilders(BusServices(loaded.config, services.registry, services.clock)), loaded)
 
 
 def _is_as_read(row: OpenMessage, whole: OpenMessage) -> bool:

@@ -11,6 +11,7 @@ from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from weakref import WeakSet
 
 import pytest
 from lxml import html
@@ -19,8 +20,9 @@ from support.waiting import until
 from support.wrong_plant import CONFIG, MENDED, Plant, open_plant
 
 from esb.admin.changes import applying
+from esb.admin.messages.past_configs import LoadedConfig
 from esb.cli.client import call_api
-from esb.features.replay.again import command
+from esb.features.replay.again import causes, command
 from esb.features.replay.again.report import list_choices
 
 pytestmark = pytest.mark.slow
@@ -61,6 +63,36 @@ async def test_only_changes_with_an_effect_are_causes(tmp_path: Path, configs: l
         preview = await deploy(plant, *configs)
         assert [cause["repeats"] for cause in list_choices(preview)] == counts
         assert all("(map order" in cause["about"] for cause in preview["causes"])
+
+
+async def test_large_configurations_are_loaded_one_after_another_and_give_the_same_causes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    alive: WeakSet[LoadedConfig] = WeakSet()
+    counts = []
+
+    def load(*arguments: Any) -> LoadedConfig:
+        loaded = LoadedConfig(*arguments)
+        alive.add(loaded)
+        counts.append(len(alive))
+        return loaded
+
+    async with open_plant(tmp_path) as plant:
+        await plant.order(1, 5001)
+        comments = [f"{CONFIG}# comment {number}\n" for number in range(2)]
+        small = await deploy(plant, *comments, with_field(CONFIG), with_field(MENDED))
+        monkeypatch.setattr(causes, "MAX_OPEN_BYTES", 0)
+        monkeypatch.setattr(causes, "LoadedConfig", load)
+        large = await plant.get("/process-again?route=orders", "paula")
+        assert (large["causes"], large["findings"]) == (small["causes"], small["findings"])
+        assert max(counts) == 2, "the two sides of one change"
+
+        counts.clear()
+        await plant.post("/process-again", route="orders", name="one", causes=[list_choices(large)[0]["name"]])
+        while (await plant.get("/replays/one"))["phase"] == "running":
+            await plant.harness.advance(0.5)
+        assert await plant.taken(field="id") == [1, 5001, 1, 5001]
+        assert len(counts) == 5 + 2 * 2, "each configuration once, and the sides of both causes"
 
 
 async def test_a_withdrawal_is_only_chosen_with_its_replacement(tmp_path: Path) -> None:

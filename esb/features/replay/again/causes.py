@@ -24,6 +24,7 @@ from esb.admin.repair.inputs import Inputs
 from esb.admin.repair.kinds import Cause
 from esb.admin.repair.pairing import Pairing, Wanted
 from esb.config.locations import decode_companion_files
+from esb.config.memory_size import estimate_bytes
 from esb.config.model import Config
 from esb.config.tools.diff import MAX_TEXT_LENGTH, compare_configs, compare_files
 from esb.dry_run.replan import open_replanner
@@ -40,6 +41,8 @@ from esb.redaction import one_line
 
 MAX_VERSIONS: Final = 30
 """The configurations that are tried. Several changes between two of them count as one cause."""
+MAX_OPEN_BYTES: Final = 32_000_000
+"""The configurations that stay open for the next batch. The others are loaded for each batch, one at a time."""
 
 Span = tuple[int, int]
 """The changes after one position in the history, up to another."""
@@ -58,8 +61,33 @@ Explained = tuple[DeliveryDifference, Sequence[CausingChange]]
 
 
 class _Version(Struct, frozen=True):
+    """A loaded configuration. `stack` closes its `inputs`, which are opened for each set of routes."""
+
     loaded: LoadedConfig
     files: Mapping[str, bytes]
+    stack: AsyncExitStack
+    inputs: dict[frozenset[str], Inputs | None] = {}
+
+
+class _Case(Struct, frozen=True):
+    """The findings of one message or row, which came after the change at `start`.
+
+    For the `id` of each `traced` finding and for each configuration, `traces` gets the values that differ from the
+    stored ones."""
+
+    family: Family
+    head: Member
+    found: Sequence[DeliveryDifference]
+    start: int
+    traced: Sequence[DeliveryDifference]
+    traces: dict[int, dict[int, dict[str, Any]]] = {}
+
+
+class _KnownCauses(Struct, frozen=True):
+    """The causes of each finding of a family, for as long as it has this `fingerprint`."""
+
+    fingerprint: bytes
+    causes: Sequence[Sequence[CausingChange]]
 
 
 @asynccontextmanager
@@ -81,54 +109,86 @@ class History:
         self._positions = group_by(range(len(changes)), lambda at: changes[at].plan.after)
         self._tried = _choose_versions(changes)
         self._versions: dict[int, _Version | None] = {}
-        self._inputs: dict[tuple[int, frozenset[str]], Inputs | None] = {}
+        self.is_large = estimate_bytes(control.config) * len(self._tried) > MAX_OPEN_BYTES
+        """Whether each batch is likely to load configurations again."""
+        self._open_bytes = 0
         self._causes: dict[Span, CausingChange] = {}
 
-    async def explain(
-        self, family: Family, head: Member, found: Sequence[DeliveryDifference]
-    ) -> list[list[CausingChange]]:
-        """The causes of each finding of one message or row."""
+    def make_case(self, family: Family, head: Member, found: Sequence[DeliveryDifference]) -> _Case:
         first = (*family.origins, head)[0].message
         positions = self._positions.get(first.config_hash, [-1])
         start = max((at for at in positions[1:] if self._changes[at].at <= first.accepted_at), default=positions[0])
-        last = len(self._changes) - 1
-        has_one_change = not any(start < at < last for at in self._tried)
+        has_one_change = not any(start < at < len(self._changes) - 1 for at in self._tried)
         traced = [item for item in found if _can_trace(item) and (item.kind == "left_out" or not has_one_change)]
-        versions = {at: await self._open(at, frozenset(family.routes)) for at in self._tried if traced and at >= start}
-        traces = await asyncio.to_thread(_trace, versions, family, head, traced) if traced else {}
-        causes = []
-        for item in found:
-            spans = _find_spans(traces.get(id(item), {}), start)
+        return _Case(family=family, head=head, found=found, start=start, traced=traced)
+
+    async def trace(self, cases: Sequence[_Case]) -> None:
+        """Fills the `traces`. All cases pass one configuration before the next is loaded."""
+        for at in self._tried:
+            concerned = [case for case in cases if case.traced and at >= case.start]
+            if concerned:
+                await self._trace_with(at, concerned)
+
+    async def explain(self, case: _Case) -> list[Explained]:
+        """Each finding of a traced case with its causes."""
+        start = case.start
+        explained: list[Explained] = []
+        for item in case.found:
+            spans = _find_spans(case.traces.get(id(item), {}), start)
             if item.kind == "left_out":  # it may not differ at all, or only by a person's edit
                 spans = [span for span in spans if span != (start, start)]
             elif _can_trace(item) and not spans:
-                spans = [(start, last)]
+                spans = [(start, len(self._changes) - 1)]
             self._causes |= {span: await self._describe(*span) for span in spans if span not in self._causes}
-            causes.append([self._causes[span] for span in spans])
-        return causes
+            explained.append((item, [self._causes[span] for span in spans]))
+        return explained
+
+    async def _trace_with(self, at: int, cases: Sequence[_Case]) -> None:
+        version = await self._load(at)
+        if version is None:
+            return
+        try:
+            for routes, some in group_by(cases, lambda case: frozenset(case.family.routes)).items():
+                inputs = await self._open(version, routes)
+                if inputs is not None:
+                    await asyncio.to_thread(_trace, at, inputs, some)
+        finally:
+            if at not in self._versions:
+                await version.stack.aclose()
 
     async def _load(self, at: int) -> _Version | None:
-        if at >= 0 and at not in self._versions:
+        """The configuration after a change. It stays open if there is room."""
+        if at < 0 or at in self._versions:
+            return self._versions.get(at)
+        version = await self._read_version(self._changes[at].plan.after)
+        if version is None:
             self._versions[at] = None
-            bus = self._bus
-            name = self._changes[at].plan.after
-            stored = await self._control.query(definition, name)
-            if stored is not None:
-                with suppress(ConfigError, DecodeError):
-                    loaded = await asyncio.to_thread(LoadedConfig, name, bus.config.file, bus.registry, stored)
-                    self._versions[at] = _Version(loaded, decode_companion_files(stored))
-        return self._versions.get(at)
+            return None
+        size = estimate_bytes(version.loaded.config)
+        if self._open_bytes + size <= MAX_OPEN_BYTES:
+            self._open_bytes += size
+            self._versions[at] = version
+            self._stack.push_async_callback(version.stack.aclose)
+        return version
 
-    async def _open(self, at: int, routes: frozenset[str]) -> Inputs | None:
-        version = await self._load(at)
-        if version is not None and (at, routes) not in self._inputs:
-            self._inputs[at, routes] = None
+    async def _read_version(self, name: str) -> _Version | None:
+        bus = self._bus
+        stored = await self._control.query(definition, name)
+        if stored is not None:
+            with suppress(ConfigError, DecodeError):
+                loaded = await asyncio.to_thread(LoadedConfig, name, bus.config.file, bus.registry, stored)
+                return _Version(loaded, decode_companion_files(stored), AsyncExitStack())
+        return None
+
+    async def _open(self, version: _Version, routes: frozenset[str]) -> Inputs | None:
+        if routes not in version.inputs:
+            version.inputs[routes] = None
             bus = self._bus
             config = version.loaded.config
             opening = open_replanner(config, bus.registry, bus.clock, bus.watchdog, routes.intersection(config.routes))
             with suppress(ConfigError):  # its change then joins the next one
-                self._inputs[at, routes] = Inputs(await self._stack.enter_async_context(opening))
-        return self._inputs.get((at, routes))
+                version.inputs[routes] = Inputs(await version.stack.enter_async_context(opening))
+        return version.inputs[routes]
 
     async def _describe(self, start: int, end: int) -> CausingChange:
         changes = self._changes[start + 1 : end + 1]
@@ -179,24 +239,19 @@ def _can_trace(item: DeliveryDifference) -> bool:
     return (item.sent is not None or item.wanted is not None) and item.cause is not Cause.RANDOM
 
 
-def _trace(
-    versions: Mapping[int, Inputs | None], family: Family, head: Member, found: Sequence[DeliveryDifference]
-) -> dict[int, dict[int, dict[str, Any]]]:
-    """For the `id` of each finding and for each configuration, the values that differ from the stored ones."""
-    traces: dict[int, dict[int, dict[str, Any]]] = {id(item): {} for item in found}
+def _trace(at: int, inputs: Inputs, cases: Sequence[_Case]) -> None:
+    """Adds the results of one configuration to the `traces` of the cases."""
     with planning_with(counts=False, logs=False):
-        for at, inputs in versions.items():
-            if inputs is None:
-                continue
-            sides = Pairing(inputs, family, head, PROCESS_AGAIN)
-            for item, trace in zip(found, traces.values(), strict=True):
+        for case in cases:
+            sides = Pairing(inputs, case.family, case.head, PROCESS_AGAIN)
+            for item in case.traced:
+                trace = case.traces.setdefault(id(item), {})
                 planned = [one for one in sides.wanted if one.target == item.target]
                 if item.sent is None or item.wanted is None:
                     stored = sum(one.target == item.target and not one.last.is_withdrawn for one in sides.stored)
                     trace[at] = {} if len(planned) == stored else {"deliveries": len(planned)}
                 elif planned:
                     trace[at] = min((_compare(sides, item.sent, one) for one in planned), key=len)
-    return traces
 
 
 def _compare(sides: Pairing, sent: Sent, wanted: Wanted) -> dict[str, Any]:
@@ -239,15 +294,23 @@ class Choice:
         self._chosen = set(request.get("causes") or ())
         self._declines = bool(request.get("declined"))
         self._overwriting = set(NewerValues(config).exact_targets)
+        self._known: dict[int, _KnownCauses] = {}
+        self.needs_large_batches = history.is_large
+        """Whether `explain` takes much time for a batch, however small that is."""
 
-    async def explain(self, compared: Compared) -> list[Explained]:
-        """Each finding with its causes."""
-        explained: list[Explained] = []
-        for head, group in groupby(compared.differences, lambda item: compared.family.head_of(item.member)):
-            found = list(group)
-            causes = await self._history.explain(compared.family, head, found)
-            explained += _join_moves(list(zip(found, causes, strict=True)))
-        return explained
+    async def explain(self, batch: Sequence[Compared]) -> list[list[Explained]]:
+        """For each family, each finding with its causes."""
+        cases_by_family = list(map(self._list_cases, batch))
+        await self._history.trace([case for cases in cases_by_family for case in cases])
+        return [await self._explain_cases(cases) for cases in cases_by_family]
+
+    async def _explain_cases(self, cases: Sequence[_Case]) -> list[Explained]:
+        return [item for case in cases for item in _join_moves(await self._history.explain(case))]
+
+    def _list_cases(self, compared: Compared) -> list[_Case]:
+        family = compared.family
+        groups = groupby(compared.differences, lambda item: family.head_of(item.member))
+        return [self._history.make_case(family, head, list(group)) for head, group in groups]
 
     def is_repeat(self, item: DeliveryDifference) -> bool:
         """Whether a target that does not overwrite would get the message a second time."""
@@ -265,11 +328,42 @@ class Choice:
         return self.is_repeat(item) and any(map(self._config.is_strict, item.routes))
 
     async def narrow(self, batch: Sequence[Compared]) -> list[Compared]:
-        narrowed = []
-        for one in batch:
-            found = await self.explain(one) if self._chosen else [(item, ()) for item in one.differences]
-            narrowed.append(Compared(one.family, [item for item, causes in found if self.includes(item, causes)]))
-        return narrowed
+        """The findings that are chosen. A run asks twice for a message: to count it, and just before it is sent."""
+        explained = await self._explain_once(batch) if self._chosen else without_causes(batch)
+        return [
+            Compared(one.family, [item for item, causes in found if self.includes(item, causes)])
+            for one, found in zip(batch, explained, strict=True)
+        ]
+
+    async def _explain_once(self, batch: Sequence[Compared]) -> list[list[Explained]]:
+        recalled = list(map(self._recall, batch))
+        new = [one for one, found in zip(batch, recalled, strict=True) if found is None]
+        explained = await self.explain(new)
+        for one, found in zip(new, explained, strict=True):
+            if one.is_ready:
+                causes = [causes for _, causes in found]
+                self._known[one.family.head.message.row] = _KnownCauses(_fingerprint_of(one), causes)
+        remaining = iter(explained)
+        return [next(remaining) if found is None else found for found in recalled]
+
+    def _recall(self, compared: Compared) -> list[Explained] | None:
+        known = self._known.pop(compared.family.head.message.row, None)
+        if known is None or known.fingerprint != _fingerprint_of(compared):
+            return None
+        return list(zip(compared.differences, known.causes, strict=True))
+
+
+def _fingerprint_of(compared: Compared) -> bytes:
+    """Changes with the stored messages and deliveries of a family, and with its findings."""
+    findings = [(item.member.message.uid, item.kind, item.target, item.cause) for item in compared.differences]
+    digest = hashlib.sha256(ascii((compared.family.version, findings)).encode())
+    for item in compared.differences:
+        digest.update(item.wanted.body if item.wanted else b"")
+    return digest.digest()
+
+
+def without_causes(batch: Sequence[Compared]) -> list[list[Explained]]:
+    return [[(item, ()) for item in one.differences] for one in batch]
 
 
 def _join_moves(found: list[Explained]) -> list[Explained]:

@@ -20,7 +20,7 @@ from esb.admin.repair.families import Family
 from esb.admin.repair.kinds import Kind
 from esb.admin.request_parsing import SELECTION_OPTIONS, BadRequest, format_cursor, parse_cursor, parse_limit
 from esb.admin.serializers import format_time
-from esb.features.replay.again.causes import CausingChange, Choice, open_choice
+from esb.features.replay.again.causes import CausingChange, Choice, Explained, open_choice, without_causes
 from esb.features.replay.again.report import (
     MAX_EXAMPLES,
     AgainPreview,
@@ -112,11 +112,13 @@ async def find_differences(control: ControlBus, request: ListingAgain, change: C
         tally.counts["left_out"]['it was not kept (keep = "undelivered")'] = unstored
     deadline = None
     async with open_choice(control, request) as choice:
-        async for batch, row in search.scan(cursor[0]):
-            for compared in batch:
-                await tally.add(compared, choice, seeks_causes=change is None)
+        is_slow = choice.needs_large_batches and change is None
+        async for batch, row in search.scan(cursor[0], in_large_batches=is_slow):
+            explained = await choice.explain(batch) if change is None else without_causes(batch)
+            for compared, found in zip(batch, explained, strict=True):
+                await tally.add(compared.family, found, choice)
             deadline = deadline or time.monotonic() + REQUEST_S  # the first batch loads the earlier configurations
-            if time.monotonic() >= deadline:
+            if is_slow or time.monotonic() >= deadline:
                 return await tally.build_preview(format_cursor(control.access.node, (row, 0)))
     return await tally.build_preview(None)
 
@@ -147,9 +149,7 @@ class _Tally:
         self._ready = 0
         self._last = 0.0
 
-    async def add(self, compared: Compared, choice: Choice, seeks_causes: bool) -> None:
-        family = compared.family
-        found = await choice.explain(compared) if seeks_causes else [(item, ()) for item in compared.differences]
+    async def add(self, family: Family, found: Sequence[Explained], choice: Choice) -> None:
         included = []
         for item, causes in found:
             await self._count_causes(family, item, causes, choice)

@@ -28,6 +28,7 @@ from esb.features.replay.changed import TIME_STEP_S, ChangeScope
 from esb.features.replay.job import BATCH_ITEMS
 
 SELECTED_ROWS: Final = 2000
+LARGE_BATCH_ITEMS: Final = 500
 
 
 class Search:
@@ -64,20 +65,25 @@ class Search:
     async def count_messages(self) -> int:
         return len(await self._control.query(select_heads, self._heads, self._table, 0, sys.maxsize))
 
-    async def scan(self, after: int = 0) -> AsyncIterator[tuple[list[Compared], int]]:
+    async def scan(
+        self, after: int = 0, *, in_large_batches: bool = False
+    ) -> AsyncIterator[tuple[list[Compared], int]]:
         """Yields the selected messages behind a row in batches, each with its last row."""
         while True:
             rows = await self._control.query(select_heads, self._heads, self._table, after, SELECTED_ROWS)
             if not rows:
                 return
             after = rows[-1]
-            async for batch in self.compare(rows):
+            async for batch in self.compare(rows, in_large_batches=in_large_batches):
                 yield batch
 
-    async def compare(self, rows: Sequence[int]) -> AsyncIterator[tuple[list[Compared], int]]:
+    async def compare(
+        self, rows: Sequence[int], *, in_large_batches: bool = False
+    ) -> AsyncIterator[tuple[list[Compared], int]]:
         """As `scan`, for these heads."""
+        most = LARGE_BATCH_ITEMS if in_large_batches else BATCH_ITEMS
         while rows:
-            families, count = await self._control.query(read_families, rows[:BATCH_ITEMS], self.config)
+            families, count = await self._control.query(read_families, rows[:most], self.config)
             compared = await asyncio.to_thread(list, map(self._compare, families))
             compared = await self._leave_out_resent(compared)
             yield await self._control.query(self._mark, compared), rows[count - 1]

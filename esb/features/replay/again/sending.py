@@ -74,7 +74,8 @@ class ProcessingAgain(ReplayJob):
             self._search = Search(self._control, self._request, change)
             groups: Groups = deque()
             await self._turns.begin()
-            async for found, _ in self._search.scan():
+            is_slow = self._choice.needs_large_batches and bool(self._request.get("causes"))
+            async for found, _ in self._search.scan(in_large_batches=is_slow):
                 batch = await self._choice.narrow(found)
                 groups += [[self._enlist(one)] for one in batch if one.is_ready]
                 await self._check_running()
