@@ -37,6 +37,20 @@ class BrokerSession(ABC, Generic[Item]):
         backlog, and is stored before its session ends."""
         return 0
 
+    def may_have_returned(self, item: Item, times: int, /) -> bool:
+        """Whether this can be an item that has returned so often. Override it if `returns_of` may count too few."""
+        return self.returns_of(item) >= times
+
+    @property
+    def has_unread_bytes(self) -> bool:
+        """Whether the connection has ended within an item. The broker counts a return that no `fetch` has seen."""
+        return False
+
+    @property
+    def has_failed_to_read(self) -> bool:
+        """Whether the session itself has ended the connection, at bytes that it could not read."""
+        return False
+
     def take_unfetched(self) -> Sequence[Item]:
         """The session ends: the items that it has received, and that no `fetch` has returned."""
         return ()

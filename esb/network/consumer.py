@@ -71,6 +71,7 @@ class Consumer(Generic[Item]):
         while True:
             begun = context.clock.now()
             self._flow = None
+            shortest_pause = 0.0
             try:
                 async with logged_in(self._connect, context) as session:
                     health.begin_session()
@@ -79,14 +80,15 @@ class Consumer(Generic[Item]):
             except Stalled:
                 pass
             except (DeliveryError, OSError) as error:
-                context.health(
-                    "down",
-                    f"{self._name}: {error if isinstance(error, DeliveryError) else describe(error)}",
-                    code=cause_code(error),
-                )
+                reason = str(error) if isinstance(error, DeliveryError) else describe(error)
+                if self._flow is not None and self._flow.earlier_returns is not None:
+                    health.returns.note_return(self._flow.earlier_returns, reason)
+                    shortest_pause = health.returns.pause_s(FIRST_RECONNECT_DELAY_S)
+                problem = "; ".join(filter(None, (reason, health.returns.notice)))
+                context.health("down", f"{self._name}: {problem}", code=cause_code(error))
             if self._flow is not None and (self._flow.has_stored or context.clock.now() - begun >= STABLE_S):
                 pause = FIRST_RECONNECT_DELAY_S
-            await context.clock.sleep(pause * random.uniform(0.5, 1.0))
+            await context.clock.sleep(max(shortest_pause, pause * random.uniform(0.5, 1.0)))
             pause = min(pause * 2, MAX_RECONNECT_DELAY_S)
 
     async def flush(self, is_revoked: Callable[[Item], bool], /) -> None:
@@ -159,11 +161,18 @@ class _Flow(Generic[Item]):
         self._is_paused = False
         self._lack_of_room = ""
         self._is_ending = False
+        self._has_rescued = False
         self._most_returns = MANY_RETURNS - 1
-        self.report_wait = session.report_wait
         self._changed = asyncio.Event()
         self._may_fetch = asyncio.Event()
         self.has_stored = False
+        self.earlier_returns: int | None = None
+        """If the end of the session returns items to a broker that counts: how often they had returned before."""
+
+    def report_wait(self, reason: str) -> None:
+        self._session.report_wait(reason)
+        if not reason:
+            self._health.repeat_notice()
 
     async def run(self) -> None:
         """Raises the error that ends the session."""
@@ -172,6 +181,8 @@ class _Flow(Generic[Item]):
         if self._context.lag is not None:
             self._watchers.append(asyncio.ensure_future(self._health.watch(self._context.lag, self._waits_for_broker)))
             self._watchers[0].add_done_callback(self._wake)
+        if self._health.returns.notice:
+            self._watchers.append(asyncio.ensure_future(self._health.expire_notice()))
         try:
             while True:
                 await self._store_until_refused(reader)
@@ -187,12 +198,28 @@ class _Flow(Generic[Item]):
                 task.cancel()
             await self._finish([reader, *self._watchers, *self._commits])
             await self._store_returned()
+        unstored = self._list_unstored()
         if self._waiting or self._unread:
-            unstored = [item for item, is_stored in self._waiting if not is_stored]
-            await self._session.rescue([*unstored, *self._unread], self._store_when_there_is_room)
+            await self._session.rescue(unstored, self._store_when_there_is_room)
+        if self._session.counts_returns:
+            self._count_return(unstored)
         if (lost := self._session.lost) is not None:
             raise lost
         reader.result()
+
+    def _list_unstored(self) -> list[Item]:
+        return [*(item for item, is_stored in self._waiting if not is_stored), *self._unread]
+
+    def _count_return(self, unstored: Sequence[Item]) -> None:
+        """Sets `earlier_returns`. A session that rescues items has stored all those that are at risk."""
+        if self._session.has_failed_to_read:
+            self.earlier_returns = self._health.returns.count_failed_read()
+        elif self._session.has_unread_bytes:
+            self.earlier_returns = 0
+        elif self._has_rescued:
+            self._health.returns.note_stored(has_returned=True)
+        elif unstored:
+            self.earlier_returns = max(map(self._session.returns_of, unstored))
 
     async def flush(self, is_revoked: Callable[[Item], bool]) -> None:
         self._flushes += 1
@@ -256,7 +283,7 @@ class _Flow(Generic[Item]):
             await self._context.clock.sleep(RETRY_DELAY_S)
         if reported:
             self._is_paused = False
-            self._session.report_wait("")
+            self.report_wait("")
         await self._session.start()
 
     async def _read_unacknowledged(self) -> None:
@@ -361,7 +388,7 @@ class _Flow(Generic[Item]):
                     self._session.report_wait(f"the source waits for room: {self._lack_of_room}")
         if not self._is_lost(reader):
             if is_reported:
-                self._session.report_wait("")
+                self.report_wait("")
             await self._session.resume()
             self._is_paused = False
 
@@ -465,6 +492,9 @@ class _Flow(Generic[Item]):
 
     async def _acknowledge(self, items: list[Item]) -> None:
         self._held_bytes -= self._size_of(items)
+        returns = self._health.returns.count
+        if returns and items:
+            self._health.note_stored(has_returned=any(self._session.may_have_returned(item, returns) for item in items))
         if self._odd_item and self._session.in_order:  # the acknowledgement would include the odd item
             self._health.unacknowledged += len(items)
         elif items and self._session.lost is None:
@@ -478,8 +508,11 @@ class _Flow(Generic[Item]):
     async def _store_when_there_is_room(self, message: Incoming) -> bool:
         while True:
             [outcome] = await self._accept.many([replace(message, urgent=self._session.counts_returns)])
+            if isinstance(outcome, Accepted):
+                self._has_rescued = True
+                return True
             if not isinstance(outcome, Refusal | StoreError):
-                return isinstance(outcome, Accepted)
+                return False
             if not isinstance(outcome, OverLimit):
                 self._context.health(
                     "down", f"{self._name} is not read until there is room: {outcome}", code=outcome.code
@@ -492,7 +525,7 @@ class _Flow(Generic[Item]):
         if not session.counts_returns:
             return
         self._unread.extend(session.take_unfetched())
-        held = [*(item for item, is_stored in self._waiting if not is_stored), *self._unread]
+        held = self._list_unstored()
         items = list((takewhile if session.in_order else filter)(self._is_urgent, held))
         has_gap = any(commit.cancelled() or commit.exception() for commit in self._commits)
         left = len(items)

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from esb.errors import Unavailable, describe
+from esb.network.repeated_returns import RepeatedReturns
 from esb.plugin.context import Context
 from esb.plugin.sources import Lag
 
@@ -31,6 +32,7 @@ class ConsumerHealth:
         self._stall = self._odd_item = ""
         self._has_progress = False
         self.unacknowledged = 0
+        self.returns = RepeatedReturns(context.clock)
 
     def begin_session(self) -> None:
         self._odd_item = ""
@@ -41,6 +43,24 @@ class ConsumerHealth:
         """The broker has sent items, or has taken their acknowledgement."""
         self._has_progress = True
         self._end_stall()
+
+    def note_stored(self, *, has_returned: bool) -> None:
+        """Items are stored after a return. With `has_returned` they are the ones that had returned."""
+        before = self.returns.notice
+        self.returns.note_stored(has_returned=has_returned)
+        if self.returns.notice != before:
+            self._report()
+
+    def repeat_notice(self) -> None:
+        """Shows the notice of returns again, after a session has reported that its own problem is over."""
+        if self.returns.notice:
+            self._report()
+
+    async def expire_notice(self) -> None:
+        """Ends the notice of returns after its time."""
+        await self._context.clock.sleep(self.returns.notice_left_s)
+        self.returns.count = 0
+        self._report()
 
     def note_odd_item(self, reason: str) -> None:
         """Reports only the first one of a session, because a broker may send such an item again and again."""
@@ -88,7 +108,7 @@ class ConsumerHealth:
             self._report()
 
     def _report(self) -> None:
-        reason = "; ".join(filter(None, (self._odd_item, self._stall)))
+        reason = "; ".join(filter(None, (self._odd_item, self._stall, self.returns.notice)))
         self._context.health("degraded" if reason else "up", reason and f"{self._name}: {reason}")
 
 

@@ -7,11 +7,12 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 from support.plugin_context import FakeAccept, FakeServices, make_context, running
+from support.skipping_clock import SkippingClock
 from support.waiting import hang, until
 
 from esb import AcceptedFormat, BrokerSession, Busy, Consumer, Incoming, Invalid, Lag, Position, StoreError, Unavailable
 from esb.clock import VirtualClock
-from esb.network import consumer, consumer_health
+from esb.network import consumer, consumer_health, repeated_returns
 
 
 @pytest.fixture(autouse=True)
@@ -267,6 +268,70 @@ async def test_a_return_that_cannot_be_avoided_is_logged(caplog):
     async with running(broker.source, Full()):
         await until(lambda: "pause" in broker.events)
     assert "D554 2 messages return to queue q once more" in caplog.text
+
+
+class Breaking(Counting):
+    """Its connections end within an item, at each exception in `items`."""
+
+    has_unread_bytes = True
+
+    def take_unfetched(self):
+        return ()
+
+
+@pytest.mark.parametrize(("item", "state"), [(301, "up"), (2, "degraded")])
+async def test_repeated_returns_are_a_problem_until_the_returned_items_are_stored(item, state):
+    broker = Breaking(*[Unavailable("unreadable")] * 3)
+    async with running(broker.source, FakeAccept()):
+        await until(lambda: broker.events.count("start") == 4)
+        assert broker.health.startswith("degraded queue q: D554 messages have returned to the broker 3 times")
+        assert "(unreadable)" in broker.health
+        broker.source.report_wait("")
+        assert "D554" in broker.health
+        broker.items.append(item)
+        await until(lambda: broker.acknowledged)
+        assert broker.health.split()[0] == state
+
+
+async def test_an_unreadable_item_is_reported_although_each_connection_stores_others():
+    class Failing(Breaking):
+        has_failed_to_read = True
+
+    broker = Failing()
+    async with running(broker.source, FakeAccept()):
+        for number in (1, 2, 3):
+            broker.items += [Unavailable("unreadable")]
+            await until(lambda number=number: broker.events.count("start") == number + 1)
+            broker.items += [900 + number]
+            await until(lambda number=number: len(broker.acknowledged) == number)
+        assert broker.health.startswith("degraded queue q: D554 messages have returned to the broker 3 times")
+
+
+@pytest.mark.parametrize(("kind", "ends"), [(Breaking, 1), (Counting, 4)])
+async def test_one_return_is_no_problem_nor_are_connections_that_end_without_items(kind, ends):
+    broker = kind(*[Unavailable("lost")] * ends)
+    broker.take_unfetched = tuple
+    async with running(broker.source, FakeAccept()):
+        await until(lambda: broker.events.count("start") == ends + 1)
+        assert broker.health == "up"
+    assert "D554" not in str(broker.services.healths)
+
+
+async def test_the_default_limit_of_rabbitmq_lasts_for_a_day_and_the_notice_ends_at_last(monkeypatch):
+    monkeypatch.setattr(consumer, "FIRST_RECONNECT_DELAY_S", 0.5)
+
+    class Hurrying(SkippingClock):
+        async def sleep(self, seconds):
+            if seconds > repeated_returns.MAX_PAUSE_S and broker.items:
+                await hang()  # the notice must not expire while the connections still fail
+            await super().sleep(seconds)
+            self.advance(seconds)
+
+    clock = Hurrying()
+    broker = Breaking(*[Unavailable("unreadable")] * 20, clock=clock)
+    async with running(broker.source, FakeAccept()):
+        await until(lambda: broker.events.count("open") == 21 and broker.health == "up")
+    assert sum(pause for pause in clock.sleeps if pause <= repeated_returns.MAX_PAUSE_S) > 86_400
 
 
 async def test_a_fault_of_the_bus_does_not_end_the_session_of_a_broker_that_counts():

@@ -163,6 +163,8 @@ class Client(asyncio.Protocol):
         self._max_frame_bytes = 131_072
         self.max_payload_bytes = self._max_frame_bytes - 8
         """The room in one frame. A content header must fit into it, or else the broker closes the connection."""
+        self.has_failed_to_read = False
+        """Whether the connection has ended at bytes that could not be read."""
         self.blocked_reason = ""
         self.blocked_changed: asyncio.Future[None] = self._loop.create_future()
         self.ended: asyncio.Future[ConnectionEnded] = self._loop.create_future()
@@ -394,8 +396,11 @@ class Client(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Splits the received bytes into frames, and handles each complete one.
 
-        A message arrives as a method, a content header and any number of body frames."""
+        A message arrives as a method, a content header and any number of body frames. A content header cannot be
+        split, so RabbitMQ sends it whole even if it exceeds `frame_max`. The size of a frame therefore shows another
+        protocol only until the connection is open."""
         self._silent_beats = 0
+        self.has_failed_to_read = True  # until the last line is reached
         data = self._unparsed + data if self._unparsed else data
         offset = 0
         size = len(data)
@@ -404,7 +409,7 @@ class Client(asyncio.Protocol):
         while size - offset > 7 and not has_ended():
             kind, _, length = unpack(data, offset)
             end = offset + 7 + length
-            if kind not in _FRAME_KINDS or length > self._max_frame_bytes:
+            if kind not in _FRAME_KINDS or (length > self._max_frame_bytes and not self._is_open):
                 self._abort("what answers is no AMQP 0-9-1 broker")
                 return
             if end >= size:
@@ -431,6 +436,12 @@ class Client(asyncio.Protocol):
                     self._body_frames.clear()
                 self._on_content(payload)
         self._unparsed = data[offset:]
+        self.has_failed_to_read = False
+
+    @property
+    def has_unread_bytes(self) -> bool:
+        """Whether a message has arrived only in part, or could not be read."""
+        return self.has_failed_to_read or bool(self._unparsed or self._content_method)
 
     def _on_method(self, payload: bytes) -> None:
         """Handles a method without content. Confirms are frequent, so they are parsed without pamqp."""
@@ -447,6 +458,7 @@ class Client(asyncio.Protocol):
         method = self._content_method
         if method[:4] == _RETURN:
             self._on_return()
+            self._content_method = b""
             return
         offset = 5 + method[4]  # behind the consumer tag
         tag, redelivered = _TAG_AND_FLAGS.unpack_from(method, offset)
@@ -467,6 +479,7 @@ class Client(asyncio.Protocol):
             size=size,
         )
         self.on_message(message)
+        self._content_method = b""
 
     @property
     def consumer_tag(self) -> str:

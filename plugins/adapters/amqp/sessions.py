@@ -124,6 +124,7 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         self._refusal_reason = ""
         self._wait_reason = ""
         self._last_submitted_tag = 0
+        self.has_fetched = False
         client.on_message = self._receive
         client.ended.add_done_callback(lambda _: self._changed.set())
 
@@ -134,6 +135,18 @@ class QueueSession(BrokerSession[ReceivedMessage]):
 
     def returns_of(self, message: ReceivedMessage, /) -> int:
         return count_returns(message)
+
+    def may_have_returned(self, message: ReceivedMessage, times: int, /) -> bool:
+        """A classic queue tells only whether a message has returned, not how often."""
+        return message.redelivered and not 0 < count_returns(message) < times
+
+    @property
+    def has_unread_bytes(self) -> bool:
+        return self._client.has_unread_bytes
+
+    @property
+    def has_failed_to_read(self) -> bool:
+        return self._client.has_failed_to_read
 
     def take_unfetched(self) -> Sequence[ReceivedMessage]:
         """Returns the messages that have arrived and were not fetched, and empties the buffer."""
@@ -179,8 +192,11 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         while not (self._received or self._client.ended.done()):
             self._changed.clear()
             await self._changed.wait()
+        if self._received and not self._received[0].redelivered:
+            await self.window.widen()
         if (lost := self.lost) is not None:
             raise lost
+        self.has_fetched = True
         self._protect_order(islice(self._received, limit))
         messages = [self._received.popleft() for _ in range(min(limit, len(self._received)))]
         size = sum([message.size for message in messages])
@@ -259,6 +275,7 @@ class QueueSession(BrokerSession[ReceivedMessage]):
             self._client.reject(message.tag)
             self.window.open_tags.discard(message.tag)
             return
+        await self.window.widen()  # the message stays, and would fill a window of one
         self._refused_count += 1
         self.window.is_fixed = True  # it cannot be filled with stored messages any more
         self._refusal_reason = f"{self._refused_count} refused and not acknowledged, the last one: {reason}"

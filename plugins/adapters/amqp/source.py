@@ -91,6 +91,7 @@ class Queue:
         self._unacknowledged = UnacknowledgedMessages()
         self._sizes = RecentSizes()
         self._stream = Stream(options, context)
+        self._begins_with_one = False
         self._where = f"queue {options.queue} at {options.url}"
 
     @asynccontextmanager
@@ -110,6 +111,8 @@ class Queue:
             try:
                 yield session
             finally:
+                has_failed_at_once = session.has_unread_bytes and not session.has_fetched
+                self._begins_with_one = has_failed_at_once or session.has_failed_to_read
                 await session.window.close()
 
     @asynccontextmanager
@@ -138,6 +141,8 @@ class Queue:
             raise Unavailable("it is no stream, and only a stream has a start; remove start", code="D488")
         async with open_client(self._options, self._context) as client:
             session = QueueSession(client, self._options, self._context, self._unacknowledged, self._sizes)
+            if self._begins_with_one:
+                session.window.begin_with_one()
             async with translate_setup_errors(self._where, self._context):
                 await self._declare(client, create=create)
             yield session

@@ -109,6 +109,21 @@ class Window:
         self._has_stored = asyncio.Event()
         self._is_holding = False
         self._resizing: asyncio.Task[None] | None = None
+        self._postponed_prefetch = 0
+
+    def begin_with_one(self) -> None:
+        """Lets the broker send one message at a time until `widen`. If a message ends the connection, the queue
+        counts no return of the others."""
+        self._postponed_prefetch = self.prefetch
+        self.prefetch = 1
+
+    async def widen(self) -> None:
+        """Restores the prefetch after `begin_with_one`, while the one message is not yet acknowledged."""
+        if self._postponed_prefetch:
+            self.prefetch = self._postponed_prefetch
+            self._postponed_prefetch = 0
+            with suppress(ConnectionEnded):  # the session reports the end of its connection
+                await self.consume()
 
     async def consume(self, offset: StreamOffset | None = None) -> None:
         """Starts a consumer, and then cancels the one before: a queue may be deleted with its last consumer. Raises
@@ -133,6 +148,8 @@ class Window:
         self._has_stored.set()
         if not self._is_holding:
             self._send_acknowledgements()
+        if self._postponed_prefetch:
+            return
         is_fitting = self.prefetch / 2 < self._sizes.fitting_prefetch < self.prefetch * 2
         if not (self.is_fixed or is_fitting) and (self._resizing is None or self._resizing.done()):
             self._resizing = asyncio.create_task(self._resize())

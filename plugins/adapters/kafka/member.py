@@ -49,6 +49,7 @@ _SETTINGS: Final = {
     "fetch.wait.max.ms": 100,
     "fetch.queue.backoff.ms": 10,
     "fetch.max.bytes": 4_194_304,
+    "receive.message.max.bytes": 1_000_000_000,  # a broker sends a larger record whole, and takes over 100 MB
     "queued.max.messages.kbytes": 4096,
     "queued.min.messages": 10_000,
 }

@@ -21,6 +21,9 @@ FRAME_BYTES: Final = 1000
 MISSED_HEARTBEATS: Final = 2
 LAST_RECEIPTS_S: Final = 2.0
 """The wait for the receipts of other frames after an ERROR, and for that of DISCONNECT."""
+ARTEMIS_HEADER_CHARS: Final = 250_000
+"""The headers that fit into the default `journal-buffer-size` of 490 KiB, at two bytes for a character."""
+_NOT_SAVED: Final = "AMQ339011"
 _HEARTBEAT: Final = re.compile(r" *(\d{1,9}) *, *(\d{1,9}) *")
 _RIGHT_MISSING: Final = re.compile(r"not have permission|not authorized to|access_refused", re.I)
 _LOGIN_REFUSED: Final = re.compile(
@@ -44,12 +47,23 @@ def refusal(frame: Frame, url: str) -> DeliveryError:
     return Unavailable(f"{url} refuses: {text}", code="D941")
 
 
+def _blame_headers(error: DeliveryError, headers: Mapping[str, str]) -> DeliveryError:
+    """Returns Rejected if Artemis could not save a message whose headers exceed a record of its journal. It names no
+    cause, and each further attempt would end the connection of the other deliveries again."""
+    size = sum(len(name) + len(value) for name, value in headers.items())
+    if isinstance(error, Unavailable) and _NOT_SAVED in str(error) and size > ARTEMIS_HEADER_CHARS:
+        limit = f"Its headers have {size} characters, and by default Artemis takes about {ARTEMIS_HEADER_CHARS}"
+        return Rejected(f"{error}. {limit}", code="D942")
+    return error
+
+
 class Client:
     """`server` is the broker's name for itself. `ended` is the error that has ended the connection."""
 
     def __init__(self, connection: Connection, url: str, max_body_bytes: int) -> None:
         self.server = ""
         self.ended: DeliveryError | None = None
+        self.has_failed_to_read = False
         self._connection = connection
         self._url = url
         self._parser = FrameParser(max_body_bytes)
@@ -95,6 +109,17 @@ class Client:
             raise
         return name
 
+    async def extend(self, subscription: str, headers: Mapping[str, str]) -> None:
+        """Subscribes once more, with a window of its own. The messages arrive as those of `subscription`. Raises
+        Unauthorized or Unavailable."""
+        name = str(next(self._numbers))
+        self._subscriptions[name] = self._subscriptions[subscription]
+        await self._set_up(name, encode("SUBSCRIBE", {"id": name, "receipt": name, **headers}))
+
+    @property
+    def has_unread_bytes(self) -> bool:
+        return self._parser.has_unread_bytes
+
     def unsubscribe(self, subscription: str) -> None:
         self.take(subscription, len(self._subscriptions[subscription]))
         del self._subscriptions[subscription]
@@ -135,7 +160,7 @@ class Client:
             self.abort("a receipt did not come in time")
             raise
         if isinstance(outcome, DeliveryError):
-            raise outcome
+            raise _blame_headers(outcome, headers)
 
     def check(self) -> None:
         """Raises the error that has ended the connection."""
@@ -205,6 +230,7 @@ class Client:
         except OSError as error:
             reason = describe(error)
         except ValueError as error:
+            self.has_failed_to_read = True
             reason = f"the answer is not STOMP: {error}"
         finally:
             self.abort(reason)

@@ -11,7 +11,7 @@ from typing import Final
 from esb_plugins.adapters.broker_headers import media_type_of_text, valid_media_type
 from esb_plugins.adapters.broker_replies import STATUS_HEADER
 from esb_plugins.adapters.stomp.broker import ID_HEADER
-from esb_plugins.adapters.stomp.frames import Frame, is_utf_8
+from esb_plugins.adapters.stomp.frames import MAX_HEAD_BYTES, Frame, is_utf_8
 from msgspec.structs import replace
 
 from esb import ContentType
@@ -37,6 +37,8 @@ class Unreadable(Exception):
 
 def restore(frame: Frame, server: str, max_body_bytes: int) -> Frame:
     """The frame with the body that its sender has written. Raises Unreadable."""
+    if frame.has_long_head:
+        raise Unreadable(f"has over {MAX_HEAD_BYTES} bytes of headers")
     if frame.is_too_large:
         raise _too_large(max_body_bytes)
     if frame.headers.get(_COMPRESSED) == "true":

@@ -9,7 +9,10 @@ from typing import Final
 from msgspec import Struct
 
 MAX_HEAD_BYTES: Final = 16_000_000
-"""A longer head is no frame. Brokers take far less, and a message that one has taken must be readable."""
+"""The headers of a message with a longer head are skipped. Any other frame with such a head is not STOMP."""
+MAX_NEEDED_LINE_BYTES: Final = 10_000
+_NEEDED_HEADERS: Final = (b"subscription:", b"message-id:", b"ack:", b"content-length:")
+"""These are enough to find the end of a message, and to name it."""
 _NOT_ESCAPED: Final = ("CONNECT", "CONNECTED")
 _ESCAPES: Final = str.maketrans({"\\": "\\\\", "\n": "\\n", "\r": "\\r", ":": "\\c"})
 _UNESCAPED: Final = {"\\\\": "\\", "\\n": "\n", "\\r": "\r", "\\c": ":"}
@@ -23,13 +26,15 @@ The group is a word that further bytes may make a command."""
 
 
 class Frame(Struct, frozen=True):
-    """`is_too_large`: the body was over the limit, and is left out. `repeats` has the second value of a header."""
+    """`is_too_large`: the body was over the limit, and is left out. `repeats` has the second value of a header.
+    `has_long_head`: the headers were over their limit, and most are left out."""
 
     command: str
     headers: Mapping[str, str] = {}
     body: bytes = b""
     is_too_large: bool = False
     repeats: Mapping[str, str] = {}
+    has_long_head: bool = False
 
 
 def is_utf_8(body: bytes) -> bool:
@@ -91,6 +96,12 @@ class FrameParser:
         self._searched = self._skipped = 0
         self._ends_with_lf: bool | None = False
         """None until the byte behind the first frame of Classic has shown it."""
+        self._has_long_head = False
+
+    @property
+    def has_unread_bytes(self) -> bool:
+        """Whether a frame has begun and is not complete."""
+        return self._head is not None or bool(self._bytes)
 
     def feed(self, data: bytes) -> Iterator[Frame]:
         """Yields the frames that are complete now. Raises ValueError for bytes that are no frame."""
@@ -107,7 +118,9 @@ class FrameParser:
             self._skipped = 0
             if head.command == "CONNECTED" and is_classic(head.headers.get("server", "")):
                 self._ends_with_lf = None
-            yield Frame(head.command, head.headers, body, is_too_large, head.repeats)
+            has_long_head = self._has_long_head
+            self._has_long_head = False
+            yield Frame(head.command, head.headers, body, is_too_large, head.repeats, has_long_head)
 
     def _read_head(self) -> Frame | None:
         if self._ends_with_lf is None and self._bytes:
@@ -118,7 +131,7 @@ class FrameParser:
             raise ValueError(f"a frame begins with {self._bytes[:8].hex(' ')}")
         if (found := _HEAD_END.search(self._bytes, self._searched)) is None:
             if len(self._bytes) > MAX_HEAD_BYTES:
-                raise ValueError(f"the headers of a frame have over {MAX_HEAD_BYTES} bytes")
+                self._shorten_head()
             self._searched = max(0, len(self._bytes) - 2)
             return None
         head = _parse_head(self._bytes[: found.start()].decode("utf-8", "backslashreplace"))
@@ -128,6 +141,18 @@ class FrameParser:
         self._searched = 0
         self._length = int(length) if length.isascii() and length.isdigit() else None
         return head
+
+    def _shorten_head(self) -> None:
+        """Drops the headers that are not needed from an incomplete head. Raises ValueError unless it is a message."""
+        if not self._bytes.startswith((b"MESSAGE\n", b"MESSAGE\r\n")):
+            raise ValueError(f"the headers of a frame have over {MAX_HEAD_BYTES} bytes")
+        command, *lines, incomplete = self._bytes.split(b"\n")
+        needed = dict.fromkeys(bytes(line) for line in lines if line.startswith(_NEEDED_HEADERS))
+        kept = [line[:MAX_NEEDED_LINE_BYTES] for line in (command, *needed, incomplete)]
+        self._bytes = bytearray(b"\n".join(kept))
+        self._has_long_head = True
+        if len(self._bytes) > MAX_HEAD_BYTES:
+            raise ValueError(f"the headers of a frame have over {MAX_HEAD_BYTES} bytes")
 
     def _find_end(self) -> int | None:
         """The place of the NUL behind the body; None while it has not arrived."""

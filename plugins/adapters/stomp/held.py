@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
+from esb_plugins.adapters.stomp.frames import Frame
 from msgspec import Struct
 
 NOTICE_LIFETIME_S: Final = 86_400.0
 """A held message that does not come again is a problem for this long."""
 MAX_REMEMBERED: Final = 1000
 MAX_NAMED: Final = 3
+MAX_EXTENSIONS: Final = 100
+"""Further subscriptions of one connection."""
 FAILED_WITHIN_S: Final = 120.0
 """A conversion has failed when its message comes again without a body within this time."""
 
@@ -40,6 +43,36 @@ class Conversion:
         self._tried_for = name
         self._tried_at = now
         return self.is_wanted
+
+
+class FullWindows:
+    """Decides when a source subscribes once more. Artemis sends a subscription nothing while its held messages fill
+    its window, which a single large one does. A queue that allows only one consumer ends the connection instead, so
+    a refused subscription is not tried again."""
+
+    def __init__(self, window_bytes: int) -> None:
+        self._window_bytes = window_bytes
+        self._held_bytes = 0
+        self._extensions = 0
+        self.is_refused = False
+
+    def begin_connection(self) -> None:
+        self._held_bytes = 0
+        self._extensions = 0
+
+    def add(self, frame: Frame) -> None:
+        """Counts a held message. Its body may have been left out."""
+        length = frame.headers.get("content-length", "")
+        self._held_bytes += int(length) if length.isdecimal() else len(frame.body)
+        self._held_bytes += sum(len(f"{name}:{value}\n") for name, value in frame.headers.items())
+
+    @property
+    def needs_extension(self) -> bool:
+        return self._held_bytes >= self._window_bytes and self._extensions < MAX_EXTENSIONS and not self.is_refused
+
+    def note_extension(self) -> None:
+        self._held_bytes = 0
+        self._extensions += 1
 
 
 class HeldMessages:

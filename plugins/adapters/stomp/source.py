@@ -45,7 +45,7 @@ from esb_plugins.adapters.stomp.content import (
     restore,
 )
 from esb_plugins.adapters.stomp.frames import Frame, is_classic
-from esb_plugins.adapters.stomp.held import Checkpoint, Conversion, HeldMessages
+from esb_plugins.adapters.stomp.held import Checkpoint, Conversion, FullWindows, HeldMessages
 from esb_plugins.adapters.stomp.peers import source_peer
 
 from esb import (
@@ -181,12 +181,19 @@ class StompSession(BrokerSession[Frame]):
     counts_returns = True
 
     def __init__(
-        self, client: Client, options: StompSource, context: Context, conversion: Conversion, saved: Checkpoint
+        self,
+        client: Client,
+        options: StompSource,
+        context: Context,
+        conversion: Conversion,
+        windows: FullWindows,
+        saved: Checkpoint,
     ) -> None:
         self._client = client
         self._options = options
         self._context = context
         self._conversion = conversion
+        self._windows = windows
         self._label = f"{options.label} {options.subscription or ''}".rstrip()
         self._is_converted = is_classic(client.server) and conversion.is_wanted
         self._has_conversion_failed = False
@@ -202,12 +209,15 @@ class StompSession(BrokerSession[Frame]):
         context = self._context
         self._held = HeldMessages(self._saved.held, context.clock.now())
         self._conversion.is_wanted = False
+        self._windows.begin_connection()
         headers = _subscription_headers(self._client, options) | (CONVERSION if self._is_converted else {})
         async with setup_time_limit(options.url, context):
             self._subscription = await self._client.subscribe(headers)
         await self._save()
 
     async def fetch(self, limit: int, /) -> Sequence[Frame]:
+        if self._windows.needs_extension and is_artemis(self._client):
+            await self._subscribe_again()
         frames: list[Frame] = []
         with suppress(TimeoutError):
             async with asyncio.timeout(REPORT_EVERY_S if self._held else None):
@@ -218,12 +228,34 @@ class StompSession(BrokerSession[Frame]):
             await self._save()
         return frames
 
+    async def _subscribe_again(self) -> None:
+        """Gets a new window for the messages behind the held ones."""
+        self._client.check()
+        try:
+            async with setup_time_limit(self._options.url, self._context):
+                await self._client.extend(self._subscription, _subscription_headers(self._client, self._options))
+        except DeliveryError as error:
+            self._windows.is_refused = error.code != "D481"  # a lost connection is no refusal
+            raise
+        self._windows.note_extension()
+
     def take_unfetched(self) -> Sequence[Frame]:
         return self._readable(self._client.take(self._subscription, sys.maxsize)) if self._subscription else ()
 
     def returns_of(self, item: Frame, /) -> int:
         """The brokers tell only whether a message has returned, not how often."""
         return int(item.headers.get("redelivered") == "true")
+
+    def may_have_returned(self, item: Frame, times: int, /) -> bool:
+        return bool(self.returns_of(item))
+
+    @property
+    def has_unread_bytes(self) -> bool:
+        return self._client.has_unread_bytes
+
+    @property
+    def has_failed_to_read(self) -> bool:
+        return self._client.has_failed_to_read
 
     def report_wait(self, reason: str, /) -> None:
         self._wait = reason
@@ -285,6 +317,7 @@ class StompSession(BrokerSession[Frame]):
             except Unreadable as error:
                 if self._client.ended is None:  # else the next connection decides
                     self._held.add(self._name_of(frame), str(error))
+                    self._windows.add(frame)
             else:
                 readable.append(restored)
                 if self._held:
@@ -384,13 +417,15 @@ def _refuse_changed_subscription(options: StompSource, saved: Checkpoint) -> Non
 
 
 @asynccontextmanager
-async def _open_session(options: StompSource, context: Context, conversion: Conversion) -> AsyncIterator[StompSession]:
+async def _open_session(
+    options: StompSource, context: Context, conversion: Conversion, windows: FullWindows
+) -> AsyncIterator[StompSession]:
     """Never unsubscribes: that would end a durable subscription. A new one is made also without room, because the topic
     drops its messages until then."""
     saved = read_checkpoint(await context.checkpoint(), Checkpoint)
     _refuse_changed_subscription(options, saved)
     async with open_client(options, context, options.own_id) as client:
-        session = StompSession(client, options, context, conversion, saved)
+        session = StompSession(client, options, context, conversion, windows, saved)
         is_new = options.subscription and saved.subscription != _definition(options)[0]
         if is_new or not context.lack_of_room():
             await session.start()
@@ -409,7 +444,9 @@ class StompConsumer:
         context = self._context
         batch = min(MAX_BATCH, max(1, options.prefetch // 2))
         async with aclosing(shared_client(options, context)) as sender:
-            consumer = Consumer(context, partial(_open_session, options, context, Conversion()), options.label, batch)
+            windows = FullWindows(options.prefetch * WINDOW_BYTES_PER_MESSAGE)
+            connect = partial(_open_session, options, context, Conversion(), windows)
+            consumer = Consumer(context, connect, options.label, batch)
             if sends_replies(context):
                 send = partial(_send_reply, sender, options)
                 accept = ReplyingAccept(accept, send, context, "stomp", consumer.report_wait)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
@@ -114,12 +115,17 @@ class StompTarget(BrokerOptions, frozen=True, kw_only=True):
 
 
 class StompSender:
-    """Concurrent deliveries share one connection. Each has a receipt of its own."""
+    """Concurrent deliveries share one connection. Each has a receipt of its own.
 
-    def __init__(self, options: StompTarget, context: Context, shared: SharedClient[Client]) -> None:
+    Classic closes the connection at a message that is too large, and does not say which one it is. Deliveries that may
+    have been sent are therefore repeated one by one on a second connection, unless they wait for replies."""
+
+    def __init__(self, options: StompTarget, context: Context) -> None:
         self._options = options
         self._context = context
-        self._shared = shared
+        self._shared = shared_client(options, context)
+        self._single = shared_client(options, context)
+        self._single_turn = asyncio.Lock()
         self._duplicate_ids = DuplicateIds(context)
         self._kind, self._name = choose_destination(options.queue, options.topic)
         self._passing = HeaderFilter(options.pass_headers, context.logger("stomp"), refusal=refusal)
@@ -129,6 +135,22 @@ class StompSender:
         )
 
     async def deliver(self, delivery: Delivery, /) -> Receipt:
+        if not delivery.maybe_sent or self._options.answer:
+            return await self._send(self._shared, delivery)
+        with delivery.exchange.before_sending():
+            await self._single_turn.acquire()
+        try:
+            return await self._send(self._single, delivery)
+        finally:
+            self._single_turn.release()
+
+    async def aclose(self) -> None:
+        try:
+            await self._shared.aclose()
+        finally:
+            await self._single.aclose()
+
+    async def _send(self, connection: SharedClient[Client], delivery: Delivery) -> Receipt:
         with delivery.exchange.before_sending():
             name = self._destination_name(delivery)
             body = await delivery.body()
@@ -138,7 +160,7 @@ class StompSender:
                 headers = passed.texts | headers
                 shown = headers | passed.remark
             delivery.exchange.request(f'{self._options.url} {self._kind} "{name}"', shown)
-            client = await self._shared.get()
+            client = await connection.get()
             if has_id := is_artemis(client) and not self._options.answer:
                 headers[DUPLICATE_HEADER] = await self._duplicate_ids.make(
                     delivery, body, headers.get(DUPLICATE_HEADER)
@@ -225,8 +247,8 @@ def _read_reply(frame: Frame, media_type: str) -> Receipt:
 
 @asynccontextmanager
 async def _open(options: StompTarget, context: Context) -> AsyncIterator[StompSender]:
-    async with aclosing(shared_client(options, context)) as shared:
-        yield StompSender(options, context, shared)
+    async with aclosing(StompSender(options, context)) as sender:
+        yield sender
 
 
 def _locations(options: StompTarget) -> list[Location]:

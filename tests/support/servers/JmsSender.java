@@ -50,6 +50,9 @@ public class JmsSender {
         Message signal = session.createMessage();
         signal.setStringProperty("event", "closed");
         send("signal", signal);
+        Message traced = session.createTextMessage("traced");
+        traced.setStringProperty("trace", "x".repeat(200_000));
+        send("long-header", traced);
     }
 
     static Message bytes(byte[] content) throws JMSException {

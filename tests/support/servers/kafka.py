@@ -166,7 +166,12 @@ class Kafka:
         from confluent_kafka import Producer
 
         errors: list[Any] = []
-        more = {"enable.idempotence": True, "partitioner": "murmur2_random", "queue.buffering.max.messages": 0}
+        more: dict[str, Any] = {
+            "enable.idempotence": True,
+            "partitioner": "murmur2_random",
+            "queue.buffering.max.messages": 0,
+        }
+        more["message.max.bytes"] = 200_000_000
         producer = Producer(self.settings({**more, "on_delivery": lambda error, _: error and errors.append(error)}))
         for record in records:
             producer.produce(topic, **({"value": record} if isinstance(record, bytes) else record))

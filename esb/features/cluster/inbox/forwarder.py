@@ -27,6 +27,7 @@ from esb.features.cluster.inbox.frames import (
     InboxAnswer,
     InboxChannel,
     InboxFrame,
+    encode,
     next_answer,
 )
 from esb.features.cluster.inbox.ledger import DepositLedger
@@ -37,6 +38,8 @@ from esb.message.ids import uid_of_source_id
 from esb.plugin.sources import Accepted, Incoming
 
 MAX_BODY_BYTES = MAX_ANSWER_BYTES
+MAX_MESSAGE_BYTES = (16 << 20) - 65_536
+"""The size of a body with its headers. RabbitMQ 4 takes 16 MiB, and the frame needs some room for itself."""
 WAIT_S = 10.0
 """Seconds for which a caller waits for a connection, or for the home to empty its inbox."""
 POLL_S: Final = 0.02
@@ -132,12 +135,14 @@ class HomeForwarder:
             written = await self._store.bodies.write(messages[0].body)
             try:
                 if written.file is not None and written.size > MAX_BODY_BYTES:
-                    return await self._end_large(
-                        replace(messages[0], body=StoredBody(self._store.bodies.file(written.file)))
-                    )
+                    large = replace(messages[0], body=StoredBody(self._store.bodies.file(written.file)))
+                    return await self._end_large(large, f"the body is over {MAX_BODY_BYTES} bytes")
                 bodies = [await self._store.body_rows.read_new(written)]
             finally:
                 self._store.bodies.remove([written.file] if written.file else [])
+        if len(bodies[0]) + _metadata_bytes(messages[0]) > MAX_MESSAGE_BYTES:
+            large = replace(messages[0], body=bodies[0])
+            return await self._end_large(large, f"the message with its headers is over {MAX_MESSAGE_BYTES} bytes")
         reply = self._acceptor.reply
         unreported = dict(enumerate(messages[: len(bodies)]))
         frame = InboxFrame(
@@ -162,10 +167,10 @@ class HomeForwarder:
                 self._acceptor.context.forwarding.save_checkpoint(frame.source, messages[at])
         return results
 
-    async def _end_large(self, message: Incoming) -> Results:
-        """Refuses a body that fits no frame. One that cannot be left with its sender is held here."""
+    async def _end_large(self, message: Incoming, reason: str) -> Results:
+        """Refuses a message that fits no frame. One that cannot be left with its sender is held here."""
         home = self._homes.name_of(self._homes.home_of(self._route) or "(none yet)")
-        text = f"the body is over {MAX_BODY_BYTES} bytes: send it to node {home}, the home of route {self._route}"
+        text = f"{reason}: send it to node {home}, the home of route {self._route}"
         if self._acceptor.context.may_reject(message):
             raise Invalid(text, code="M284", status=413)
         return await self._local.many([replace(message, problem=Problem("M284", text))])
@@ -248,8 +253,13 @@ def _name_variant(plan: Acceptance) -> str:
     return sha256(plan.payload + ascii((plan.key, own_id)).encode()).hexdigest()[:VARIANT_CHARS]
 
 
+def _metadata_bytes(message: Incoming) -> int:
+    """The size of a message in a frame, without its body."""
+    return len(encode(to_forwarded(message, b"")))
+
+
 def _small_bodies(messages: Sequence[Incoming]) -> list[bytes]:
-    """The bodies of the first messages that are in memory and fit one frame."""
+    """The bodies of the first messages that are in memory, and fit one frame together with their headers."""
     bodies = list[bytes]()
     size = 0
     for message in messages:
@@ -259,6 +269,10 @@ def _small_bodies(messages: Sequence[Incoming]) -> list[bytes]:
         if size > MAX_BODY_BYTES:
             break
         bodies.append(message.body)
+        size += _metadata_bytes(message)
+        if size > MAX_BODY_BYTES:
+            bodies = bodies[:-1] or bodies  # the first message may go alone
+            break
     return bodies
 
 

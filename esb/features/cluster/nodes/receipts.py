@@ -37,6 +37,8 @@ log = logging.getLogger("esb.cluster")
 
 RETRY_DELAY_S = 1.0
 """Seconds before receipts that could not be stored or sent are tried again."""
+MAX_CONTENT_BYTES = 14 << 20
+"""Size of the request and the response in a receipt. With the other receipts of its frame it stays below 16 MiB."""
 MAX_REMEMBERED = 20_000
 """Outcomes that are recognised when their frame is received again."""
 
@@ -103,6 +105,8 @@ class Receipts:
             receipt = replace(receipt, reply=None)
         if len(receipt.response or b"") + len(receipt.reply or b"") > MAX_ANSWER_BYTES:
             receipt = replace(receipt, response=None)
+        if sum(len(part or b"") for part in (receipt.sent, receipt.response, receipt.reply)) > MAX_CONTENT_BYTES:
+            receipt = replace(receipt, sent=None)
         future: asyncio.Future[SettlementResult] = asyncio.get_running_loop().create_future()
         self._pending.append(PendingReceipt(node, receipt, future, on_sent))
         self._arrived.set()

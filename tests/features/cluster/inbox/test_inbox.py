@@ -31,6 +31,7 @@ from esb.features.cluster.inbox.forwarder import HomeForwarder
 from esb.features.cluster.inbox.frames import InboxFrame
 from esb.features.cluster.inbox.inboxes import Inboxes
 from esb.features.cluster.inbox.overtaking import ORDER_UNKNOWN, mark_if_overtaken, read_keys, save_keys
+from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.interfaces import Unconfirmed
 from esb.features.cluster.store import deposits
 from esb.testing.harness import Double
@@ -174,6 +175,32 @@ async def test_a_caller_gets_the_same_answer_at_every_node(group: Group, monkeyp
     large = Incoming(body=b"x" * 700_000, can_reject=False)
     await other.bus.inbound.acceptor_for_bus("prices", "").many([large])
     assert ["send it to node a" in reason for reason in await held(other)] == [True]
+
+
+@pytest.mark.parametrize("is_home_up", [True, pytest.param(False, marks=pytest.mark.soak)])
+async def test_long_headers_make_no_frame_that_rabbitmq_4_refuses(
+    group: Group, monkeypatch: pytest.MonkeyPatch, is_home_up: bool
+) -> None:
+    publish = RabbitMQBroker.publish
+
+    async def limited(self: RabbitMQBroker, queue: str, body: bytes, media_type: str) -> None:
+        assert len(body) <= 16 << 20
+        await publish(self, queue, body, media_type)
+
+    monkeypatch.setattr(RabbitMQBroker, "publish", limited)
+    _, other = await group.start_both()
+    if not is_home_up:
+        await group.stop("a")
+    messages = [
+        Incoming(body=b'{"id": 1, "n": %d}' % number, headers={"x-trace": "x" * size}, can_reject=False)
+        for number, size in enumerate([1, 7 << 20, 10 << 20, 16 << 20, 1])
+    ]
+    results = await other.bus.inbound.acceptor_for_bus("prices", "").many(messages)
+    assert [result for result in results if isinstance(result, Exception)] == []
+    if not is_home_up:
+        await group.start("a")
+    assert sorted(await group.delivered(4)) == [0, 1, 2, 4]
+    assert ["with its headers is over" in reason for reason in await held(other)] == [True]
 
 
 async def test_an_unsent_request_ends_at_its_home_when_its_caller_leaves(group: Group) -> None:

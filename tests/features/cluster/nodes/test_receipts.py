@@ -30,7 +30,9 @@ class Taking:
         self.frames.append(body)
 
 
-async def sent(folder: Path, answers: list[bytes]) -> tuple[list[bytes], dict[int, bytes | None]]:
+async def sent(
+    folder: Path, answers: list[bytes], request: bytes | None = None
+) -> tuple[list[bytes], dict[int, bytes | None]]:
     """The frames in which outcomes with these answers go home, and what arrives, by row."""
     broker: Any = Taking()
     async with opened(folder) as store:
@@ -44,7 +46,8 @@ async def sent(folder: Path, answers: list[bytes]) -> tuple[list[bytes], dict[in
                 gone.set()
 
         for row, answer in enumerate(answers):
-            receipts.add("n", DeliveryReceipt(row=row, uid="u", attempts=0, state="delivered", reply=answer), home)
+            receipt = DeliveryReceipt(row=row, uid="u", attempts=0, state="delivered", reply=answer, sent=request)
+            receipts.add("n", receipt, home)
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(receipts.write_pending()), group.create_task(receipts.send_stored())]
             await gone.wait()
@@ -70,3 +73,9 @@ async def test_an_answer_too_large_for_the_broker_is_left_out_and_its_outcome_is
     frames, arrived = await sent(tmp_path, [b"x" * LARGEST, b"y"])
     assert max(len(frame) for frame in frames) < LARGEST
     assert arrived == {0: None, 1: b"y"}
+
+
+async def test_a_record_of_a_request_that_is_too_large_for_the_broker_is_left_out(tmp_path: Path) -> None:
+    frames, arrived = await sent(tmp_path, [b"y"], request=b"x" * LARGEST)
+    assert max(len(frame) for frame in frames) < LARGEST
+    assert arrived == {0: b"y"}

@@ -2,15 +2,32 @@
 
 from __future__ import annotations
 
+import asyncio
 import struct
 from pathlib import Path
 from uuid import uuid4
 
 import aio_pika
 import pytest
-from support.amqp_bus import channel, entry, long, publish, running, send_raw, short, source, waiting
+from esb_plugins.adapters.amqp import client
+from support.amqp_bus import (
+    channel,
+    codes,
+    entry,
+    long,
+    publish,
+    running,
+    send_raw,
+    short,
+    source,
+    state,
+    target,
+    waiting,
+)
 from support.servers.rabbit import Rabbit
 from support.waiting import until
+
+from esb import Incoming
 
 CONTENT_TYPE, HEADERS, CORRELATION, MESSAGE_ID, TIMESTAMP = 0x8000, 0x2000, 0x0400, 0x0080, 0x0040
 
@@ -69,3 +86,75 @@ async def test_a_routing_key_in_latin_1_is_shown_and_holds_up_nobody(
         await send_raw(broker, queue, 0, b"", b"next", exchange=b"amq.topic", key=b"caf\xe8")
         await until(lambda: len(doubles["erp"].taken) == 2)
         assert doubles["erp"].bodies == [b"foreign", b"next"]
+
+
+async def test_a_header_that_the_broker_has_made_larger_than_a_frame_holds_up_nobody(
+    broker: Rabbit, queue: str, tmp_path: Path
+) -> None:
+    """The way through a retry queue adds `x-death`."""
+    back = {"x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue}
+    await publish(broker, queue)
+    async with channel(broker) as made:
+        await made.declare_queue(f"{queue}.retry", durable=True, arguments=back)
+        long_one = aio_pika.Message(b"long", headers={"stack-trace": "x" * 130_900})
+        await made.default_exchange.publish(long_one, f"{queue}.retry")
+    await until(lambda: waiting(broker, queue))
+    await publish(broker, queue, aio_pika.Message(b"next"))
+    async with running(tmp_path, source(broker, queue)) as (_, doubles):
+        await until(lambda: len(doubles["erp"].taken) == 2)
+        assert doubles["erp"].bodies == [b"long", b"next"]
+
+
+@pytest.mark.soak(ci_step=2)
+@pytest.mark.parametrize("size", [300_000, 16 << 20])
+async def test_a_body_of_many_frames_arrives_whole(broker: Rabbit, queue: str, tmp_path: Path, size: int) -> None:
+    await publish(broker, queue, aio_pika.Message(b"x" * size), aio_pika.Message(b"next"))
+    async with running(tmp_path, source(broker, queue)) as (_, doubles):
+        await until(lambda: len(doubles["erp"].taken) == 2)
+        assert sorted(map(len, doubles["erp"].bodies)) == [4, size]
+
+
+@pytest.mark.soak(ci_step=2)
+@pytest.mark.parametrize(("header_size", "body_size"), [(140_000, 1), (1, (128 << 20) + 1)])
+async def test_a_delivery_that_is_too_large_is_one_dead_letter(
+    broker: Rabbit, queue: str, tmp_path: Path, header_size: int, body_size: int
+) -> None:
+    await publish(broker, queue)
+    large = Incoming(body=b"x" * body_size, headers={"x-trace": "x" * header_size})
+    messages = [Incoming(body=b"first"), large, Incoming(body=b"last")]
+    async with running(tmp_path, target(broker, queue, 'pass_headers = ["*"]\nconcurrency = 32')) as (bus, _):
+        accepted = await asyncio.gather(*(bus.inbound.inject("go", message) for message in messages))
+
+        async def have_ended() -> bool:
+            return [await state(bus, item.id) for item in accepted] == ["done", "dead", "done"]
+
+        await until(have_ended)
+        assert (await codes(bus, accepted[1].id))[-1] == "D486"
+
+
+async def test_a_message_that_ends_each_connection_is_reported_and_takes_no_other_with_it(
+    broker: Rabbit, queue: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    parse = client.parse_content_header
+
+    def fail_at_odd(payload: bytes) -> object:
+        if b"odd-header" in payload:
+            raise ValueError("a fault of the parser")
+        return parse(payload)
+
+    monkeypatch.setattr(client, "parse_content_header", fail_at_odd)
+    monkeypatch.setattr("esb.network.consumer.FIRST_RECONNECT_DELAY_S", 0.01)
+    bodies = [b"%d" % number for number in range(5)]
+    async with channel(broker) as made:
+        await made.declare_queue(queue, durable=True, arguments={"x-queue-type": "quorum", "x-delivery-limit": 3})
+        for message in (aio_pika.Message(b"odd", headers={"odd-header": 1}), *map(aio_pika.Message, bodies)):
+            await made.default_exchange.publish(message, queue)
+    async with running(tmp_path, source(broker, queue)) as (bus, doubles):
+        await until(lambda: len(doubles["erp"].taken) == len(bodies))
+        assert sorted(doubles["erp"].bodies) == bodies
+        healths = bus.services.healths
+        await until(lambda: "returned to the broker 4 times" in healths["route.in"].reason)
+        async with channel(broker) as made:
+            await made.default_exchange.publish(aio_pika.Message(b"later"), queue)
+        await until(lambda: b"later" in doubles["erp"].bodies)
+        assert healths["route.in"].state == "degraded"

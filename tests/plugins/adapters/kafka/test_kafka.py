@@ -599,6 +599,35 @@ async def test_a_record_that_the_broker_refuses_is_rejected_alone(kafka: Kafka, 
     assert [item.value()[:1] for item in await thread(kafka.read, topic)] == [b"a", b"c", b"d", b"e"]
 
 
+@pytest.mark.parametrize(
+    ("header_size", "value_size"),
+    [
+        (1_000_000, 1),
+        pytest.param(30_000_000, 1, marks=pytest.mark.soak),
+        pytest.param(1, 101_000_000, marks=pytest.mark.soak),
+    ],
+)
+async def test_a_large_record_arrives_and_so_does_the_next(
+    kafka: Kafka, tmp_path: Path, header_size: int, value_size: int
+) -> None:
+    large = {"value": b"x" * value_size, "headers": [("trace", b"x" * header_size)]}
+    topic = await topic_with(kafka, [large, b"next"], max_message_bytes="104000000")
+    async with running(tmp_path, reader(kafka, topic, ', start = "earliest"')) as (_, doubles):
+        await until(lambda: len(doubles["erp"].taken) == 2)
+        sizes = {(len(item.body), len(item.headers.get("trace", ""))) for item in doubles["erp"].taken}
+    assert sizes == {(value_size, header_size), (4, 0)}
+
+
+@pytest.mark.parametrize("size", [2_000_000, pytest.param(51_000_000, marks=pytest.mark.soak)])
+async def test_a_header_over_the_limit_is_one_dead_letter(kafka: Kafka, tmp_path: Path, size: int) -> None:
+    topic = await topic_with(kafka)
+    async with running(tmp_path, writer(kafka, topic, 'pass_headers = ["*"]')) as (bus, _):
+        await bus.inbound.inject("go", Incoming(body=b"long", headers={"x-trace": "x" * size}))
+        await bus.inbound.inject("go", Incoming(body=b"next"))
+        await until(lambda: count_rows(bus, "delivery WHERE state = 'dead' AND attempts = 1"))
+        assert [item.value() for item in await thread(kafka.read, topic, 1)] == [b"next"]
+
+
 async def test_a_refused_record_is_not_taken_for_a_duplicate_later(kafka: Kafka, tmp_path: Path) -> None:
     topic = await topic_with(kafka, cleanup_policy="compact")
     async with running(tmp_path, writer(kafka, topic)) as (bus, _), TARGET.open(*target_of(bus)) as opened:

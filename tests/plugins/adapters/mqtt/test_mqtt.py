@@ -200,6 +200,27 @@ headers = {{ Unit = "{{header.unit}}", reply = "{{source.response_topic}} {{sour
         assert (await until(lambda: later))[0].retain
 
 
+@pytest.mark.parametrize(
+    ("properties", "body_size"),
+    [
+        (3, 300_000),
+        pytest.param(100, 1, marks=pytest.mark.soak),
+        pytest.param(1, 100_000_000, marks=pytest.mark.soak),
+    ],
+)
+async def test_a_large_message_arrives_and_so_does_the_next(
+    mosquitto: Mosquitto, tmp_path: Path, properties: int, body_size: int
+) -> None:
+    longest = [(f"p{number}", "x" * 65_535) for number in range(properties)]
+    async with running(tmp_path, source(mosquitto.url)) as (_, doubles):
+        await subscribed(mosquitto)
+        await publish(mosquitto, "plant/a", b"x" * body_size, UserProperty=longest)
+        await publish(mosquitto, "plant/a", b"next")
+        await until(lambda: len(doubles["erp"].taken) == 2)
+        sizes = {(len(item.body), len(item.headers.get("p0", ""))) for item in doubles["erp"].taken}
+    assert sizes == {(body_size, 65_535), (4, 0)}
+
+
 @pytest.mark.mosquitto
 @pytest.mark.parametrize(
     ("version", "limit"), [("5", "max_packet_size"), ("3.1.1", "max_packet_size"), ("5", "message_size_limit")]

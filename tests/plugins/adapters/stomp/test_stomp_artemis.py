@@ -16,7 +16,7 @@ from support.servers.artemis import PASSWORD, USER
 from support.stomp_peers import other_client
 from support.waiting import record_calls, until
 
-from esb import Busy, Delivery, DeliveryError, Incoming, Unauthorized, Unavailable
+from esb import Busy, Delivery, DeliveryError, Incoming, Rejected, Unauthorized, Unavailable
 
 pytestmark = pytest.mark.timeout(600)
 LOGIN = {"user": USER, "password": "secret:mq"}
@@ -295,3 +295,24 @@ to = ["ask"]
         accepted = await running_bus.inbound.inject("front", Incoming(body=b'{"amount":21}'))
         assert accepted.reply.body == b"42"
     assert await other.rest_of(queue) == []
+
+
+@pytest.mark.soak(ci_step=2)
+@pytest.mark.parametrize("kind", ["queue", "topic"])
+async def test_a_held_message_that_fills_the_window_holds_up_nobody(bus, other, queue, kind):
+    durable = f', subscription = "{queue}"' if kind == "topic" else ""
+    async with bus(reading(f'{kind} = "{queue}"{durable}, max_body = "10kB", prefetch = 5')) as (running_bus, doubles):
+        if durable:
+            await has_subscribed(running_bus)
+        for body in (b"x" * 200_000, b"1", b"x" * 20_000, b"2"):
+            await other.send(queue, body, "MULTICAST" if durable else "ANYCAST")
+        await until(lambda: sorted(doubles["erp"].bodies) == [b"1", b"2"])
+        await until(lambda: "stays at the broker with 1 more" in running_bus.services.healths["route.in"].reason)
+
+
+async def test_headers_that_artemis_cannot_save_are_rejected(artemis, other, queue):
+    async with opened(TARGET, artemis.url, queue=queue, headers={"trace": "{body.trace}"}) as target:
+        with pytest.raises(Rejected, match="Its headers have 251"):
+            await target.deliver(delivery(b"long", "d1", values={"headers.trace": "x" * 251_000}))
+        await target.deliver(delivery(b"fitting", "d2", values={"headers.trace": "x" * 249_000}))
+    assert await other.rest_of(queue) == [b"fitting"]

@@ -72,3 +72,16 @@ def test_a_conversion_is_tried_again_for_another_message_or_after_a_while():
     conversion = Conversion()
     tries = [conversion.try_for(name, now) for name, now in (("1", 0), ("1", 5), ("2", 6), ("2", 500))]
     assert tries == [True, False, True, True]
+
+
+@pytest.mark.parametrize("piece", [1, 7, 100])
+def test_a_long_head_is_skipped_wherever_the_stream_is_cut(piece, monkeypatch):
+    monkeypatch.setattr("esb_plugins.adapters.stomp.frames.MAX_HEAD_BYTES", 200)
+    monkeypatch.setattr("esb_plugins.adapters.stomp.frames.MAX_NEEDED_LINE_BYTES", 30)
+    many = b"".join(b"h%d:v\n" % number for number in range(100))
+    head = b"MESSAGE\nmessage-id:7\ntrace:" + b"x" * 1000 + b"\ncontent-length:3\n" + many + b"subscription:1\n\n"
+    stream = head + b"a\0b\0MESSAGE\n\nnext\0"
+    parser = FrameParser(100)
+    first, second = [frame for at in range(0, len(stream), piece) for frame in parser.feed(stream[at : at + piece])]
+    assert (first.has_long_head, first.headers["message-id"], first.headers["subscription"]) == (True, "7", "1")
+    assert (second.has_long_head, second.body, parser.has_unread_bytes) == (False, b"next", False)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import asynccontextmanager
 from weakref import WeakSet
 
@@ -12,7 +13,7 @@ from support.servers.artemis import PASSWORD, USER
 from support.stomp_peers import other_client
 from support.waiting import until
 
-from esb import ContentType, Delivery, MaybeSent
+from esb import ContentType, Delivery, MaybeSent, Receipt, Rejected
 from esb.message.config_format import ConfigFormat
 
 pytestmark = pytest.mark.timeout(600)
@@ -184,3 +185,23 @@ async def test_the_lag_counts_a_message_for_which_artemis_sends_no_frame(server,
         assert await read(server, services, kind) == []
         assert (await SOURCE.lag(options(SOURCE, server, kind), make_context(services))).messages == 1
     assert "AMQ332071" in server.log.read_text()
+
+
+@ON_CLASSIC
+async def test_repeats_find_the_one_message_whose_headers_classic_refuses(server, services):
+    def send(name, size):
+        values = {"headers.trace": "x" * size}
+        repeat = Delivery(id=name, message_id="m", route="r", target="t", content=b"x", values=values, maybe_sent=True)
+        return target.deliver(repeat)
+
+    written = options(TARGET, server, "long-headers", headers={"trace": "{body.trace}"})
+    async with TARGET.open(written, make_context(services)) as target:
+        results = await asyncio.gather(send("a", 1), send("b", 20_000), send("c", 1), return_exceptions=True)
+    assert [type(result) for result in results] == [Receipt, Rejected, Receipt]
+
+
+@ON_CLASSIC
+async def test_a_message_with_too_many_bytes_of_headers_is_held_and_the_next_arrives(server, services, monkeypatch):
+    monkeypatch.setattr("esb_plugins.adapters.stomp.frames.MAX_HEAD_BYTES", 20_000)
+    assert await read(server, services, "long-header") == []
+    assert "bytes of headers. It stays at the broker" in services.healths[-1][2]
