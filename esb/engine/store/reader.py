@@ -21,7 +21,6 @@ from esb.engine.store.sqlite.open_checks import (
     as_store_error,
     check_header,
     connect_read_only,
-    is_closed,
     primary_code,
 )
 from esb.errors import Busy, StoreError
@@ -58,9 +57,7 @@ def open_reader(folder: Path, *, seconds: float = 30.0) -> Iterator[Reader]:
     file = folder / DATABASE_NAME
     if not file.exists():
         raise StoreError(f"there is no store in {folder}")
-    # Closing the file would release the locks of a bus in this process. Other programs could then delete its -wal file.
-    if is_closed(file) or not file.stat().st_size:
-        check_header(file)
+    check_header(file)
     try:
         db = connect_read_only(file)
     except sqlite3.Error as error:
@@ -150,7 +147,7 @@ class Readers:
         self.queries_in_progress = 0
 
     async def open(self) -> None:
-        """Opens both. While one is open, SQLite does not remove the -wal file, whatever happens to the writer."""
+        """Opens both connections."""
         self._engine = await open_read_only(self._file)
         self._operators = await open_read_only(self._file)
         self._resume()

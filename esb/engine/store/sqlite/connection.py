@@ -18,6 +18,7 @@ from esb.engine.store.encryption.sealing import connection_class
 from esb.engine.store.outbox.rows import RowNumbers
 from esb.engine.store.sqlite import migrations
 from esb.engine.store.sqlite.conversion_room import migration_bytes, require_room
+from esb.engine.store.sqlite.file_lock import FileLock
 from esb.engine.store.sqlite.open_checks import as_store_error, check_header, check_integrity, configure, read_only_uri
 from esb.message.cipher import NO_CIPHER, Cipher
 
@@ -59,12 +60,13 @@ async def _connect(file: Path | str, **options: Any) -> aiosqlite.Connection:
 
 
 class Connection:
-    """The writing connection."""
+    """The writing connection. It keeps the file locked from `open` to `close`, also when `reopen` fails."""
 
     def __init__(self, file: Path, *, durable: bool, cipher: Cipher = NO_CIPHER) -> None:
         self._file = file
         self._cipher = cipher
         self._durable = durable
+        self._lock = FileLock(file)
         self._open: aiosqlite.Connection | None = None
         self._numbers: RowNumbers | None = None
 
@@ -80,6 +82,7 @@ class Connection:
         )
         try:
             await run_in_thread(connection, self._prepare)
+            self._lock.acquire()
         except BaseException as error:
             await connection.close()
             if isinstance(error, sqlite3.Error):
@@ -121,12 +124,16 @@ class Connection:
 
         Raises the errors of `open`, and sqlite3.Error.
         """
-        await self.close()
+        await self._disconnect()
         await self.open()
         await self.run(_checkpoint_file)
 
     async def close(self) -> None:
         """Closes the connection and ends its thread."""
+        with self._lock.releasing():
+            await self._disconnect()
+
+    async def _disconnect(self) -> None:
         connection, self._open = self._open, None
         if connection is not None:
             await connection.close()

@@ -31,7 +31,7 @@ NETWORK_FILE_SYSTEMS = re.compile(
     "nfs4?|cifs|smb[23]?|smbfs|ncpfs|afs|9p|(fuse[.])?(ceph|cephfs|glusterfs|sshfs|s3fs|rclone|davfs)"
     "|davfs2?|lustre|gpfs|ocfs2|gfs2|beegfs"
 )
-_MAGIC = b"SQLite format 3\0"
+_HEADER_BYTES = 100
 
 
 @contextmanager
@@ -150,13 +150,24 @@ def _build_database(new_file: Path, node: str) -> None:
 
 
 def check_header(file: Path) -> None:
-    """Checks the first bytes of a file before SQLite opens it. Raises StoreCorrupt."""
-    with file.open("rb") as opened:
-        head = opened.read(100)
-    if not head:
+    """Checks that a file begins like a database, without changing it or its -wal file. Raises StoreCorrupt."""
+    size = file.stat().st_size
+    if not size:
         raise StoreCorrupt(f"{file} is empty: put the right file back, or move this one away")
-    if len(head) < 100 or not head.startswith(_MAGIC):
+    if size < _HEADER_BYTES or _has_foreign_header(file):
         raise StoreCorrupt(f"{file} is not a database: put the right file back, or move this one away")
+
+
+def _has_foreign_header(file: Path) -> bool:
+    """Whether SQLite refuses the header of a file. Any other fault is left to the opening that follows.
+
+    Only SQLite may open the file: closing another descriptor would end the locks of all connections of this process."""
+    try:
+        with contextlib.closing(sqlite3.connect(f"file:{_quoted(file)}?mode=ro&immutable=1", uri=True)) as db:
+            db.execute("PRAGMA schema_version").fetchone()
+    except sqlite3.Error as error:
+        return primary_code(error) == sqlite3.SQLITE_NOTADB
+    return False
 
 
 def configure(db: sqlite3.Connection, *, durable: bool) -> None:
