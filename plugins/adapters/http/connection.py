@@ -24,6 +24,23 @@ _EMPTY_ROOT: Final = re.compile(rb"[^<>]*/>")
 
 MAX_HEAD_BYTES: Final = 65_536
 """Maximum size of the status line and headers of a response."""
+_HEADER_ONLY_FIELDS: Final = frozenset(
+    {
+        "connection",
+        "content-encoding",
+        "content-length",
+        "content-range",
+        "content-type",
+        "date",
+        "keep-alive",
+        "location",
+        "retry-after",
+        "set-cookie",
+        "transfer-encoding",
+        "www-authenticate",
+    }
+)
+"""Fields that decide how a response is handled, and so mean nothing in its trailer (RFC 9110, 6.5.1)."""
 _SUCCESS: Final = re.compile(rb"HTTP/\d(?:\.\d)? +2\d\d\b")
 
 
@@ -73,7 +90,9 @@ def shows_its_end(body: bytes) -> bool:
 
 
 class Response(Struct, frozen=True):
-    """The response of a server. The names of its headers are in lower case."""
+    """The response of a server. The names of its headers are in lower case.
+
+    `headers` also has the fields that are only in the trailer, unless they decide how the response is handled."""
 
     status: int
     headers: dict[str, str]
@@ -121,6 +140,7 @@ class ClientConnection(asyncio.Protocol):
         """Forgets the last response, and sets the limits for the next one."""
         self._status = 0
         self._headers: dict[str, str] = {}
+        self._trailers: dict[str, str] = {}
         self._cookies: tuple[str, ...] = ()
         self._body: list[bytes] = []
         self._body_size = 0
@@ -359,12 +379,16 @@ class ClientConnection(asyncio.Protocol):
             raise ValueError("a second answer to one request")
 
     def on_header(self, name: bytes, value: bytes) -> None:
+        """Notes a header, or a field of the trailer if the head has ended."""
         self._head_size += len(name) + len(value)
         if self._head_size > MAX_HEAD_BYTES:
             raise ValueError("the headers are too long")
         key = name.decode("latin-1").lower()
         text = value.decode("latin-1")
-        self._headers[key] = f"{self._headers[key]}, {text}" if key in self._headers else text
+        if self._status and (key in self._headers or key in _HEADER_ONLY_FIELDS):
+            return
+        fields = self._trailers if self._status else self._headers
+        fields[key] = f"{fields[key]}, {text}" if key in fields else text
         if key == "set-cookie":
             self._cookies += (text,)
 
@@ -400,6 +424,7 @@ class ClientConnection(asyncio.Protocol):
         future = self._response
         if future is None or future.done():
             return
+        self._headers.update(self._trailers)
         future.set_result(Response(self._status, self._headers, b"".join(self._body), cookies=self._cookies))
         if not reusable or self._is_irregular or self._status == 408:
             self.close()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, cast
 
@@ -19,6 +20,9 @@ LINGER_S: Final = 1.0
 """Time that a refused sender has to read the response before the connection is closed."""
 
 _LARGE_RESPONSE_BYTES: Final = 65_536
+_TRAILER_SIGN: Final = re.compile(rb"\n0(?:0{0,15}(?:;|\r\n[^\r])|0{16})")
+"""A last chunk that is not followed by the end of its request. The content of a body can look the same."""
+_TRAILER_SIGN_BYTES: Final = 20
 
 
 class ConnectionLimits(Struct, frozen=True):
@@ -42,6 +46,8 @@ class ServerConnection(web.RequestHandler):
         self._head_bytes = 0
         self._is_in_head = True
         self._is_refused = False
+        self._last_bytes = b""
+        self._may_have_trailer = False
         self._timer: asyncio.TimerHandle | None = None
         self.current_request: web.BaseRequest | None = None
         self.peer = ""
@@ -67,6 +73,10 @@ class ServerConnection(web.RequestHandler):
             if head_bytes > self._limits.max_header:
                 self._refuse("A314")
                 return
+        seam = self._last_bytes + data[:_TRAILER_SIGN_BYTES]
+        if _TRAILER_SIGN.search(data) or _TRAILER_SIGN.search(seam):
+            self._may_have_trailer = True
+        self._last_bytes = (self._last_bytes + data[-_TRAILER_SIGN_BYTES:])[-_TRAILER_SIGN_BYTES:]
         super().data_received(data)
         if self.current_request is not None and self._messages and not _is_request(self._messages[-1][0]):
             self.current_request.content.set_exception(
@@ -125,6 +135,8 @@ class ServerConnection(web.RequestHandler):
         if self.current_request is None and "Expect" in request.headers:
             self.skip_lingering()
         self.current_request = None
+        if "Transfer-Encoding" in request.headers and (self._may_have_trailer or not request.content.is_eof()):
+            resp.force_close()  # aiohttp would give the last field of a trailer to the next request as a header
         body = getattr(resp, "body", None)
         if isinstance(body, bytes) and len(body) > _LARGE_RESPONSE_BYTES:
             try:
