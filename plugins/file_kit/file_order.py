@@ -8,6 +8,8 @@ from math import inf
 from operator import attrgetter, itemgetter
 from typing import Any, Final, Literal, TypeVar
 
+from esb_plugins.file_kit.large_listings import sort_in_parts
+
 from esb import OptionError
 
 Order = Literal["path", "name", "filename", "mtime"]
@@ -28,7 +30,7 @@ def runs_in_order(
     files = [(folder, file) for folder, listed in folders.items() for file in listed]
     if order in ("filename", "mtime"):
         sort_key = itemgetter(1, 0) if order == "mtime" else itemgetter(0)
-        files.sort(key=lambda pair: sort_key(name_and_time(pair[1])))
+        files = sort_in_parts(files, key=lambda pair: sort_key(name_and_time(pair[1])))
     return [(folder, [file for _, file in run]) for folder, run in groupby(files, itemgetter(0))]
 
 

@@ -26,6 +26,7 @@ from botocore.loaders import Loader
 from botocore.parsers import ResponseParserError
 from esb_plugins.adapters.aws.foreign_answers import is_foreign_page, lacks_messages
 from esb_plugins.adapters.aws.options import AwsOptions, Place
+from esb_plugins.adapters.aws.response_parsers import ParserFactory
 from esb_plugins.adapters.aws.service import Response, Service, answered_error
 from yarl import URL
 
@@ -220,6 +221,7 @@ def new_session(place: Place, options: AwsOptions, context: Context) -> Any:
     no_file = (None, None, os.devnull, None)
     session = AioSession({**defaults, "config_file": no_file, "credentials_file": no_file})
     session.register_component("data_loader", _MODELS)
+    session.register_component("response_parser_factory", ParserFactory())
     keys = RoleKeys(options.metadata_service) if options.metadata_service else ConfiguredKeys(options, context)
     session.register_component("credential_provider", keys)
     session.warm_up_loader_caches(place.service)

@@ -9,6 +9,7 @@ from typing import Any, Final
 from esb_plugins.adapters.aws.s3_objects import Objects, has_status, located
 from esb_plugins.adapters.aws.service import Response, ServiceError
 from esb_plugins.adapters.remote_files.session import Entry, InUse, Refused, Sink, check_count
+from esb_plugins.file_kit.large_listings import process_listing
 
 from esb import DeliveryError, Unauthorized, Unavailable
 
@@ -43,7 +44,7 @@ class S3Session:
         async for page in self._pages(place["Bucket"], place["Key"]):
             found += _entries(page, place["Key"])
             check_count(len(found))
-        self._listed.update((f"{folder}/{entry.name}", entry) for entry in found if not entry.is_folder)
+        self._listed.update(await process_listing(len(found), _files_by_path, folder, found))
         return found
 
     async def check_bucket(self) -> None:
@@ -136,6 +137,10 @@ def _refusing() -> Iterator[None]:
         raise (Changed if is_changed else Refused)(str(error)) from error
     except DeliveryError as error:
         raise OSError(str(error)) from error
+
+
+def _files_by_path(folder: str, entries: list[Entry]) -> dict[str, Entry]:
+    return {f"{folder}/{entry.name}": entry for entry in entries if not entry.is_folder}
 
 
 def _etag(response: Response) -> str:

@@ -38,7 +38,7 @@ class ReadOnlyFolder:
         self.home = os.path.normpath(folder)
         self._is_own_folder = is_own_folder
         self._context = context
-        self._listed: dict[Path, Entry] = {}
+        self._listed: dict[Path, dict[str, Entry]] = {}
 
     async def entries(self, folder: str, is_dated: Callable[[str], bool], /) -> list[Entry]:
         """Lists a folder. The failure of a subfolder is raised as Refused, so that the other folders are still read."""
@@ -57,12 +57,14 @@ class ReadOnlyFolder:
         Claimed files that no source reads are listed as a problem."""
         self._context.mounts.require(folder)
         entries = []
-        for path in folder.iterdir():
-            with suppress(FileNotFoundError):
-                entry = _entry_of(path.name, path.lstat())
-                self._listed.setdefault(path, entry)
-                if not (entry.is_folder and self._is_own_folder(path)):
-                    entries.append(entry)
+        listed = self._listed.setdefault(folder, {})
+        with os.scandir(folder) as items:
+            for item in items:
+                with suppress(FileNotFoundError):
+                    entry = _entry_of(item.name, item.stat(follow_symlinks=False))
+                    listed.setdefault(item.name, entry)
+                    if not (entry.is_folder and self._is_own_folder(folder / item.name)):
+                        entries.append(entry)
         entries += [Entry(name, is_folder=True) for name in self._list_lost(folder)]
         if has_claimed(folder / "work") and not self._has_claiming_sibling(folder):
             entries.append(Entry("", problem='work has unfinished files, which only after = "move" or "delete" reads'))
@@ -78,7 +80,7 @@ class ReadOnlyFolder:
                 self._context.mounts.require(share)
             except Unavailable:
                 lost.add(folder / share.relative_to(folder).parts[0])
-        return {path.name for path in lost if path not in self._listed and not self._is_own_folder(path)}
+        return {path.name for path in lost if path.name not in self._listed[folder] and not self._is_own_folder(path)}
 
     def _has_claiming_sibling(self, folder: Path) -> bool:
         """Whether another source moves or deletes the files of this folder, and so reads its `work`."""
@@ -107,7 +109,7 @@ class ReadOnlyFolder:
             while chunk := await thread(file.read, CHUNK_BYTES):
                 await sink(chunk)
             state = await thread(os.fstat, file.fileno())
-        if _entry_of(local_path.name, state) != self._listed.get(local_path):
+        if _entry_of(local_path.name, state) != self._listed.get(local_path.parent, {}).get(local_path.name):
             raise InUse("it changes while it is read")
 
     async def _refuse_change(self, *arguments: object) -> NoReturn:

@@ -31,6 +31,7 @@ from esb_plugins.adapters.remote_files.session import (
     within,
 )
 from esb_plugins.file_kit.file_names import as_patterns
+from esb_plugins.file_kit.large_listings import process_listing, share_loop
 from msgspec.structs import replace
 
 from esb import Context, SentSecrets, Tls, Unauthorized, Unavailable, keep_alive, one_line, unreachable
@@ -138,14 +139,15 @@ class FtpSession:
         if is_native:
             await self._command("TYPE A")  # in binary mode the listing may come in EBCDIC
         try:
-            found = inside(folder, await self._list(is_dated))
+            listed = await self._list(is_dated)
         except Refused:
             if is_native:
                 await self._command(self._type)
             raise
         if is_native:
             await self._command(self._type)
-        return [replace(entry, size=UNKNOWN_SIZE) for entry in found] if self._options.ascii else found
+        found = await process_listing(len(listed), inside, folder, listed)
+        return await process_listing(len(found), _without_sizes, found) if self._options.ascii else found
 
     async def real_folder(self, folder: str, /) -> str:
         """Most servers name the folder without its links after they have entered it."""
@@ -259,17 +261,17 @@ class FtpSession:
     async def _list(self, is_dated: Callable[[str], bool]) -> list[Entry]:
         """The entries of the current folder."""
         if (facts := await self._if_known("MLSD", self._lines)) is not None:
-            return [*filter(None, map(ftp_listing.parse_facts, facts[0])), *facts[1]]
+            lines, problems = facts
+            return await process_listing(len(lines), ftp_listing.parse_fact_lines, lines) + problems
         lines, problems = await self._lines("LIST")
-        listed, unknown = ftp_listing.parse_listing(lines, datetime.now(UTC))
+        listed, unknown = await process_listing(len(lines), ftp_listing.parse_listing, lines, datetime.now(UTC))
         if unknown:
             listed += await self._list_names(listed, unknown)
-        dated = [
-            entry
-            if entry.is_folder or entry.problem or not is_dated(entry.name)
-            else await self._with_exact_time(entry)
-            for entry in listed
-        ]
+        dated = []
+        for entry in listed:
+            needs_time = not entry.is_folder and not entry.problem and is_dated(entry.name)
+            dated.append(await self._with_exact_time(entry) if needs_time else entry)
+            await share_loop(len(dated))
         return dated + problems
 
     async def _list_names(self, listed: list[Entry], unknown: list[str]) -> list[Entry]:
@@ -283,7 +285,7 @@ class FtpSession:
         known = {entry.name for entry in listed}
         names = [name for name in dict.fromkeys(line.removeprefix("./") for line in lines) if name not in known]
         found = [await self._entry_by_name(name) for name in names]
-        return found + ftp_listing.unexplained(unknown, names) + problems
+        return found + await process_listing(len(unknown), ftp_listing.unexplained, unknown, names) + problems
 
     async def _entry_by_name(self, name: str) -> Entry:
         """An entry of the current folder that has no size is a subfolder if it can be entered."""
@@ -344,6 +346,7 @@ class FtpSession:
                 while line := await self._call(reader.readline()):
                     lines.append(os.fsdecode(line.removesuffix(b"\n").removesuffix(b"\r")))
                     check_count(len(lines))
+                    await share_loop(len(lines))
                     if len(line) > MAX_LINE_BYTES:
                         raise ConnectionError(f"a line of the listing has more than {MAX_LINE_BYTES} bytes")
         except NegativeReply as error:
@@ -418,6 +421,10 @@ class FtpSession:
             raise
         except ValueError as error:
             raise ConnectionError(f"the reply is not FTP: {error}") from error
+
+
+def _without_sizes(entries: list[Entry]) -> list[Entry]:
+    return [replace(entry, size=UNKNOWN_SIZE) for entry in entries]
 
 
 def _is_native(path: str) -> bool:

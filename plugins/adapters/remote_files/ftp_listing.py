@@ -74,6 +74,11 @@ def parse_listing(lines: Sequence[str], now: datetime) -> tuple[list[Entry], lis
     return entries, unknown
 
 
+def parse_fact_lines(lines: Sequence[str]) -> list[Entry]:
+    """The entries of MLSD."""
+    return [entry for entry in map(parse_facts, lines) if entry is not None]
+
+
 def parse_facts(line: str) -> Entry | None:
     """A line of MLSD; None for the folder itself and its parent. Every fact is optional."""
     text, _, name = line.partition(" ")

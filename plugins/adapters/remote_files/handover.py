@@ -14,6 +14,7 @@ from esb_plugins.adapters.remote_files.problems import Problems
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile
 from esb_plugins.adapters.remote_files.session import Session
 from esb_plugins.adapters.remote_files.stored_files import StoredFiles
+from esb_plugins.file_kit.large_listings import process_listing
 from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES
 from esb_plugins.file_kit.unpacking import is_unpacked, member_file_name, unpacked
 from msgspec import Struct
@@ -69,12 +70,14 @@ class Handover:
             return
         *others, last = files
         await self._commit(session, others, accept)  # first, because the checkpoint implies that they are stored
-        await self._commit(session, [replace(last, message=self._with_checkpoint(last, last.message))], accept)
+        message = await self._with_checkpoint(last, last.message)
+        await self._commit(session, [replace(last, message=message)], accept)
 
-    def _with_checkpoint(self, item: Fetched, message: Incoming) -> Incoming:
+    async def _with_checkpoint(self, item: Fetched, message: Incoming) -> Incoming:
         if self._options.after != "leave":
             return message
-        return replace(message, checkpoint=self.stored.checkpoint_with(item.file, item.sha256))
+        checkpoint = await process_listing(len(self.stored), self.stored.checkpoint_with, item.file, item.sha256)
+        return replace(message, checkpoint=checkpoint)
 
     async def _commit(self, session: Session, files: Sequence[Fetched], accept: Accept) -> None:
         outcomes = await accept.many([item.message for item in files]) if files else []
@@ -93,7 +96,9 @@ class Handover:
 
     async def _finish(self, session: Session, item: Fetched, message: str) -> None:
         if self._options.after == "leave":
-            self.stored.add(item.file, item.sha256, is_saved=item.message.checkpoint is not None)
+            searched = 0 if item.file.has_state else len(self.stored)  # the key of its earlier content is searched for
+            is_saved = item.message.checkpoint is not None
+            await process_listing(searched, self.stored.add, item.file, item.sha256, is_saved=is_saved)
         else:
             await self._disposal.finish(session, replace(item.file, size=item.size), message)
         self.settled.append(item.file)
@@ -117,7 +122,7 @@ class Handover:
         *others, last = members
         batches = [others[start : start + MAX_BATCH_FILES] for start in range(0, len(others), MAX_BATCH_FILES)]
         outcomes: list[Accepted | Exception] = []
-        for batch in (*batches, [self._with_checkpoint(archive, last)]):
+        for batch in (*batches, [await self._with_checkpoint(archive, last)]):
             results = await accept.many(batch)
             _raise_temporary(results)
             for member, outcome in zip(batch, results, strict=True):

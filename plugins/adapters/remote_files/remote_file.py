@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+from collections.abc import Iterable
 from posixpath import join
 from typing import Final
 
@@ -59,6 +60,11 @@ class RemoteFile(Struct, frozen=True):
         return hashlib.sha256(os.fsencode(state)).digest()[:KEY_BYTES]
 
 
+def list_files(folder: str, entries: Iterable[Entry]) -> list[RemoteFile]:
+    """The entries of a folder that are readable files."""
+    return [RemoteFile.of(folder, entry) for entry in entries if not entry.is_folder and not entry.problem]
+
+
 def split_claimed(name: str) -> tuple[str, str]:
     """The name that the sender gave, and the claim id or ""."""
     found = _CLAIMED.fullmatch(name)
@@ -69,6 +75,12 @@ def split_pending_delete(name: str) -> tuple[str, int] | None:
     """The original name and the stored size of a file that waits to be deleted."""
     found = _PENDING_DELETE.fullmatch(name)
     return (found[1], int(found[2], 16)) if found else None
+
+
+def list_pending_deletes(files: Iterable[RemoteFile]) -> list[tuple[RemoteFile, str, int]]:
+    """The files that wait to be deleted, each with its original name and its stored size."""
+    splits = ((file, split_pending_delete(file.name)) for file in files)
+    return [(file, *split) for file, split in splits if split is not None]
 
 
 def new_claim() -> str:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from esb_plugins.adapters.remote_files.options import SourceOptions
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile
 from esb_plugins.file_kit import file_names, source_rules
+from esb_plugins.file_kit.large_listings import sort_in_parts
 from esb_plugins.file_kit.markers import Trigger
 from msgspec import Struct
 
@@ -34,7 +35,7 @@ class Selection:
 
     def in_order(self, files: Sequence[RemoteFile]) -> list[RemoteFile]:
         """Sorts the files of one folder by name. Files that were renamed earlier come first."""
-        return sorted(files, key=lambda file: (not file.claim, file.name, file.mtime))
+        return sort_in_parts(files, key=lambda file: (not file.claim, file.name, file.mtime))
 
     def releases(self, files: Sequence[RemoteFile], unsettled: Sequence[RemoteFile]) -> list[Release]:
         """The releases in one folder. A marker waits until all its files are settled. A marker that is renamed already

@@ -36,6 +36,7 @@ from esb_plugins.adapters.remote_files.session import (
     within,
 )
 from esb_plugins.file_kit.file_modes import folder_mode
+from esb_plugins.file_kit.large_listings import process_listing, share_loop
 from esb_plugins.file_kit.source_rules import IS_LINK, NOT_A_FILE
 
 from esb import Context, Unauthorized, Unavailable, describe, keep_alive, unreachable
@@ -69,14 +70,23 @@ class SftpSession:
         return replace(self, _mode=mode)
 
     async def entries(self, folder: str, is_dated: Callable[[str], bool], /) -> list[Entry]:
-        return inside(folder, [await self._entry(folder, item, is_dated) for item in await self._listing(folder)])
+        found = []
+        for item in await self._listing(folder):
+            found.append(item if isinstance(item, Entry) else await self._entry(folder, item, is_dated))
+            await share_loop(len(found))
+        return await process_listing(len(found), inside, folder, found)
 
     async def _listing(self, folder: str) -> list[Any]:
+        """Returns an `Entry` for each ordinary file, and the items of asyncssh for the others.
+
+        Thousands of those items would make the garbage collector hold up the event loop."""
         listing = self._client.scandir(os.fsencode(folder))
-        found = []
+        found: list[Any] = []
         while (item := await self._call(anext(listing, None))) is not None:
-            found.append(item)
+            is_ordinary = item.attrs.type == FILEXFER_TYPE_REGULAR and item.attrs.size is not None
+            found.append(await self._entry(folder, item, lambda name: False) if is_ordinary else item)
             check_count(len(found))
+            await share_loop(len(found))
         return found
 
     async def _entry(self, folder: str, item: Any, is_dated: Callable[[str], bool]) -> Entry:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, nullcontext, suppress
-from posixpath import join
+from itertools import chain
+from posixpath import basename, join
 from typing import Final
 
 from esb_plugins.adapters.remote_files.address import resolve
@@ -21,7 +22,15 @@ from esb_plugins.adapters.remote_files.download import (
 from esb_plugins.adapters.remote_files.handover import Handover
 from esb_plugins.adapters.remote_files.options import SourceOptions, address_of
 from esb_plugins.adapters.remote_files.problems import Problems
-from esb_plugins.adapters.remote_files.remote_file import RemoteFile, new_claim, split_claimed, split_pending_delete
+from esb_plugins.adapters.remote_files.remote_file import (
+    KEY_BYTES,
+    RemoteFile,
+    list_files,
+    list_pending_deletes,
+    new_claim,
+    split_claimed,
+    split_pending_delete,
+)
 from esb_plugins.adapters.remote_files.selection import Release, Selection
 from esb_plugins.adapters.remote_files.session import Entry, InUse, Refused, Session, check_count
 from esb_plugins.adapters.remote_files.spellings import RootOf, Spellings, server_root
@@ -29,9 +38,11 @@ from esb_plugins.adapters.remote_files.stored_files import StoredFiles
 from esb_plugins.file_kit import source_rules
 from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.file_order import HELD_AFTER_S, HOLDS_UP, latest_readable, runs_in_order
+from esb_plugins.file_kit.large_listings import process_listing, share_loop
 from esb_plugins.file_kit.open_lines import OpenLineWait, ends_within_line
 from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES, UNREAD_AFTER_S
 from esb_plugins.file_kit.unpacking import remove_stale_scratch
+from msgspec import Struct
 from msgspec.structs import replace
 
 from esb import Accept, Context, DeliveryError, Refusal, StoreError, Unauthorized, describe
@@ -53,6 +64,14 @@ BeginPoll = Callable[[], Awaitable[Session]]
 def first_seen(files: Sequence[RemoteFile], before: Mapping[RemoteFile, float], now: float) -> dict[RemoteFile, float]:
     """The time since which each file has had its size and modification time."""
     return {file: before.get(file, now) for file in files}
+
+
+class Choice(Struct, frozen=True):
+    """The files of one folder. `ready` can be read now, and the files of `releases` when their marker is claimed."""
+
+    files: list[RemoteFile]
+    ready: list[RemoteFile]
+    releases: Sequence[Release] = ()
 
 
 class BrokenDownload(Exception):
@@ -95,7 +114,9 @@ class RemoteSource:
         self._open_ended: set[RemoteFile] = set()
 
     async def load_checkpoint(self) -> None:
-        self._handover.stored = StoredFiles(self._context.clock, await self._context.checkpoint() or b"")
+        checkpoint = await self._context.checkpoint() or b""
+        count = len(checkpoint) // KEY_BYTES
+        self._handover.stored = await process_listing(count, StoredFiles, self._context.clock, checkpoint)
 
     async def run(self, accept: Accept) -> None:
         await self.load_checkpoint()
@@ -132,15 +153,15 @@ class RemoteSource:
         return min(interval, max(self._options.settled, MIN_INTERVAL_S)) if is_settling else interval
 
     async def _poll(self, session: Session, accept: Accept) -> bool:
-        """Returns whether files are waiting to settle."""
+        """Returns whether files are waiting to settle. Each pass through all files is a call of `process_listing`."""
         self._root = resolve(self._address.folder, session.home)
         begun = self._context.clock.now()  # a listing may be slow: only the time between two of them is certain
         self._listed_at = begun
         self._line_wait.begin_poll()
         folders = await self._list(session, self._root, 0)
-        present = [file for files in folders for file in files]
+        present = list(chain.from_iterable(folders))
         now = self._context.clock.now()
-        self._remember(present, now)
+        await self._remember(present, now)
         if self._options.after == "leave":
             await self._remember_left(session, present)
         await self._report_unreadable(session)
@@ -149,28 +170,54 @@ class RemoteSource:
         await self._recheck_pending(session, present, now)
         await self._disposal.recheck_bad(session)
         await self._return_refused(session)
-        folders = [[file for file in files if split_pending_delete(file.name) is None] for files in folders]
-        wanted = {file for files in folders for file in files if self._is_wanted(file)}
-        waiting = [file for file in present if file in wanted and self._is_unsettled(file, begun)]
-        latest = latest_readable((file.mtime for file in waiting), self._options.order)
-        overdue = begun - self._line_wait.seconds - HELD_AFTER_S
-        if any(file.mtime > latest and not self._is_unsettled(file, overdue) for file in wanted):
-            self._problems.add(min(waiting, key=lambda file: file.mtime).path, f"is not read: {HOLDS_UP}")
-        readable: dict[int, list[RemoteFile]] = {}
-        for number, files in enumerate(folders):
-            own = [file for file in files if file in wanted]
-            later = [file for file in own if self._is_unsettled(file, begun) or file.mtime > latest]
-            ready = self._selection.in_order(await self._released(session, files, own, later))
-            readable[number] = [file for file in ready if self._fits(file) and self._breaks[file] < MAX_BREAKS]
-            self._report_unread([file for file in set(files).difference(ready) if not self._is_stored(file)], now)
-        for _, run in runs_in_order(readable, self._options.order):
+        choices, waiting = await process_listing(len(present), self._choose, folders)
+        released = [await self._release(session, choice) for choice in choices]
+        for run in await process_listing(len(present), self._put_in_order, released, now):
             await self._submit(session, deque(run), accept)
         for file, count in reversed(self._breaks.most_common()):
             if count >= MAX_BREAKS:
                 await self._submit(session, deque([file]), accept)
-        self._report_changing([file for file in waiting if file not in self._open_ended], now)
+        await process_listing(len(waiting), self._report_changing, waiting, now)
         await self._line_wait.report([join(file.folder, file.name) for file in self._open_ended])
         return bool(waiting or self._open_ended)
+
+    def _choose(self, folders: Sequence[list[RemoteFile]]) -> tuple[list[Choice], list[RemoteFile]]:
+        """Returns the choice in each folder, and the files that wait to settle. Reports one that holds up others."""
+        begun = self._listed_at
+        folders = [[file for file in files if split_pending_delete(file.name) is None] for files in folders]
+        wanted = [[file for file in files if self._is_wanted(file)] for files in folders]
+        waiting = [file for file in chain.from_iterable(wanted) if self._is_unsettled(file, begun)]
+        latest = latest_readable((file.mtime for file in waiting), self._options.order)
+        overdue = begun - self._line_wait.seconds - HELD_AFTER_S
+        if any(file.mtime > latest and not self._is_unsettled(file, overdue) for file in chain.from_iterable(wanted)):
+            self._problems.add(min(waiting, key=lambda file: file.mtime).path, f"is not read: {HOLDS_UP}")
+        choices = []
+        for files, own in zip(folders, wanted, strict=True):
+            later = {file for file in own if self._is_unsettled(file, begun) or file.mtime > latest}
+            choices.append(self._choose_in_folder(files, {file for file in own if file not in later}, later))
+        return choices, waiting
+
+    def _choose_in_folder(self, files: list[RemoteFile], settled: set[RemoteFile], later: set[RemoteFile]) -> Choice:
+        """Applies `trigger` to the settled files of one folder."""
+        if self._selection.trigger is None:
+            return Choice(files, list(settled))
+        releases = self._selection.releases(files, list(later))
+        if self._options.renames:
+            return Choice(files, [file for file in settled if file.claim], releases)
+        # The marker stays, so it must not release a later file.
+        marked = (file for item in releases for file in item.files if file.mtime <= item.marker.mtime)
+        return Choice(files, [file for file in marked if file in settled])
+
+    def _put_in_order(self, choices: Sequence[Choice], now: float) -> list[list[RemoteFile]]:
+        """Returns the files to read, in runs of one folder. Reports the files that stay unread."""
+        readable: dict[int, list[RemoteFile]] = {}
+        for number, choice in enumerate(choices):
+            ready = self._selection.in_order(choice.ready)
+            readable[number] = [file for file in ready if self._fits(file) and self._breaks[file] < MAX_BREAKS]
+            chosen = set(ready)
+            unstored = {file for file in choice.files if not self._is_stored(file)}
+            self._report_unread([file for file in unstored if file not in chosen], now)
+        return [run for _, run in runs_in_order(readable, self._options.order)]
 
     def _is_wanted(self, file: RemoteFile) -> bool:
         return self._selection.reads(file.name) and not self._is_stored(file)
@@ -182,15 +229,15 @@ class RemoteSource:
         """Whether the file must still wait if it ends within a line."""
         return max(self._listed_at - self._since[file], 0) < self._line_wait.seconds
 
-    def _remember(self, present: Sequence[RemoteFile], now: float) -> None:
+    async def _remember(self, present: Sequence[RemoteFile], now: float) -> None:
         """Notes the files of a listing, and forgets all others."""
         while self._handover.settled:
             if not (file := self._handover.settled.pop()).mtime:
                 self._since[file] = now  # a later file of this name is listed in the same way
-        self._since = first_seen(present, self._since, now)
+        self._since = await process_listing(len(present), first_seen, present, self._since, now)
         self._breaks = Counter({file: count for file, count in self._breaks.items() if file in self._since})
-        self._too_large.intersection_update(self._since)
-        self._open_ended = set(filter(self._is_recent, self._open_ended.intersection(present)))
+        self._too_large = {file for file in self._too_large if file in self._since}
+        self._open_ended = {file for file in self._open_ended if file in self._since and self._is_recent(file)}
 
     async def _remember_left(self, session: Session, present: Sequence[RemoteFile]) -> None:
         """Compares a listing with the stored files. Raises StoreError."""
@@ -199,14 +246,16 @@ class RemoteSource:
         stored = self._handover.stored
         await self._spellings.identify(session, self._root, present, stored)
         is_whole = not self._problems.found and all(entry.name for _, entry in self._unreadable)
-        stored.note_listing([*present, *(RemoteFile.of(*item) for item in self._unreadable)], is_whole=is_whole)
+        listed = [*present, *(RemoteFile.of(*item) for item in self._unreadable)]
+        await process_listing(len(listed) + len(stored), stored.note_listing, listed, is_whole=is_whole)
         if stored.must_save:
-            await self._context.save_checkpoint(stored.checkpoint())
+            await self._context.save_checkpoint(await process_listing(len(stored), stored.checkpoint))
             stored.note_saved()
 
     async def _report_unreadable(self, session: Session) -> None:
         """Reports the links and other entries that would be read if they were files or folders."""
-        for folder, entry in self._unreadable:
+        for count, (folder, entry) in enumerate(self._unreadable, 1):
+            await share_loop(count)
             path = join(folder, entry.name)
             if not entry.name:
                 self._problems.add(folder, f"is not listed completely: {entry.problem}")
@@ -220,11 +269,10 @@ class RemoteSource:
         self._disposal.pending = 0
         if not self._options.renames:
             return
-        for file in files:
-            stored = split_pending_delete(file.name)
-            if stored is not None and self._selection.reads(stored[0]):
+        for file, name, size in await process_listing(len(files), list_pending_deletes, files):
+            if self._selection.reads(name):
                 with self._problems.reporting(file.path, "cannot be moved or deleted"):
-                    await self._disposal.recheck_pending(session, file, *stored, now - self._since[file])
+                    await self._disposal.recheck_pending(session, file, name, size, now - self._since[file])
 
     async def _return_refused(self, session: Session) -> None:
         """Adds the rows that targets have refused since the last poll to the rejected rows of their files. Nothing goes
@@ -241,7 +289,7 @@ class RemoteSource:
         self._listed += len(entries)
         check_count(self._listed)
         self._unreadable += [(folder, entry) for entry in entries if entry.problem]
-        found = [[RemoteFile.of(folder, entry) for entry in entries if not entry.is_folder and not entry.problem]]
+        found = [await process_listing(len(entries), list_files, folder, entries)]
         for path in sorted(join(folder, entry.name) for entry in entries if entry.is_folder and not entry.problem):
             if not self._enters(path, folder, session.home):
                 continue
@@ -276,25 +324,17 @@ class RemoteSource:
             self._problems.add(file.path, f"is not read: it has {size} bytes, and max_size is {self._options.max_size}")
         return fits
 
-    async def _released(
-        self, session: Session, files: list[RemoteFile], wanted: list[RemoteFile], unsettled: list[RemoteFile]
-    ) -> list[RemoteFile]:
-        """The files of one folder that can be read now."""
-        settled = set(wanted).difference(unsettled)
-        if self._selection.trigger is None:
-            return list(settled)
-        releases = self._selection.releases(files, unsettled)
-        if not self._options.renames:  # the marker stays, so it must not release a later file
-            return [
-                file for item in releases for file in item.files if file in settled and file.mtime <= item.marker.mtime
-            ]
-        unfinished = {file.claim for file in files if self._selection.is_marker(file.name)}
+    async def _release(self, session: Session, choice: Choice) -> Choice:
+        """Claims the files whose marker has arrived, and returns the choice in which they are ready."""
+        if self._selection.trigger is None or not self._options.renames:
+            return choice
+        unfinished = {file.claim for file in choice.files if file.claim and self._selection.is_marker(file.name)}
         ready: list[RemoteFile] = []
-        for release in releases:
+        for release in choice.releases:
             with self._problems.reporting(release.marker.path, "cannot be removed"):
                 ready += await self._claim_release(session, release)
                 unfinished.discard(release.marker.claim)
-        return ready + [file for file in settled if file.claim and file.claim not in unfinished]
+        return Choice(choice.files, ready + [file for file in choice.ready if file.claim not in unfinished])
 
     async def _claim_release(self, session: Session, release: Release) -> list[RemoteFile]:
         """Renames the marker, then its files, and deletes the marker last. So a crash in between neither leaves files
@@ -430,14 +470,14 @@ class RemoteSource:
     async def _without_changing(self, session: Session, batch: list[Fetched]) -> list[Fetched]:
         """Leaves out the files that are still being written. A listed size proves nothing about a file that is longer,
         so that file must be listed and read in the same way after a pause."""
-        doubtful = {item.file.path: item for item in batch if item.size != item.file.size}
+        doubtful = {basename(item.file.path): item for item in batch if item.size != item.file.size}
         if not doubtful:
             return batch
         await self._context.clock.sleep(min(self._options.settled, MAX_PAUSE_S))
         folder = batch[0].file.folder
         changing = set()
-        for entry in await session.entries(folder, lambda name: join(folder, name) in doubtful):
-            if (item := doubtful.get(join(folder, entry.name))) is None:
+        for entry in await session.entries(folder, lambda name: name in doubtful):
+            if (item := doubtful.get(entry.name)) is None:
                 continue
             if RemoteFile.of(folder, entry) != item.file:
                 changing.add(item.file)
@@ -448,8 +488,9 @@ class RemoteSource:
                     changing.add(item.file)
         return [item for item in batch if item.file not in changing]
 
-    def _report_changing(self, unsettled: Sequence[RemoteFile], now: float) -> None:
+    def _report_changing(self, waiting: Sequence[RemoteFile], now: float) -> None:
         """Reports files that never settle. Some servers list the current time for every file."""
+        unsettled = [file for file in waiting if file not in self._open_ended]
         self._changing_since = {file.path: self._changing_since.get(file.path, now) for file in unsettled}
         for path, since in self._changing_since.items():
             if now - since >= UNREAD_AFTER_S + self._options.settled:

@@ -10,6 +10,7 @@ from esb_plugins.adapters.remote_files.options import SourceOptions, address_of
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile
 from esb_plugins.adapters.remote_files.session import Session
 from esb_plugins.adapters.remote_files.stored_files import StoredFiles
+from esb_plugins.file_kit.large_listings import process_listing
 from msgspec import Struct
 
 from esb import Context
@@ -22,6 +23,16 @@ def server_root(options: SourceOptions, home: str) -> str:
     return resolve(address_of(options).folder, home)
 
 
+async def _find_stored_spelling(
+    paths: Sequence[str], root: str, files: Sequence[RemoteFile], stored: StoredFiles
+) -> str | None:
+    """Returns the first of these spellings of `root` under which one of its files was stored."""
+    for path in paths:
+        if await process_listing(len(files) + len(stored), stored.has_any_below, path, root, files):
+            return path
+    return None
+
+
 class Spellings(Struct, frozen=True):
     """Asks the server for the real path of a folder, and the bus for the paths that were configured before."""
 
@@ -30,16 +41,16 @@ class Spellings(Struct, frozen=True):
 
     async def identify(self, session: Session, root: str, files: Sequence[RemoteFile], stored: StoredFiles) -> None:
         """Tells `stored` which folder has these files. A listing without a new file asks the server nothing."""
-        if stored.has_listed(files):
+        if await process_listing(len(files), stored.has_listed, files):
             return
         real = await session.real_folder(root)
-        if stored.knows_a_folder or stored.has_any_below(root, root, files):
+        if stored.knows_a_folder or await _find_stored_spelling([root], root, files, stored) is not None:
             stored.enter_folder(root, real, first_spelling=root)
             return
         # A crash may have come before the first checkpoint. Then no key proves a path, and it is the one that ran last.
         paths = [*await self._list_earlier(session, real), root, real]
-        first_spelling = next((path for path in paths if stored.has_any_below(path, root, files)), paths[0])
-        stored.enter_folder(root, real, first_spelling=first_spelling)
+        first_spelling = await _find_stored_spelling(paths, root, files, stored)
+        stored.enter_folder(root, real, first_spelling=paths[0] if first_spelling is None else first_spelling)
 
     async def _list_earlier(self, session: Session, real: str) -> list[str]:
         """Returns the paths of earlier configurations that lead to this real folder, the newest first."""

@@ -48,6 +48,9 @@ class StoredFiles:
         self._is_saved = True
         self.must_save = False
 
+    def __len__(self) -> int:
+        return len(self._keys)
+
     @property
     def knows_a_folder(self) -> bool:
         return bool(self._folders)

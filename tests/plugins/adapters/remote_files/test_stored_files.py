@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator, Sequence
+import sys
+from collections.abc import AsyncIterator, Awaitable, Sequence
 from contextlib import asynccontextmanager, suppress
 from itertools import product
 from pathlib import Path
@@ -11,10 +12,11 @@ from typing import Any
 
 import pytest
 from esb_plugins.adapters.file.source import SOURCE
-from esb_plugins.adapters.remote_files import revisions, stored_files
+from esb_plugins.adapters.remote_files import revisions, session, stored_files
 from esb_plugins.adapters.remote_files.left_checkpoint import Appendix, decode_checkpoint, encode_checkpoint
 from esb_plugins.adapters.remote_files.remote_file import KEY_BYTES, RemoteFile
 from esb_plugins.adapters.remote_files.stored_files import StoredFiles
+from esb_plugins.file_kit import large_listings
 from support.plugin_context import FakeServices, make_context, options_of
 
 from esb import Accepted, Incoming
@@ -189,3 +191,65 @@ def test_pieces_of_an_appendix_that_an_earlier_release_has_saved_again_are_only_
     assert decode_checkpoint(checkpoint)[0] == {key}
     assert key in decode_checkpoint(key + checkpoint[-KEY_BYTES:])[0]
     assert decode_checkpoint(b"") == (set(), Appendix())
+
+
+@pytest.mark.slow
+async def test_the_event_loop_does_not_go_through_the_files_of_a_large_folder(
+    folder: Folder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def count_call(*arguments: object) -> None:
+        nonlocal calls
+        calls += 1
+
+    async def count_calls_on_loop(work: Awaitable[None]) -> int:
+        before = calls
+        profile = sys.getprofile()
+        sys.setprofile(count_call)  # only for this thread
+        try:
+            await work
+        finally:
+            sys.setprofile(profile)
+        return calls - before
+
+    async def measure(count: int) -> list[int]:
+        """Returns the calls for a start, a poll without a change, and a poll with a new file."""
+        for number in range(count):
+            folder.put(str(number), "A")
+        folder.services.cursors[CURSOR] = b"".join(
+            RemoteFile(str(folder.root), path.name, 1, TIMES["A"]).key for path in folder.root.iterdir()
+        )
+        found = [await count_calls_on_loop(folder.restart())]
+        async with folder.opened() as source:
+            await folder.poll(source)
+            found.append(await count_calls_on_loop(folder.poll(source)))
+            folder.put(f"new-{count}", "A")
+            found.append(await count_calls_on_loop(folder.poll(source)))
+        return found
+
+    calls = 0
+    monkeypatch.setattr(large_listings, "MAX_ENTRIES_AT_ONCE", 10)
+    few = await measure(20)
+    many = await measure(520)
+    assert [item.about["name"] for item in folder.stored.values()] == ["new-20", "new-520"]
+    assert max(more - fewer for fewer, more in zip(few, many, strict=True)) < 1000
+
+
+def test_sorting_in_parts_gives_the_order_of_sorted() -> None:
+    numbers = list(range(5000))
+    assert large_listings.sort_in_parts(numbers, key=lambda n: n % 7) == sorted(numbers, key=lambda n: n % 7)
+
+
+async def test_a_folder_beyond_the_limit_is_reported_and_read_again_when_files_are_moved_away(
+    folder: Folder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(session, "MAX_ENTRIES", 2)
+    folder.put("old", "A")
+    async with folder.opened() as source:
+        await folder.poll(source)
+        folder.put("new", "B")
+        await folder.poll(source)
+        assert folder.history("new") == ""
+        assert "the folder has more than 2 entries" in str(folder.services.healths[-1])
+        (folder.root / "old").unlink()
+        await folder.poll(source)
+    assert [item.about["name"] for item in folder.stored.values()] == ["old", "stays", "new"]
