@@ -19,7 +19,7 @@ from benchmarks.peers.process_usage import cpu_seconds
 from benchmarks.year import plot, verdict
 from benchmarks.year.days import Days
 from benchmarks.year.samples import Sample
-from benchmarks.year.site import Failure, Site, open_site
+from benchmarks.year.site import Failure, Node, Site, open_site, wait_until
 from benchmarks.year.traffic import Traffic
 
 MAX_FAILURES = 10
@@ -64,6 +64,7 @@ async def check_account(site: Site, traffic: Traffic) -> list[str]:
     faults = []
     delivered = 0
     for node in site.nodes:
+        await _wait_for_other_members(node)
         account = await node.get("/account")
         if not account["balanced"]:
             faults.append(f"the account of esb does not balance: {account}")
@@ -76,6 +77,15 @@ async def check_account(site: Site, traffic: Traffic) -> list[str]:
     if not traffic.sent == delivered == traffic.arrived:
         faults.append(f"the numbers of messages differ; the first missing ones: {traffic.missing[:10]}")
     return faults
+
+
+async def _wait_for_other_members(node: Node) -> None:
+    """After a skip of the clock, workers and nodes seem silent until their next sign of life."""
+
+    async def are_all_heard() -> bool:
+        return all(member["state"] != "silent" for member in (await node.get("/nodes"))["nodes"])
+
+    await wait_until(are_all_heard, "a sign of life from all workers and nodes")
 
 
 async def run(options: argparse.Namespace, folder: Path, samples: list[Sample]) -> list[str]:
