@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import shutil
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -42,6 +43,8 @@ from esb.message.part_names import Names
 from esb.plugin.local_files import folder_files
 from esb.plugin.registry import Registry, is_unchanged
 
+MAX_SNAPSHOTS: Final = 10
+"""The older folders of one kind that stay, because work in progress may still use their configurations."""
 _REJECTED_FILE: Final = "rolled-back"
 """Holds the hash of the files on disk at a rollback, and its reason."""
 
@@ -307,6 +310,16 @@ def restore_config(content: bytes, folder: Path) -> ConfigSnapshot:
     write_files(folder, definition.beside)
     (folder / ENVIRONMENT_FILE).write_text(definition.environment)
     return ConfigSnapshot(definition.texts, folder)
+
+
+def delete_older_snapshots(newest: Path, running: Config) -> None:
+    """Deletes the oldest folders whose names end like that of `newest`, such as "-again". The running configuration
+    keeps its folder."""
+    kind = newest.name.rpartition("-")[2]
+    others = [folder for folder in newest.parent.glob(f"*-{kind}") if folder not in (newest, running.snapshot_folder)]
+    with suppress(FileNotFoundError):  # another change deletes them at the same time
+        for folder in sorted(others, key=lambda path: path.stat().st_mtime)[:-MAX_SNAPSHOTS]:
+            shutil.rmtree(folder, ignore_errors=True)
 
 
 def last_good_files(data: Path) -> list[str]:

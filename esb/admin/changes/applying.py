@@ -36,6 +36,7 @@ from esb.config.locations import (
     FilesNotice,
     bus_data_folder,
     decode_companion_files,
+    delete_older_snapshots,
     hash_files,
     read_companion_files,
     reject_files,
@@ -332,6 +333,7 @@ async def roll_back(
     wanted, definition = await find_earlier(bus, name)
     # Its messages may be planned from files of their own at the same time.
     folder = bus.config.data_folder / "tables" / f"{wanted}-again"
+    await asyncio.to_thread(delete_older_snapshots, folder, running)
     stored, registry = await load_config(bus, await asyncio.to_thread(restore_config, definition, folder), wanted)
     config, kept = await asyncio.to_thread(keep_access, running, stored, registry, restore)
     config = await bus.adapt_config(config, wanted) if kept else stored

@@ -58,7 +58,6 @@ from esb.features.tables import history
 from esb.features.tables.history import TableChange, unpack_contents
 from esb.features.tables.open_edits import read_all_edits, read_disk, record_change
 
-MAX_SNAPSHOTS: Final = 10
 _READ_ONLY: Final = (errno.EROFS, errno.EACCES, errno.EPERM, errno.EBUSY)
 """EBUSY is the error of a rename onto a file that is mounted by itself."""
 
@@ -137,14 +136,14 @@ async def apply_change(bus: Bus, change: TableChange, contents: bytes) -> None:
             bus.parts[CanarySlot].trial = trial
         await bus.store.write(partial(history.confirm_change, change=change))
     finally:
-        await asyncio.to_thread(_prune_snapshots, folder, is_used=bus.config.snapshot_folder == folder)
+        await asyncio.to_thread(_prune_snapshots, folder, bus.config)
 
 
-def _prune_snapshots(newest: Path, *, is_used: bool) -> None:
-    older = sorted(set(newest.parent.glob("*-edited")) - {newest}, key=lambda path: path.stat().st_mtime)
-    obsolete = older[:-MAX_SNAPSHOTS] if is_used else [newest]
-    for folder in obsolete:
-        shutil.rmtree(folder, ignore_errors=True)
+def _prune_snapshots(newest: Path, running: Config) -> None:
+    if running.snapshot_folder == newest:
+        locations.delete_older_snapshots(newest, running)
+    else:
+        shutil.rmtree(newest, ignore_errors=True)
 
 
 async def _commit(bus: Bus, running: Config, config: Config, change: TableChange, contents: bytes) -> None:

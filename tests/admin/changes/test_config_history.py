@@ -114,3 +114,17 @@ async def test_where_deliveries_of_removed_targets_go_is_known_after_more_change
         assert bus.bus.outbound.moved_targets == {"erp": "wms"}
     async with open_config_harness(load(tmp_path / "routes.toml", registry), registry, tmp_path) as bus:
         assert bus.bus.outbound.moved_targets == {"erp": "wms"}
+
+
+async def test_rollbacks_keep_only_the_files_of_the_newest_configurations(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("esb.config.locations.MAX_SNAPSHOTS", 1)
+    text = HEAD + ERP + ROUTE.format("erp")
+    async with open_harness(text) as bus:
+        await history.begin(bus.bus)
+        for number in range(4):
+            await history.apply(bus.bus, write(bus, f"{text}# right {number}\n"), {}, APPLY)
+            await history.apply(bus.bus, write(bus, f"{text}# wrong {number}\n"), {}, APPLY)
+            await history.roll_back(bus.bus, "", BACK)
+        kept = list((bus.bus.config.data_folder / "tables").iterdir())
+        assert len(kept) == 2
+        assert bus.bus.config.snapshot_folder in kept
