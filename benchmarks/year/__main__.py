@@ -25,14 +25,13 @@ from benchmarks.year.traffic import Traffic
 MAX_FAILURES = 10
 MAX_DAY_S = 60
 """The run ends when its days take longer than this on average."""
-MAX_JOURNEY_DAYS = 14
 
 
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         description=benchmarks.year.__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--days", type=int, default=365, help="growth is judged from 21 days on")
+    parser.add_argument("--days", type=int, default=365, help="growth is judged from 35 days on")
     parser.add_argument("--workers", type=int, default=1)
     parser.add_argument("--nodes", type=int, default=1)
     parser.add_argument("--cores", type=float, default=0.5, help="the run rests, so that it uses no more on average")
@@ -91,9 +90,7 @@ async def _wait_for_other_members(node: Node) -> None:
 async def run(options: argparse.Namespace, folder: Path, samples: list[Sample]) -> list[str]:
     """Returns the faults of the run, apart from growth."""
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, signal.raise_signal, signal.SIGINT)
-    # `retain` must have filled the store before the first samples that are compared.
-    journey_days = min(verdict.first_window(options.days).start - 1, MAX_JOURNEY_DAYS)
-    async with open_site(folder, nodes=options.nodes, workers=options.workers, journey_days=journey_days) as site:
+    async with open_site(folder, nodes=options.nodes, workers=options.workers) as site:
         days = Days(site)
         try:
             await live_days(days, options, samples)

@@ -28,7 +28,7 @@ admin = "127.0.0.1:{admin_port}"
 
 [defaults]
 owner = "integration@example.org"
-retain = {{ body = "{body_days}d", journey = "{journey_days}d" }}
+retain = {{ body = "7d", journey = "14d" }}
 
 [secrets]
 token = "file:secrets/token"
@@ -190,7 +190,6 @@ class Project:
     partners: Partners
     http_port: int
     admin_port: int
-    journey_days: int
     is_clustered: bool
 
     def create(self, token: str) -> None:
@@ -224,8 +223,6 @@ class Project:
             http_port=self.http_port,
             admin_port=self.admin_port,
             more="\n".join(more),
-            body_days=self.journey_days // 2,
-            journey_days=self.journey_days,
             version=edition.version,
         )
 

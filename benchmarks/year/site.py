@@ -102,7 +102,7 @@ class Site:
 
 
 @asynccontextmanager
-async def open_site(folder: Path, *, nodes: int, workers: int, journey_days: int) -> AsyncIterator[Site]:
+async def open_site(folder: Path, *, nodes: int, workers: int) -> AsyncIterator[Site]:
     async with AsyncExitStack() as stack:
         partners = await stack.enter_async_context(open_partners(folder))
         session = await stack.enter_async_context(aiohttp.ClientSession())
@@ -115,7 +115,6 @@ async def open_site(folder: Path, *, nodes: int, workers: int, journey_days: int
                 partners=partners,
                 http_port=free_port(),
                 admin_port=free_port(),
-                journey_days=journey_days,
                 is_clustered=nodes > 1,
             )
             project.create(FIRST_TOKEN)

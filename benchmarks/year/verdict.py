@@ -10,6 +10,8 @@ from benchmarks.year.days import WEEK
 from benchmarks.year.samples import JOURNAL, JOURNAL_CONFIGS, Sample
 
 ALLOWED_GROWTH = 0.05
+FILLING_DAYS = 3 * WEEK
+"""The time in which `retain` and the limits on earlier configurations are reached."""
 JUDGED = {
     "memory_mb": "memory, MB",
     "descriptors": "descriptors",
@@ -44,9 +46,10 @@ KINDS = (
 
 
 def first_window(days: int) -> range:
-    """The indexes of the whole weeks that end with the first tenth. In a short run it is the second week."""
-    end = max(days // 10, 2 * WEEK)
-    return range(end - end // (2 * WEEK) * WEEK, end)
+    """The indexes of the whole weeks that end with the first tenth. In a short run it is the fourth week."""
+    end = max(days // 10, FILLING_DAYS + WEEK)
+    weeks = (end - FILLING_DAYS) // WEEK
+    return range(end - weeks * WEEK, end)
 
 
 @dataclass(frozen=True)
@@ -92,7 +95,7 @@ class Comparison:
 
 
 def can_compare(days: int) -> bool:
-    return days >= 3 * WEEK
+    return days >= FILLING_DAYS + 2 * WEEK
 
 
 def list_missing_kinds(counts: Mapping[str, int]) -> list[str]:
