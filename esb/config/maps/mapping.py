@@ -275,7 +275,8 @@ class CompiledMap:
             compiler.namespace |= {"listed": _require_list, "Inner": ItemScope, "NO_LIST": _NO_LIST_ERRORS}
             if self._named:
                 compiler.add_line(f"s = {compiler.constant(self._with_named_values)}(s)")
-            self.write_lines(compiler, "d")
+            with compiler.bound(_read_item(compiler) if self._is_for_items else {}):
+                self.write_lines(compiler, "d")
             compiler.add_line("return d")
             # The places of its errors are cut from this text, and must not look like the place of a field.
             self._function = build_function(compiler.module_source(), compiler, f"[{self.name}]", self._budget)[1]
@@ -343,6 +344,13 @@ def _run_or_explain(run: EvaluateFunction, explain: EvaluateFunction, scope: Map
 def _rooted(paths: Collection[str], roots: Mapping[str, Collection[str]]) -> set[str]:
     """The paths, with the paths that a variable stands for in its place."""
     return {one + path[len(root_of(path)) :] for path in paths for one in roots.get(root_of(path), (root_of(path),))}
+
+
+def _read_item(writer: ExpressionCompiler) -> dict[str, str]:
+    """Writes the line that takes `item` from the scope, once for all fields. Returns its name, for `bound`."""
+    item = writer.assign("s['item']", None)
+    writer.origins[item] = ("item",)
+    return {"item": item}
 
 
 def _write_value(field: Field, writer: ExpressionCompiler) -> str:

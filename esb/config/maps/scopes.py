@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import compress, pairwise
 from typing import Any
 
@@ -19,6 +19,7 @@ from esb.expressions.selectors import split_path
 from esb.expressions.spellings import mark_of_scope
 from esb.expressions.syntax.syntax_tree import Constant, Index, Name, Select
 from esb.expressions.tree_access import unwrap_optional
+from esb.groups import group_pairs
 from esb.message.guesses import WORK, note_guess
 from esb.message.trees.absent_list import find_similar_name
 from esb.message.trees.item_scope import ONE_ITEM, InnerScope, ItemScope, body_scope, full_names, without_indexes
@@ -90,23 +91,33 @@ class EachList:
         self._item_fields = _fields_below_item(program.tree)
         self._watched_path = watched_path(program)
 
-    def scopes(self, scope: Scope) -> list[ItemScope]:
-        """A scope for each item or group. Raises ExpressionError, also for a key that no item has."""
+    def scopes(self, scope: Scope) -> Iterator[ItemScope]:
+        """Yields the scope of each item or group. It is the same object each time, so use it before taking the next.
+
+        Raises ExpressionError, also for a key that no item has."""
         items = self._items(scope)
         if not items:
-            return []
-        names = full_names(scope, self._item_origin)
-        memo = memo_of(scope)
-        outer_names = getattr(scope, "item_names", None)
-        outer = scope.get("body") if outer_names is None else scope["item"]
-        origins = {**getattr(scope, "origins", {}), "outer": ("body",) if outer_names is None else outer_names}
-        scopes = [ItemScope(scope, item, names) for item in items]
-        for index, inner in enumerate(scopes):
+            return
+        inner = self._inner_scope(scope)
+        groups = _grouped(items, self._by, inner) if self._by else None
+        if groups is not None:
+            inner.origins = {**inner.origins, "group": inner.item_names[:-1]}
+            items = [group[0] for group in groups]
+        for index, item in enumerate(items):
+            inner["item"] = item
             inner["index"] = index
-            inner["outer"] = outer
-            inner.memo = memo
-            inner.origins = origins
-        return _grouped(scopes, self._by, {**origins, "group": names[:-1]}) if self._by else scopes
+            if groups is not None:
+                inner["group"] = groups[index]
+            yield inner
+
+    def _inner_scope(self, scope: Scope) -> ItemScope:
+        """A scope with all that the items have in common."""
+        inner = ItemScope(scope, None, full_names(scope, self._item_origin))
+        outer_names = getattr(scope, "item_names", None)
+        inner["outer"] = scope.get("body") if outer_names is None else scope["item"]
+        inner.memo = memo_of(scope)
+        inner.origins = {**getattr(scope, "origins", {}), "outer": ("body",) if outer_names is None else outer_names}
+        return inner
 
     def _items(self, scope: Scope) -> list[Any]:
         value = self._evaluate(scope)
@@ -155,36 +166,32 @@ def _no_list_error(text: str) -> ExpressionError:
     return ExpressionError(f"each needs a list; declare it with arrays = [{paths}] at the read", text=text)
 
 
-def _grouped(scopes: Sequence[ItemScope], by: Sequence[Program], origins: Mapping[str, Names]) -> list[ItemScope]:
-    """The scope of the first item of each group."""
-    groups: dict[tuple[str, ...], list[ItemScope]] = {}
-    columns = [_keys(program.for_items(), scopes, is_only=len(by) == 1) for program in by]
-    for scope, *keys in zip(scopes, *columns, strict=True):
-        groups.setdefault(tuple(keys), []).append(scope)
-    for index, members in enumerate(groups.values()):
-        first = members[0]
-        first["index"] = index
-        first["group"] = [member["item"] for member in members]
-        first.origins = origins
-    return [members[0] for members in groups.values()]
+def _grouped(items: Sequence[Any], by: Sequence[Program], scope: ItemScope) -> list[list[Any]]:
+    """The items of each group. The keys are evaluated in `scope`, which takes each item in turn."""
+    columns = [_keys(program.for_items(), items, scope, is_only=len(by) == 1) for program in by]
+    keys = zip(*columns, strict=True)
+    return list(group_pairs(zip(keys, items, strict=True)).values())
 
 
-def _keys(program: Program, scopes: Sequence[ItemScope], *, is_only: bool) -> list[str]:
+def _keys(program: Program, items: Sequence[Any], scope: ItemScope, *, is_only: bool) -> list[str]:
     """The key of each item. An absent field has the key of an empty one. A field that all items lack is probably
     misspelt, and would make one group of them."""
     keys = list[str]()
     values = list[Any]()
     missing = 0
-    for scope in scopes:
+    mark = mark_of_scope(scope)
+    for index, item in enumerate(items):
+        scope["item"] = item
+        scope["index"] = index
         try:
             value = unwrap_optional(program.evaluate(scope))
         except MissingField:
             missing += 1
-            if missing == len(scopes):
+            if missing == len(items):
                 raise
             value = None
         values.append(value)
-        keys.append(guessed_key(value, mark_of_scope(scope)))
+        keys.append(guessed_key(value, mark))
     defaults = defaults_in(program.tree)
     if is_only and not defaults and _are_only_in_first_rows(values, keys):
         meaning = "the key seems to be only in the first row of each group, and the other rows become one more group"

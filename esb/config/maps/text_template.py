@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
+from itertools import chain
 from typing import Any, Final, Literal
 
 from msgspec import Struct
@@ -219,9 +220,10 @@ def _fill_node(node: Placeholder | Block, scope: Mapping[str, Any]) -> str:
             raise ExpressionError(text, code="M262", text=program.text, place=program.text[:80]) from None
     if node.kind == "each":
         items = node.each.scopes(scope)
-        texts = (_fill(node.nodes, item) for item in items)
-        if not items:
+        first = next(items, None)
+        if first is None:
             return _fill(node.otherwise, scope)
+        texts = (_fill(node.nodes, item) for item in chain([first], items))
         return _joined(filter(str.strip, texts) if node.separator else texts, node.separator)
     is_true = program_in(program, scope).truth(scope)
     if not isinstance(is_true, bool):

@@ -114,6 +114,16 @@ def test_an_error_names_its_place(project: Make, maps: str, error: str) -> None:
     assert error in project(maps, read="xml").send(ORDER)
 
 
+def test_each_group_and_each_of_its_items_has_its_own_variables(project: Make) -> None:
+    orders = "\"let lines\" = { each = 'group', map = \"line\" }\nat = 'index'\nn = 'item.n'\nlines = 'lines'"
+    line = "[map.line]\nfacts = '[index, item.n, outer.n, size(group)]'"
+    made = project(f"{orders}\n{line}", """{ map = "m", each = 'body.rows', by = 'item.order' }""").send(ROWS)
+    assert made == [
+        {"at": 0, "n": 1, "lines": [{"facts": [0, 1, 1, 2]}, {"facts": [1, 3, 1, 2]}]},
+        {"at": 1, "n": 2, "lines": [{"facts": [0, 2, 2, 1]}]},
+    ]
+
+
 def test_rows_without_a_key_are_one_group(project: Make) -> None:
     made = project("n = 'size(group)'", """{ map = "m", each = 'body', by = 'item.k' }""")
     assert made.send([{"k": ""}, {"k": "007"}, {}, {"k": None}, {"k": 7}]) == [{"n": 3}, {"n": 1}, {"n": 1}]
