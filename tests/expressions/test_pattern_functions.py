@@ -24,6 +24,10 @@ from esb.expressions import Environment
         ("regex.extract('No 47, No 11', 'No ([0-9]+)').value()", "47"),
         ("regex.extract('none', '[0-9]+').orValue('?')", "?"),
         ("regex.extractAll('No 47, No 11', '[0-9]+')", ["47", "11"]),
+        ("regex.extractAll('Büro 47, Tür 11', '[0-9]+')", ["47", "11"]),
+        ("regex.extractAll('b ab', '(a)?b')", ["a"]),
+        ("regex.replace('aü', '', '-')", "-a-ü-"),
+        ("'Zoë'.matches('^.{3}$')", True),
         ("regex.replace({'@a': 'b', '#text': 'a b'}['#text'], ' ', '')", "ab"),
     ],
 )

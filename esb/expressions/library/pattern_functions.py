@@ -17,14 +17,24 @@ _ESCAPE: Final = re.compile(r"\\(.?)", re.DOTALL)
 
 
 def _matches(meter: Meter, text: str, pattern: str) -> Iterator[Any]:
-    """Yields the matches. As in RE2 itself, an empty match right after another match does not count."""
+    """Yields the matches, whose texts `_group_text` gives. As in RE2 itself, an empty match right after another match
+    does not count."""
     meter.charge_size(text)
-    end = -1
-    for found in compile_pattern(pattern).finditer(text):
+    # For a string, the library converts each position from bytes to characters. That takes longer than the search.
+    searched = text.encode() if text.isascii() else text
+    last_end = -1
+    for found in compile_pattern(pattern).finditer(searched):
         meter.charge(1)
-        if found.end() != end:
-            end = found.end()
+        end = found.end()
+        if end != last_end:
+            last_end = end
             yield found
+
+
+def _group_text(text: str, found: Any, group: int) -> str:
+    """The part of the text that a group has matched; "" if the group took no part in the match."""
+    start, end = found.span(group)
+    return text[start:end]
 
 
 @sized_cache(1000)
@@ -54,7 +64,7 @@ def replace(meter: Meter, text: Any, pattern: Any, replacement: Any, limit: Any 
     size = len(text)
     for found in islice(_matches(meter, text, pattern), None if count < 0 else count):
         meter.charge(len(pieces) >> 3)
-        new = [piece if isinstance(piece, str) else found[piece] or "" for piece in pieces]
+        new = [piece if isinstance(piece, str) else _group_text(text, found, piece) for piece in pieces]
         size += sum(map(len, new)) - (found.end() - found.start())
         if size > MAX_LENGTH:
             raise text_too_long("regex.replace()")
@@ -63,6 +73,7 @@ def replace(meter: Meter, text: Any, pattern: Any, replacement: Any, limit: Any 
     return "".join([*made, text[end:]])
 
 
+@sized_cache(1000)
 def wanted_group(pattern: str) -> int:
     """Returns the group that is extracted: 1, or 0 for the whole match. Raises ExpressionError."""
     groups: int = compile_pattern(pattern).groups
@@ -76,11 +87,15 @@ def extract(meter: Meter, text: Any, pattern: Any) -> Optional:
     require_texts("regex.extract", text, pattern)
     group = wanted_group(pattern)
     found = next(_matches(meter, text, pattern), None)
-    return NONE if found is None or (group and not found[group]) else Optional(True, found[group])
+    if found is None:
+        return NONE
+    part = _group_text(text, found, group)
+    return Optional(True, part) if part or not group else NONE
 
 
 def extract_all(meter: Meter, text: Any, pattern: Any) -> list[str]:
     """`regex.extractAll(text, "[0-9]+")`: all matches, or their groups that are not empty."""
     require_texts("regex.extractAll", text, pattern)
     group = wanted_group(pattern)
-    return [found[group] for found in _matches(meter, text, pattern) if not group or found[group]]
+    parts = (_group_text(text, found, group) for found in _matches(meter, text, pattern))
+    return [part for part in parts if part or not group]

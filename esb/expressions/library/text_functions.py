@@ -201,7 +201,7 @@ def matches(value: Any, pattern: Any) -> bool:
     """`text.matches("^[A-Z]+$")`: RE2, so the time grows only with the length of the text, whatever the pattern."""
     if not isinstance(value, str) or not isinstance(pattern, str):
         raise _text_mismatch("matches()", value, pattern)
-    return compile_pattern(pattern).search(value) is not None
+    return compile_pattern(pattern).search(value.encode()) is not None  # bytes need no conversion of positions
 
 
 def decode_base64(value: Any) -> bytes:
