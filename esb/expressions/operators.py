@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import date, datetime, timedelta
 from decimal import ROUND_HALF_EVEN, Context, Decimal, DecimalException, Inexact, InvalidOperation
 from decimal import Overflow as DecimalOverflow
@@ -146,7 +146,22 @@ def calculate_decimal(left: Any, right: Any, operator: str) -> Decimal:
         result = _DECIMAL_FUNCTIONS[operator](left, right)
         return result or result.copy_abs()  # zero has no sign
     except DecimalException:
-        raise ExpressionError(f"the decimal of {operator} has over 1000 digits", code="M255") from None
+        raise _too_many_digits(operator) from None
+
+
+def sum_decimals(numbers: Iterable[Decimal]) -> Decimal | int:
+    """The exact sum, which is 0 for no numbers. Raises ExpressionError."""
+    total: Decimal | int = 0
+    try:
+        for number in numbers:
+            total = EXACT_CONTEXT.add(total, number)
+    except DecimalException:
+        raise _too_many_digits("+") from None
+    return total
+
+
+def _too_many_digits(operator: str) -> ExpressionError:
+    return ExpressionError(f"the decimal of {operator} has over 1000 digits", code="M255")
 
 
 def add(left: Any, right: Any) -> Any:

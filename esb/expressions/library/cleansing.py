@@ -15,7 +15,6 @@ from esb.expressions.library.conversions import read_decimal, to_decimal
 from esb.expressions.operators import TypeMismatch, UnreadableValue
 from esb.expressions.values import describe_value
 
-_SPACES: Final = re.compile(r"\s+")
 _NO_DIGIT: Final = re.compile(r"\D")
 _WORD: Final = re.compile(r"[^\W\d_]+(?:['’][^\W\d_]+)*")
 _DIGIT_GROUPS: Final = r"(?:\d+|\d{{1,3}}(?:{mark}\d{{3}})+)"
@@ -112,7 +111,7 @@ def title_case(value: Any) -> str:
 
 def squeeze(value: Any) -> str:
     """`text.squeeze()`: replaces each run of white space by one space and removes it at both ends."""
-    return _SPACES.sub(" ", _require_text("squeeze", value)).strip()
+    return " ".join(_require_text("squeeze", value).split())
 
 
 def decimal(value: Any, decimal_mark: Any = None) -> Decimal:
@@ -122,6 +121,9 @@ def decimal(value: Any, decimal_mark: Any = None) -> Decimal:
     text = _require_text("decimal", value).strip()
     if decimal_mark not in (",", "."):
         raise ExpressionError(f'decimal(): the mark is "," or ".", not {describe_value(decimal_mark)}', code="M259")
+    whole, _, fraction = text.partition(decimal_mark)
+    if whole.isdigit() and fraction.isdigit() and text.isascii():  # no sign and no thousands
+        return read_decimal(f"{whole}.{fraction}")
     found = _number_pattern(decimal_mark).fullmatch(text)
     if found is None or (found[1] and found[4]):
         raise UnreadableValue(text, f'is no number with "{decimal_mark}" before its decimal places')

@@ -12,7 +12,7 @@ from esb.errors import ExpressionError
 from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.library.conversions import to_decimal
 from esb.expressions.library.text_functions import require_int
-from esb.expressions.operators import ABSENT, Meter, TypeMismatch, add, find
+from esb.expressions.operators import ABSENT, Meter, TypeMismatch, add, find, sum_decimals
 from esb.expressions.spellings import mark_of_scope, numbers_in
 from esb.expressions.values import Optional, describe_value, type_name
 from esb.message.xml.element_text import element_text, operand_text
@@ -39,8 +39,11 @@ def _require_count(value: Any, function: str) -> int:
 def total(scope: Any, meter: Meter, value: Any) -> Any:
     """`list.sum()`: exact. Texts are read as `decimal()` reads them. The sum of an empty list is 0."""
     items = items_of(scope, meter, value, "sum")
-    if {Decimal}.issuperset(map(type, items)):
-        return reduce(add, map(to_decimal, items), 0)
+    types = set(map(type, items))
+    if types <= {Decimal}:
+        return sum_decimals(items)
+    if types == {int}:
+        return reduce(add, items)
     return _total_of_any(scope, list(map(operand_text, items)))
 
 
@@ -51,7 +54,7 @@ def _total_of_any(scope: Any, items: list[Any]) -> Any:
     for item in items:
         if not isinstance(item, str) and type_name(item) not in _NUMBER_TYPES:
             raise ExpressionError(f"sum() takes numbers, and the list holds {describe_value(item)}", code="M254")
-    return reduce(add, (decimal_of_file(scope, item) for item in items), 0)
+    return sum_decimals(decimal_of_file(scope, item) for item in items)
 
 
 def minimum(scope: Any, meter: Meter, *values: Any) -> Any:
