@@ -7,6 +7,7 @@ from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from esb.expressions.body_reads import ANY_KEY, Keys, Read
+from esb.expressions.tree_access import MAP_TYPES
 from esb.message.trees.absent_list import is_misspelling
 from esb.message.trees.tree_rules import TreeRules
 from esb.message.trees.tree_types import TreeTypes
@@ -129,7 +130,7 @@ def values_at(tree: Any, path: Keys, *, is_flat: bool = True) -> Iterator[Any]:
             yield from values_at(item, path, is_flat=is_flat)
     elif not path:
         yield tree
-    elif isinstance(tree, Mapping):
+    elif isinstance(tree, MAP_TYPES):
         keys = tree if path[0] == ANY_KEY else path[:1]
         for key in keys:
             if key in tree:

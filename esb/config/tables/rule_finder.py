@@ -182,6 +182,9 @@ class RuleFinder:
         """The rules of format 2."""
         read = []
         for name, column, value in zip(self._names, self._columns, values, strict=True):
+            if column.is_plain(value):
+                read.append((value, value))
+                continue
             is_text = name in self._text_columns and isinstance(value, str)
             try:
                 read.append(column.read(DeclaredText(value) if is_text else value, mark))

@@ -91,6 +91,8 @@ def read_number(value: Any) -> int | float | Decimal | None:
     if not isinstance(value, str):
         is_finite_double = isinstance(value, float) and value - value == 0
         return Decimal(repr(float(value))) if is_finite_double else value if is_number(value) else None
+    if value.isdecimal() and value.isascii() and len(value) <= _MAX_CHARS:
+        return Decimal(value)
     text = value.strip().replace("\u2212", "-")
     mark = decimal_mark_of(value)
     if len(text) > _MAX_CHARS:

@@ -176,12 +176,17 @@ class ValueIndex:
         for place, value in enumerate(self._values):
             for trace in self._traces(value, is_listed=True):
                 self._places.setdefault(trace, []).append(place)
+        self._has_readings = not all(isinstance(trace, str) for trace in self._places)
+        """Whether a listed value may be a number, a time or a boolean. If none may, only the same letters are equal."""
 
     def find(self, value: Any) -> list[int]:
         """The places of the equal values, in order. Raises as `equal_among` does."""
         if isinstance(value, str) and readings.is_word(value):
             return self._places.get(value, [])
-        places = {place for trace in self._traces(value, is_listed=False) for place in self._places.get(trace, ())}
+        traces = self._traces(value, is_listed=False) if self._has_readings else {letters_of(value)}
+        places = {place for trace in traces for place in self._places.get(trace, ())}
+        if not places:
+            return []
         return list(equal_among(sorted(places), lambda place: are_equal(value, self._values[place], self._zone)))
 
     def _traces(self, value: Any, *, is_listed: bool) -> set[Hashable]:

@@ -13,6 +13,7 @@ from esb.engine.routing.watches.route_reads import Point
 from esb.expressions.absent_fields import values_at
 from esb.expressions.body_reads import ANY_KEY, Keys
 from esb.expressions.missing_fields import MISSING_REMEDY
+from esb.expressions.tree_access import MAP_TYPES
 from esb.message.guesses import WORK, Guess, call_with, report_guess
 from esb.message.trees.tree_rules import TreeRules
 
@@ -128,7 +129,7 @@ class NameRun:
 
     def _owners(self, tree: Any) -> Iterator[Mapping[str, Any]]:
         """The objects of a tree in which the name is expected."""
-        return (owner for owner in values_at(tree, self._path[:-1]) if isinstance(owner, Mapping))
+        return (owner for owner in values_at(tree, self._path[:-1]) if isinstance(owner, MAP_TYPES))
 
     def find_owner(self, tree: Any, rules: TreeRules) -> Mapping[str, Any] | None:
         """An object that has the name. In XML an empty list is made by `arrays`, and is not in the document."""
