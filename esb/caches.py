@@ -12,13 +12,14 @@ from collections import OrderedDict
 from collections.abc import Callable, Hashable, Sequence
 from functools import lru_cache, wraps
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar, cast
 
 MAX_FUNCTION_CACHE_BYTES: Final = 4_000_000
 
 K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
-F = TypeVar("F", bound=Callable[..., Any])
+P = ParamSpec("P")
+R_co = TypeVar("R_co", covariant=True)
 
 
 def measure_bytes(value: object, limit: int = sys.maxsize) -> int:
@@ -110,15 +111,23 @@ class SizedCache(Generic[K, V]):
             self._used_bytes -= entry[1]
 
 
+class CachedFunction(Protocol[P, R_co]):
+    """A function that remembers its results."""
+
+    def __call__(self, *arguments: P.args, **options: P.kwargs) -> R_co: ...
+
+    def cache_clear(self) -> None: ...
+
+
 def sized_cache(
     max_entries: int, max_bytes: int = MAX_FUNCTION_CACHE_BYTES, measure: Callable[[Any], int] = measure_bytes
-) -> Callable[[F], F]:
+) -> Callable[[Callable[P, V]], CachedFunction[P, V]]:
     """Like `functools.lru_cache`, for a function whose arguments or results can be large.
 
     The cache is emptied when the entries that were added since it was last empty exceed `max_bytes`. `measure` gives
     the bytes of a result."""
 
-    def decorate(function: F) -> F:
+    def decorate(function: Callable[P, V]) -> CachedFunction[P, V]:
         added_bytes = 0
 
         # Only a miss is counted, so that a hit runs no Python code.
@@ -134,6 +143,6 @@ def sized_cache(
                 added_bytes = size
             return result
 
-        return cast(F, cached)
+        return cast("CachedFunction[P, V]", cached)
 
     return decorate

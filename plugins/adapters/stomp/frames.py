@@ -146,8 +146,8 @@ class FrameParser:
         """Drops the headers that are not needed from an incomplete head. Raises ValueError unless it is a message."""
         if not self._bytes.startswith((b"MESSAGE\n", b"MESSAGE\r\n")):
             raise ValueError(f"the headers of a frame have over {MAX_HEAD_BYTES} bytes")
-        command, *lines, incomplete = self._bytes.split(b"\n")
-        needed = dict.fromkeys(bytes(line) for line in lines if line.startswith(_NEEDED_HEADERS))
+        command, *lines, incomplete = bytes(self._bytes).split(b"\n")
+        needed = dict.fromkeys(line for line in lines if line.startswith(_NEEDED_HEADERS))
         kept = [line[:MAX_NEEDED_LINE_BYTES] for line in (command, *needed, incomplete)]
         self._bytes = bytearray(b"\n".join(kept))
         self._has_long_head = True
