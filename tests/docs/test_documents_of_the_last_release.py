@@ -4,7 +4,6 @@ byte."""
 from __future__ import annotations
 
 import os
-import re
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -21,14 +20,6 @@ from support.releases import LAST_RELEASE
 pytestmark = pytest.mark.slow
 
 SAMPLE_SHARE = 0.05
-LOST_NAMESPACE = re.compile(r"(to keep the namespace of @)(?:xml:|xsi:)?([^\s,]+).*? \(information: \w+")
-"""Intended changes: without `strict`, each loss of copied XML is information, and its advice is complete."""
-COPY_INFORMATION = re.compile(r" \| \S+ W481 [^|]+ to keep the namespace of [^|]+ \(information: True\)")
-"""The last release did not notice such a loss in a copy that a map makes."""
-NAMED_CURE = re.compile(r'; write \w+ = "[^"]+" if all files have this form')
-"""Intended too: a declared form names the cure for a value that it refuses."""
-SCHEMA_CURE = re.compile(r"; its form needs .+? before the check")
-"""So does a schema, in place of the full stop of its message."""
 SAMPLED_IN_FORMAT_1 = (trials.unmapped_to_xml, trials.numbers, trials.wrong_formats, trials.public_maps)
 
 Generator = Callable[[Draw], Iterator[Project]]
@@ -50,13 +41,6 @@ def describe_difference(place: str, was: str, now: str) -> str:
     return f"{place}\n  was {was[start : start + 500]}\n  now {now[start : start + 500]}"
 
 
-def without_new_advice(now: str, was: str) -> str:
-    if not LOST_NAMESPACE.search(was):
-        now = COPY_INFORMATION.sub("", now)
-    now = NAMED_CURE.sub("", now)
-    return SCHEMA_CURE.sub(".", now)
-
-
 def assert_same_results(releases: Sequence[Release], generate: Generator, draw: Draw, format: int, root: Path) -> None:
     """A failure names the folder of the configuration, which then has each message that differs as a file."""
     differences = []
@@ -69,8 +53,8 @@ def assert_same_results(releases: Sequence[Release], generate: Generator, draw: 
         old_results += before.values()
         bodies = {f"{name}-{at}": body for name, sent in project.bodies.items() for at, body in enumerate(sent)}
         for label, was in before.items():
-            now = without_new_advice(after.get(label, ""), was)
-            if LOST_NAMESPACE.sub(r"\1\2", now) != LOST_NAMESPACE.sub(r"\1\2", was):
+            now = after.get(label, "")
+            if now != was:
                 (folder / label).write_bytes(bodies.get(label, b""))
                 differences.append(describe_difference(str(folder / label), was, now))
     assert not differences, "\n".join([f"{len(differences)} of {len(old_results)} results differ:", *differences[:20]])
