@@ -3,7 +3,6 @@
 # mypy: implicit-reexport
 # ruff: noqa: F401
 
-from esb.caches import sized_cache
 from esb.clock import Clock
 from esb.config.tables.csv_cells import CellType, Mark, cell_number, cell_value, typed_value
 from esb.errors import (
@@ -47,6 +46,7 @@ from esb.message.bodies.compression import Decompressor
 from esb.message.bodies.content_type import ContentType
 from esb.message.bodies.encoding import LineEncoding, as_declared, refuse_other_format
 from esb.message.built_request import BuiltRequest
+from esb.message.caches import sized_cache
 from esb.message.config_format import ConfigFormat
 from esb.message.csv.column_names import spell_columns
 from esb.message.csv.csv_reader import CsvDialect, CsvReader, CsvRecord

@@ -8,12 +8,13 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
-from esb.caches import sized_cache
 from esb.errors import SecretMissing
 
+MAX_CACHED_NAME_CHARS: Final = 256
 MAX_CACHED_NAMES: Final = 4096
 """Field names that are cached. The limit keeps a sender that invents names from filling the memory."""
 SOURCE_FACTS: Final = frozenset({"name", "topic", "event", "size", "sha256"})
@@ -60,9 +61,11 @@ def is_hidden_name(name: str) -> bool:
     return is_secret(name) or _KEY_NAME.search(name) is not None
 
 
-@sized_cache(MAX_CACHED_NAMES)
+@lru_cache(maxsize=MAX_CACHED_NAMES)
 def is_login_header(name: str) -> bool:
     """Whether the name of a header says that it carries a login."""
+    if len(name) > MAX_CACHED_NAME_CHARS:  # a sender chooses the names, so the cache keeps only one that is long
+        is_login_header.cache_clear()
     return name.lower() in LOGIN_HEADERS or is_secret(name) or _LOGIN_WORD.search(name) is not None
 
 

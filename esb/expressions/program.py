@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator, Mapping
 from types import CodeType
 from typing import Any, Final
 
-from esb.caches import sized_cache
 from esb.errors import ExpressionError, MissingField
 from esb.expressions.checks.operator_types import variable_type
 from esb.expressions.error_mapping import ErrorMapper, hide_values
@@ -36,6 +35,7 @@ from esb.expressions.syntax.syntax_tree import (
 from esb.expressions.url_query import AS_PARAMETER, is_parameter, join_filled, parameter_text
 from esb.expressions.value_comparisons import truth_of
 from esb.expressions.values import describe_value
+from esb.message.caches import sized_cache
 from esb.message.masking import Mask
 from esb.message.trees.path_choice import PathChoice
 from esb.message.xml.element_text import element_text

@@ -14,7 +14,7 @@ from typing import Any, Final, Literal
 import msgspec
 from msgspec import Struct
 
-from esb.caches import sized_cache
+from esb.message.caches import sized_cache
 from esb.message.message import Delivery
 
 FORMS_HEADER: Final = "esb-header-forms"

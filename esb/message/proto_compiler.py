@@ -13,7 +13,7 @@ from importlib import resources
 from pathlib import Path
 from typing import Any, Final
 
-from esb.caches import sized_cache
+from esb.message.caches import sized_cache
 from esb.message.schemas import Schema, reference_file
 
 _ROOT: Final = "esb-schema.proto"

@@ -13,8 +13,8 @@ from collections.abc import Callable, Hashable
 from concurrent.futures import Future, wait
 from typing import Any, Final, NamedTuple, TypeVar
 
-from esb.caches import SizedCache, measure_bytes
 from esb.errors import DecodeError, NotReady, describe
+from esb.message.caches import SizedCache, measure_bytes
 from esb.network.schema_registry import SchemaRegistry
 from esb.plugin.watchdog import allow_waiting
 

@@ -19,7 +19,6 @@ from msgspec.structs import replace
 from esb.admin.changes.applying import load_config
 from esb.admin.request_parsing import NotFound, NotStored
 from esb.admin.store_access import StoreAccess
-from esb.caches import SizedCache
 from esb.clock import SystemClock
 from esb.config.hidden_rows import find_hidden_comparison, name_row
 from esb.config.loader import load
@@ -39,6 +38,7 @@ from esb.engine.store.records import DECIDED_BY_KEY
 from esb.errors import ConfigError, EsbError
 from esb.expressions.evaluation_trace import LeafResult
 from esb.hooks import call_hook, hook_spec
+from esb.message.caches import SizedCache
 from esb.message.masking import Mask
 from esb.plugin.registry import Registry
 

@@ -15,7 +15,6 @@ from esb.admin.messages.past_configs import LoadedConfig
 from esb.admin.repair.families import Member, SentRequest, are_all_rows_done, has_body, read_split_rows
 from esb.admin.repair.kinds import Cause
 from esb.admin.repair.row_order import are_in_place, hash_columns
-from esb.caches import SizedCache
 from esb.config.memory_size import estimate_bytes
 from esb.config.pseudonyms import build_mask
 from esb.dry_run.replan import Replanner, ReplanResult, with_successors
@@ -30,6 +29,7 @@ from esb.engine.staged.resume import decisions_of, message_at_start, read_body
 from esb.engine.store.records import NewDelivery, NewMessage, StoredDelivery
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import BodyDamaged, ConfigError, MessageError, NotReady
+from esb.message.caches import SizedCache
 from esb.message.delivery_marks import VARIABLES_KEY
 from esb.message.masking import Mask
 from esb.message.message import Message

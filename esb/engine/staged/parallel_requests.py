@@ -8,7 +8,6 @@ from hashlib import sha256
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.caches import SizedCache
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.purpose import call_as_repeat
 from esb.engine.routing.requests import (
@@ -23,6 +22,7 @@ from esb.engine.store.records import NewDelivery, NewMessage
 from esb.engine.store.staged.resumed_calls import ResumedCall
 from esb.engine.store.staged.stages import Progress
 from esb.engine.store.staged.step_requests import RequestState, RequestTurn
+from esb.message.caches import SizedCache
 from esb.message.delivery_marks import RELEASED_KEY
 from esb.plugin.remote_steps import Answer, Question, requested_route
 

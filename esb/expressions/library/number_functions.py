@@ -10,7 +10,6 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.caches import sized_cache
 from esb.errors import ExpressionError
 from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.library.argument_values import NUMBER_OR_TEXT, text_argument
@@ -18,6 +17,7 @@ from esb.expressions.library.conversions import round_half_up, to_decimal
 from esb.expressions.library.functions import Function
 from esb.expressions.operators import EXACT_CONTEXT, TypeMismatch, UnreadableValue, checked_int
 from esb.expressions.values import NUMBERS
+from esb.message.caches import sized_cache
 
 _PATTERN: Final = re.compile(
     r"(?P<prefix>[^#0-9.,;][^#0-9;]*?(?<![.,])|)(?P<whole>#[#0,]*|0*)(?:\.(?P<fraction>0+#*|#+))?"

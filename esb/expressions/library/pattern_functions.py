@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final
 
-from esb.caches import sized_cache
 from esb.errors import ExpressionError
 from esb.expressions.library.text_functions import compile_pattern, require_int, require_texts, text_too_long
 from esb.expressions.operators import MAX_LENGTH, Meter, UnreadableValue
 from esb.expressions.values import NONE, Optional
+from esb.message.caches import sized_cache
 
 _ESCAPE: Final = re.compile(r"\\(.?)", re.DOTALL)
 

@@ -7,11 +7,11 @@ import binascii
 from collections.abc import Mapping
 from typing import Any, Final
 
-from esb.caches import sized_cache
 from esb.errors import BudgetExceeded, ExpressionError
 from esb.expressions.library.conversions import to_string
 from esb.expressions.operators import MAX_LENGTH, TypeMismatch, UnreadableValue
 from esb.expressions.values import Optional, TypeName, describe_value
+from esb.message.caches import sized_cache
 from esb.message.xml.element_text import element_text
 
 _TO_LOWER: Final = {letter: letter + 32 for letter in range(ord("A"), ord("Z") + 1)}

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import Any, Final
 
-from esb.caches import sized_cache
 from esb.expressions.file_numbers import Mark, cell_number
+from esb.message.caches import sized_cache
 from esb.redaction import quoted
 
 ABSENT: Final[Any] = type("Absent", (), {"__repr__": lambda self: "absent"})()

@@ -14,7 +14,6 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.caches import sized_cache
 from esb.config.durable_write import write_whole
 from esb.config.locations import bus_data_folder, read_companion_files
 from esb.config.model import Config
@@ -37,6 +36,7 @@ from esb.features.tables.row_edits import (
 )
 from esb.features.tables.table import TableFile
 from esb.features.tables.used_sections import used_sections
+from esb.message.caches import sized_cache
 
 MAX_EDITS: Final = 200_000
 KEEP_CONTAINED_S: Final = 90 * 86400

@@ -10,9 +10,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.caches import sized_cache
 from esb.config.toml.positions import Positions
 from esb.groups import group_by, group_pairs
+from esb.message.caches import sized_cache
 
 EDITED_KINDS: Final = ("map", "route", "steps", "target", "lookup", "decision")
 """The kinds of sections that the editor shows, in its order."""

@@ -10,8 +10,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.caches import sized_cache
 from esb.errors import DecodeError
+from esb.message.caches import sized_cache
 
 _PARAMETER: Final = re.compile(r';\s*([^\s=;]+)\s*=\s*("[^"]*"|[^;]*)')
 _FORMAT: Final = re.compile(r"[/+.-](json|xml|csv|yaml)(?:-rpc|-[\d.]+)?$")

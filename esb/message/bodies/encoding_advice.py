@@ -6,7 +6,7 @@ import re
 from itertools import islice
 from typing import Final
 
-from esb.caches import sized_cache
+from esb.message.caches import sized_cache
 
 _WESTERN: Final = (
     "äöüßÄÖÜ",

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.caches import sized_cache
+from esb.message.caches import sized_cache
 
 YEARS: Final = frozenset("YyG")
 HOURS: Final = frozenset("HIkl")

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from esb.caches import sized_cache
+from esb.message.caches import sized_cache
 from esb.message.dates.date_format import DAYS, FRACTIONS, HOURS, YEARS, ParsedFormat, Part, parse_format
 from esb.message.dates.reading import READABLE, meaning_of
 

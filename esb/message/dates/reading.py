@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 
 from msgspec import Struct
 
-from esb.caches import sized_cache
+from esb.message.caches import sized_cache
 from esb.message.dates.date_format import FRACTIONS, ParsedFormat, Part, fraction_digits, read_offset
 from esb.message.dates.names import ENGLISH, Language, month_numbers, weekday_numbers
 

@@ -7,7 +7,7 @@ from datetime import UTC, date, datetime, timedelta, tzinfo
 from operator import attrgetter
 from typing import Any, Final
 
-from esb.caches import sized_cache
+from esb.message.caches import sized_cache
 from esb.message.dates.date_format import FRACTIONS, ParsedFormat, Part, fraction_digits
 from esb.message.dates.names import ENGLISH, Language
 from esb.message.values.days import moment_in, shown_in

@@ -8,8 +8,8 @@ from functools import lru_cache
 from itertools import islice
 from typing import Any, Final
 
-from esb.caches import sized_cache
 from esb.errors import MessageError
+from esb.message.caches import sized_cache
 from esb.message.xml.element_text import is_attribute
 
 _MAX_COMPARED_NAMES: Final = 1000

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from datetime import UTC, tzinfo
 from typing import Any, Final
 
-from esb.caches import sized_cache
+from esb.message.caches import sized_cache
 from esb.message.trees.tree_types import TreeTypes
 from esb.message.values.typed_keys import TypedFrom
 

@@ -19,7 +19,7 @@ import re
 from operator import is_
 from typing import Any, ClassVar, Final
 
-from esb.caches import sized_cache
+from esb.message.caches import sized_cache
 
 DEFAULT_POINT: Final = "default"
 """The decimal mark of a table or a response that declares none: a point, and no separators of thousands."""

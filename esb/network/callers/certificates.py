@@ -6,9 +6,9 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from esb.caches import sized_cache
 from esb.clock import Clock
 from esb.errors import NoCredentials, Unauthorized
+from esb.message.caches import sized_cache
 from esb.plugin.callers import Caller, Credentials
 
 NAME_FORM: Final = re.compile(r"(DNS|URI|email):.+|[A-Za-z][A-Za-z0-9.]*=.+")

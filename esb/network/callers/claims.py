@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from msgspec import Struct, msgpack
 
-from esb.caches import SizedCache
 from esb.clock import Clock, SystemClock
 from esb.errors import NoCredentials, Unauthorized
+from esb.message.caches import SizedCache
 from esb.plugin.callers import Caller, Credentials
 
 LEEWAY_S: Final = 30.0

@@ -11,11 +11,11 @@ from esb_plugins.adapters.http.serving.route_handler import form_type
 from esb_plugins.formats.avro.schemas import parse_schema
 from msgspec import Struct
 
-from esb.caches import MAX_FUNCTION_CACHE_BYTES, SizedCache, measure_bytes, sized_cache
 from esb.engine.staged import parallel_requests
 from esb.engine.staged.parallel_requests import ReplyCache
 from esb.expressions.library.pattern_functions import parse_replacement
 from esb.message.bodies.content_type import ContentType
+from esb.message.caches import MAX_FUNCTION_CACHE_BYTES, SizedCache, measure_bytes, sized_cache
 from esb.plugin.remote_steps import Answer
 
 LARGE = "x" * 100_000
