@@ -68,7 +68,7 @@ async def check_account(site: Site, traffic: Traffic) -> list[str]:
         if not account["balanced"]:
             faults.append(f"the account of esb does not balance: {account}")
         status = await node.get("/status")
-        faults += [f"the status has a problem: {problem}" for problem in status["all_problems"]]
+        faults += [f"the status has a problem: {problem}" for problem in status.get("all_problems", status["problems"])]
         partners = [target for target in status["targets"] if not target["name"].startswith(("route:", "reports"))]
         delivered += sum(target["delivered"] for target in partners)
     print(f"messages: {traffic.sent:,} sent, {delivered:,} delivered in esb's account, {traffic.arrived:,} arrived")

@@ -15,7 +15,7 @@ from support.users import sign_in
 
 from benchmarks.year.partners import LOOKUPS
 from benchmarks.year.project import CANARY_FILE, USER, Edition
-from benchmarks.year.site import Failure, Node, Site, wait_until
+from benchmarks.year.site import FIRST_PRICE, Failure, Node, Site, wait_until
 from benchmarks.year.traffic import Traffic
 from esb.admin.store.config_history import requested_plan
 from esb.config.dated_backups import dated_place, delete_oldest
@@ -57,8 +57,16 @@ class Events:
         self.counts["nights"] += 1
 
     async def wait_for_first_lookups(self) -> None:
-        for node in self._site.nodes:
-            await _wait_for_lookups(node, set())
+        """Reads the saved rows, because two lookups share one change when a worker starts late."""
+
+        async def are_all_read() -> bool:
+            files = [file for node in self._site.nodes for file in node.project.folder.glob("lookups/*_?.sql.csv")]
+            states = [await node.get("/status") for node in self._site.nodes]
+            troubled = [problem["component"] for state in states for problem in state["problems"]]
+            has_problem = any(component.startswith("lookup.") for component in troubled)
+            return all(f'"{FIRST_PRICE}"' in file.read_text() for file in files) and not has_problem
+
+        await wait_until(are_all_read, "the first refresh of all lookups")
 
     async def back_up(self) -> None:
         """Does what `esb backup --keep` does."""

@@ -26,6 +26,8 @@ PATIENCE_S = 180.0
 FIRST_PAUSE_S = 0.05
 LONGEST_PAUSE_S = 1.0
 FIRST_TOKEN = "token-0"
+FIRST_PRICE = 999
+"""It is set after `esb lookups`, so it shows that the running bus has read a lookup."""
 
 
 class Failure(Exception):
@@ -121,7 +123,7 @@ async def open_site(folder: Path, *, nodes: int, workers: int) -> AsyncIterator[
             code, output = await typed(project.folder, "lookups")
             assert code == 0, output
             projects.append(project)
-        await partners.database.execute("UPDATE product SET price = price - 1")  # so the first refresh shows
+        await partners.database.execute("UPDATE product SET price = $1", FIRST_PRICE)
         for project in projects:
             process = await stack.enter_async_context(_running(project, workers))
             site.nodes.append(Node(project, process, session))
