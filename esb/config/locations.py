@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import shutil
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -312,13 +312,15 @@ def restore_config(content: bytes, folder: Path) -> ConfigSnapshot:
     return ConfigSnapshot(definition.texts, folder)
 
 
-def delete_older_snapshots(newest: Path, running: Config) -> None:
-    """Deletes the oldest folders whose names end like that of `newest`, such as "-again". The running configuration
-    keeps its folder."""
-    kind = newest.name.rpartition("-")[2]
-    others = [folder for folder in newest.parent.glob(f"*-{kind}") if folder not in (newest, running.snapshot_folder)]
+def delete_older_snapshots(newest: Path, running: Config, in_use: Collection[Path] = ()) -> None:
+    """Deletes the oldest folders whose names have the same ending as `newest`, such as "-again", or have none. The
+    folder of the running configuration stays, and so do those that are `in_use`."""
+    kind = newest.name.partition("-")[2]
+    kept = {newest, running.snapshot_folder, *in_use}
+    others = [folder for folder in newest.parent.glob("*") if folder.name.partition("-")[2] == kind]
     with suppress(FileNotFoundError):  # another change deletes them at the same time
-        for folder in sorted(others, key=lambda path: path.stat().st_mtime)[:-MAX_SNAPSHOTS]:
+        by_age = sorted(set(others) - kept, key=lambda path: path.stat().st_mtime, reverse=True)
+        for folder in by_age[MAX_SNAPSHOTS:]:
             shutil.rmtree(folder, ignore_errors=True)
 
 

@@ -216,3 +216,18 @@ async def test_an_old_configuration_is_freed_without_the_garbage_collector() -> 
         await bus.send("s", "{}")
         await bus.settled()
         assert bus.targets["erp"].bodies == [b'{"by":"ONE"}', b'{"by":"%d"}' % MAX_OLDER_CONFIGS]
+
+
+async def test_the_files_of_restored_configurations_do_not_pile_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("esb.config.locations.MAX_SNAPSHOTS", 0)
+    monkeypatch.setattr("esb.engine.routing.plan_registry.MAX_OLDER_CONFIGS", 2)
+    async with open_harness(config_text(ERP, ROUTE)) as bus:
+        hashes = []
+        for number in range(7):
+            hashes.append(bus.bus.config.hash)
+            await bus.apply_config(config_text(ERP, ROUTE.replace("ONE", str(number))))
+        for config_hash in hashes[:5]:
+            assert await bus.bus.planners.planner("r", config_hash) is not None
+        kept = {folder.name for folder in (bus.bus.config.data_folder / "tables").iterdir()}
+    assert set(hashes[3:5]) <= kept, "the configurations in memory may still read their files"
+    assert kept.isdisjoint(hashes[:2])

@@ -16,7 +16,13 @@ from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.config.loader import load
-from esb.config.locations import decode_names, encode_config, lacks_included_companions, restore_config
+from esb.config.locations import (
+    decode_names,
+    delete_older_snapshots,
+    encode_config,
+    lacks_included_companions,
+    restore_config,
+)
 from esb.config.memory_size import estimate_bytes
 from esb.config.model import Config
 from esb.config.names.binding import bind
@@ -240,8 +246,11 @@ class PlanRegistry:
         stored = await self._store.read(engine_queries.definition, config_hash)
         if stored is None:
             return None
+        folder = self._config.data_folder / "tables" / config_hash
+        in_use = [folder.with_name(name) for name in self._older]
+        await asyncio.to_thread(delete_older_snapshots, folder, self._config, in_use)
         try:
-            older = await asyncio.to_thread(restore_config, stored, self._config.data_folder / "tables" / config_hash)
+            older = await asyncio.to_thread(restore_config, stored, folder)
             loaded = load(self._config.file, self._registry, text_overrides=older.texts, snapshot_folder=older.folder)
         except (EsbError, msgspec.DecodeError) as error:
             log.error(_NOT_LOADED, config_hash[:12], error)

@@ -19,7 +19,7 @@ from esb.admin.changes.kept_access import keep_access
 from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.store import config_history, message_queries
 from esb.config.loader import load
-from esb.config.locations import read_companion_files, restore_config
+from esb.config.locations import delete_older_snapshots, read_companion_files, restore_config
 from esb.config.model import Config
 from esb.config.policies.canary_limits import Evidence
 from esb.config.rules import require_rules
@@ -180,7 +180,9 @@ async def _load_version(bus: Bus, config: Config, name: str, registry: Registry)
         problem = Problem("E330", f"no configuration {name[:12]} has run here", "esb history lists the earlier ones")
         key = "table" if config.bus.canary and config.bus.canary.table else "config"
         raise ConfigError(config.locate(("bus", "canary", key), problem))
-    older = await asyncio.to_thread(restore_config, found, bus.config.data_folder / "tables" / f"{wanted}-tried")
+    folder = bus.config.data_folder / "tables" / f"{wanted}-tried"
+    await asyncio.to_thread(delete_older_snapshots, folder, bus.config)
+    older = await asyncio.to_thread(restore_config, found, folder)
     return await asyncio.to_thread(
         load, config.file, registry, text_overrides=older.texts, snapshot_folder=older.folder
     )

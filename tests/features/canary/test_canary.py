@@ -26,7 +26,7 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import ConfigError
-from esb.features.canary.control import start, start_configured
+from esb.features.canary.control import load_candidate, start, start_configured
 from esb.features.canary.endpoints import canary_status
 from esb.features.canary.promotion import NoCanary, promote, promote_automatically
 from esb.features.canary.slot import CanarySlot
@@ -353,3 +353,14 @@ async def test_a_file_with_a_user_who_was_removed_meanwhile_is_not_promoted(tmp_
         await orders(bus, 2)
         await promote(bus.bus, OperatorAction(what="promote"))
         assert (bus.bus.config.bus.canary, bus.bus.config.users) == (None, {})
+
+
+async def test_the_files_of_earlier_trials_do_not_pile_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("esb.config.locations.MAX_SNAPSHOTS", 0)
+    act = OperatorAction(what="canary start", actor="ann", why="a test")
+    async with trying(config_text('share = "5%"'), tmp_path) as bus:
+        for number in range(3):
+            (tmp_path / "next.toml").write_text(NEXT.replace("TWO", str(number)))
+            tried = (await start(bus.bus, act)).plan.after
+            await load_candidate(bus.bus, bus.bus.config, bus.bus.config.bus.canary, bus.bus.registry, tried)
+        assert [folder.name for folder in (bus.bus.config.data_folder / "tables").iterdir()] == [f"{tried}-tried"]
