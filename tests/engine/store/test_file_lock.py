@@ -93,6 +93,18 @@ async def test_a_closed_store_has_no_lock_and_no_wal_file(tmp_path: Path) -> Non
     assert run_other_program(tmp_path, LIST_LOCKED) == []
 
 
+async def test_a_database_that_is_a_link_to_another_folder_opens_and_is_locked(tmp_path: Path) -> None:
+    volume = tmp_path / "volume"
+    volume.mkdir()
+    create_database(volume, "node")
+    (tmp_path / "esb.db").symlink_to(volume / "esb.db")
+    async with opened(tmp_path) as store:
+        await accept(store, "erp")
+        for name in BOTH_FILES:
+            (volume / name).read_bytes()
+        assert run_other_program(volume, LIST_LOCKED) == BOTH_FILES
+
+
 READINGS: dict[str, Callable[[Path], object]] = {
     "header": lambda folder: check_header(folder / "esb.db"),
     "keys": lambda folder: check_store_keys(folder / "esb.db", NO_CIPHER),

@@ -30,9 +30,10 @@ class FileLock:
 
     def acquire(self) -> None:
         """Sets the locks. Call it when a connection has read the database. Raises OSError."""
+        file = self._file.resolve()  # SQLite puts the -shm file beside the target of a link
         for ending, (offset, length) in _LOCKED_BYTES.items():
             if ending not in self._descriptors:
-                self._descriptors[ending] = os.open(f"{self._file}{ending}", os.O_RDONLY)
+                self._descriptors[ending] = os.open(f"{file}{ending}", os.O_RDONLY)
             _set_lock(self._descriptors[ending], fcntl.F_RDLCK, offset, length)
 
     @contextmanager
