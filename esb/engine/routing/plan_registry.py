@@ -251,7 +251,9 @@ class PlanRegistry:
         await asyncio.to_thread(delete_older_snapshots, folder, self._config, in_use)
         try:
             older = await asyncio.to_thread(restore_config, stored, folder)
-            loaded = load(self._config.file, self._registry, text_overrides=older.texts, snapshot_folder=older.folder)
+            loaded = await asyncio.to_thread(
+                load, self._config.file, self._registry, text_overrides=older.texts, snapshot_folder=older.folder
+            )
         except (EsbError, msgspec.DecodeError) as error:
             log.error(_NOT_LOADED, config_hash[:12], error)
             return None
