@@ -10,7 +10,7 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
-from typing import Any, Final, Generic
+from typing import Any, Final, Generic, Literal
 
 from msgspec.structs import replace
 
@@ -81,9 +81,12 @@ class Consumer(Generic[Item]):
                 pass
             except (DeliveryError, OSError) as error:
                 reason = str(error) if isinstance(error, DeliveryError) else describe(error)
-                if self._flow is not None and self._flow.earlier_returns is not None:
-                    health.returns.note_return(self._flow.earlier_returns, reason)
+                cause = None if self._flow is None else self._flow.return_cause
+                if cause == "failed read":
+                    health.returns.note_failed_read(reason)
                     shortest_pause = health.returns.pause_s(FIRST_RECONNECT_DELAY_S)
+                elif cause == "lost connection":
+                    health.note_lost_connection(reason)
                 problem = "; ".join(filter(None, (reason, health.returns.notice)))
                 context.health("down", f"{self._name}: {problem}", code=cause_code(error))
             if self._flow is not None and (self._flow.has_stored or context.clock.now() - begun >= STABLE_S):
@@ -166,8 +169,8 @@ class _Flow(Generic[Item]):
         self._changed = asyncio.Event()
         self._may_fetch = asyncio.Event()
         self.has_stored = False
-        self.earlier_returns: int | None = None
-        """If the end of the session returns items to a broker that counts: how often they had returned before."""
+        self.return_cause: Literal["failed read", "lost connection"] | None = None
+        """Why the end of the session returns items to a broker that counts; None if it returns none."""
 
     def report_wait(self, reason: str) -> None:
         self._session.report_wait(reason)
@@ -211,15 +214,15 @@ class _Flow(Generic[Item]):
         return [*(item for item, is_stored in self._waiting if not is_stored), *self._unread]
 
     def _count_return(self, unstored: Sequence[Item]) -> None:
-        """Sets `earlier_returns`. A session that rescues items has stored all those that are at risk."""
+        """Sets `return_cause`. A session that rescues items has stored all those that are at risk."""
         if self._session.has_failed_to_read:
-            self.earlier_returns = self._health.returns.count_failed_read()
+            self.return_cause = "failed read"
         elif self._session.has_unread_bytes:
-            self.earlier_returns = 0
+            self.return_cause = "lost connection"
         elif self._has_rescued:
             self._health.returns.note_stored(has_returned=True)
         elif unstored:
-            self.earlier_returns = max(map(self._session.returns_of, unstored))
+            self.return_cause = "lost connection"
 
     async def flush(self, is_revoked: Callable[[Item], bool]) -> None:
         self._flushes += 1

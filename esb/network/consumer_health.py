@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from esb.errors import Unavailable, describe
-from esb.network.repeated_returns import RepeatedReturns
+from esb.network.repeated_returns import REPORTED_RETURNS, RepeatedReturns, describe_returns
 from esb.plugin.context import Context
 from esb.plugin.sources import Lag
 
@@ -31,6 +31,7 @@ class ConsumerHealth:
         self._name = name
         self._stall = self._odd_item = ""
         self._has_progress = False
+        self._shows_notice = False
         self.unacknowledged = 0
         self.returns = RepeatedReturns(context.clock)
 
@@ -43,6 +44,12 @@ class ConsumerHealth:
         """The broker has sent items, or has taken their acknowledgement."""
         self._has_progress = True
         self._end_stall()
+
+    def note_lost_connection(self, reason: str) -> None:
+        """A connection was lost with items that are not stored. A few such losses are only logged."""
+        self.returns.note_lost_connection(reason)
+        if self.returns.count >= REPORTED_RETURNS:
+            self._context.logger("sources").warning("%s: %s", self._name, describe_returns(self.returns.count, reason))
 
     def note_stored(self, *, has_returned: bool) -> None:
         """Items are stored after a return. With `has_returned` they are the ones that had returned."""
@@ -57,10 +64,11 @@ class ConsumerHealth:
             self._report()
 
     async def expire_notice(self) -> None:
-        """Ends the notice of returns after its time."""
+        """Ends the notice of returns after its time. If it has ended earlier, the session's own report stays."""
         await self._context.clock.sleep(self.returns.notice_left_s)
-        self.returns.count = 0
-        self._report()
+        self.returns.reset_count()
+        if self._shows_notice:
+            self._report()
 
     def note_odd_item(self, reason: str) -> None:
         """Reports only the first one of a session, because a broker may send such an item again and again."""
@@ -108,6 +116,7 @@ class ConsumerHealth:
             self._report()
 
     def _report(self) -> None:
+        self._shows_notice = bool(self.returns.notice)
         reason = "; ".join(filter(None, (self._odd_item, self._stall, self.returns.notice)))
         self._context.health("degraded" if reason else "up", reason and f"{self._name}: {reason}")
 

@@ -8,8 +8,10 @@ from esb.clock import Clock
 
 REPORTED_RETURNS: Final = 2
 """A single return is normal after a lost connection."""
+RISKY_RETURNS: Final = 10
+"""The lowest default of a broker's delivery limit. Fewer lost connections in a row are an ordinary outage."""
 PAUSE_FACTOR: Final = 3
-"""Each further return lengthens the pause before the next connection by this factor."""
+"""Each further failed read lengthens the pause before the next connection by this factor."""
 MAX_PAUSE_S: Final = 4 * 3600.0
 MAX_COUNTED_RETURNS: Final = 30
 """The pause has reached its maximum long before."""
@@ -21,7 +23,10 @@ class RepeatedReturns:
     """The returns since an item was last stored, and the notice of them.
 
     A broker deletes an item at its delivery limit without a word, and the next connection then works. So the notice
-    does not end with a good connection, but only when the returned items are stored, or after a day."""
+    does not end with a good connection, but only when the returned items are stored, or after a day.
+
+    A connection ends either at a failed read, which is esb's own doing, or is lost. Only failed reads lengthen the
+    pause, because a broker or network that has come back must be used at once."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -30,6 +35,7 @@ class RepeatedReturns:
         self._missing_until = 0.0
         self._notice_ends_at = 0.0
         self._failed_reads = 0
+        self._failed_reads_in_row = 0
         self._failed_read_at = 0.0
 
     @property
@@ -41,38 +47,50 @@ class RepeatedReturns:
         return max(0.0, self._notice_ends_at - self._clock.now()) if self._notice else 0.0
 
     def pause_s(self, first_s: float) -> float:
-        """The shortest pause before the next connection. It gives a person time to act before the limit is reached."""
-        if self.count <= REPORTED_RETURNS:
+        """The shortest pause after a failed read. It gives a person time to act before the limit is reached."""
+        if self._failed_reads_in_row <= REPORTED_RETURNS:
             return 0.0
-        growth: int = PAUSE_FACTOR ** (min(self.count, MAX_COUNTED_RETURNS) - 1)
+        growth: int = PAUSE_FACTOR ** (min(self._failed_reads_in_row, MAX_COUNTED_RETURNS) - 1)
         return min(first_s * growth, MAX_PAUSE_S)
 
-    def count_failed_read(self) -> int:
-        """Counts a connection that has ended at an unreadable item, and returns the number of those before it.
+    def note_failed_read(self, reason: str) -> None:
+        """A connection has ended at an unreadable item.
 
-        Stored items do not reset this number: a queue may send the unreadable item behind others each time."""
+        Stored items do not end this notice: a queue may send the unreadable item behind others each time."""
         now = self._clock.now()
         earlier = self._failed_reads if now - self._failed_read_at < NOTICE_LIFETIME_S else 0
         self._failed_reads = earlier + 1
+        self._failed_reads_in_row += 1
         self._failed_read_at = now
+        self.count += 1
         if self._failed_reads >= REPORTED_RETURNS:
-            self._missing_until = now + NOTICE_LIFETIME_S
-        return earlier
+            self._begin_notice(self._failed_reads, reason)
+            self._missing_until = self._notice_ends_at
 
-    def note_return(self, earlier_returns: int, reason: str) -> None:
-        """A connection has ended with items that are not stored. `earlier_returns` is the broker's own count."""
-        self.count = max(self.count, earlier_returns) + 1
-        if self.count < REPORTED_RETURNS:
-            return
-        self._notice_ends_at = self._clock.now() + NOTICE_LIFETIME_S
-        self._notice = (
-            f"D554 messages have returned to the broker {self.count} times, because the connection ended ({reason}). "
-            "At its delivery limit the broker deletes them. If they do not arrive, look in its dead letter queue"
-        )
+    def note_lost_connection(self, reason: str) -> None:
+        """A connection was lost with items that are not stored."""
+        self.count += 1
+        if self.count >= RISKY_RETURNS:
+            self._begin_notice(self.count, reason)
 
     def note_stored(self, *, has_returned: bool) -> None:
         """Items are stored. With `has_returned` they are the counted ones, so the broker has not deleted those."""
-        if self.count >= REPORTED_RETURNS and not has_returned:
+        if self.count >= RISKY_RETURNS and not has_returned:
             self._missing_until = self._notice_ends_at
         self._notice_ends_at = self._missing_until
+        self.reset_count()
+
+    def reset_count(self) -> None:
         self.count = 0
+        self._failed_reads_in_row = 0
+
+    def _begin_notice(self, count: int, reason: str) -> None:
+        self._notice_ends_at = self._clock.now() + NOTICE_LIFETIME_S
+        self._notice = describe_returns(count, reason)
+
+
+def describe_returns(count: int, reason: str) -> str:
+    return (
+        f"D554 messages have returned to the broker {count} times, because the connection ended ({reason}). "
+        "At its delivery limit the broker deletes them. If they do not arrive, look in its dead letter queue"
+    )

@@ -279,13 +279,20 @@ class Breaking(Counting):
         return ()
 
 
-@pytest.mark.parametrize(("item", "state"), [(301, "up"), (2, "degraded")])
-async def test_repeated_returns_are_a_problem_until_the_returned_items_are_stored(item, state):
-    broker = Breaking(*[Unavailable("unreadable")] * 3)
+class Failing(Breaking):
+    """It ends its connections itself, at an item that it cannot read."""
+
+    has_failed_to_read = True
+
+
+@pytest.mark.parametrize(("item", "state"), [(1001, "up"), (2, "degraded")])
+async def test_many_returns_are_a_problem_until_the_returned_items_are_stored(item, state, monkeypatch):
+    monkeypatch.setattr(consumer, "MAX_RECONNECT_DELAY_S", 0.005)
+    broker = Breaking(*[Unavailable("lost")] * 10)
     async with running(broker.source, FakeAccept()):
-        await until(lambda: broker.events.count("start") == 4)
-        assert broker.health.startswith("degraded queue q: D554 messages have returned to the broker 3 times")
-        assert "(unreadable)" in broker.health
+        await until(lambda: broker.events.count("start") == 11)
+        assert broker.health.startswith("degraded queue q: D554 messages have returned to the broker 10 times")
+        assert "(lost)" in broker.health
         broker.source.report_wait("")
         assert "D554" in broker.health
         broker.items.append(item)
@@ -294,9 +301,6 @@ async def test_repeated_returns_are_a_problem_until_the_returned_items_are_store
 
 
 async def test_an_unreadable_item_is_reported_although_each_connection_stores_others():
-    class Failing(Breaking):
-        has_failed_to_read = True
-
     broker = Failing()
     async with running(broker.source, FakeAccept()):
         for number in (1, 2, 3):
@@ -307,14 +311,59 @@ async def test_an_unreadable_item_is_reported_although_each_connection_stores_ot
         assert broker.health.startswith("degraded queue q: D554 messages have returned to the broker 3 times")
 
 
-@pytest.mark.parametrize(("kind", "ends"), [(Breaking, 1), (Counting, 4)])
-async def test_one_return_is_no_problem_nor_are_connections_that_end_without_items(kind, ends):
-    broker = kind(*[Unavailable("lost")] * ends)
+@pytest.mark.parametrize(("kind", "ends"), [(Breaking, 1), (Breaking, 4), (Counting, 4)])
+async def test_a_few_lost_connections_leave_no_problem_behind(kind, ends, caplog):
+    broker = kind(*[Unavailable("lost")] * ends, 1)
     broker.take_unfetched = tuple
     async with running(broker.source, FakeAccept()):
-        await until(lambda: broker.events.count("start") == ends + 1)
+        await until(lambda: broker.acknowledged)
         assert broker.health == "up"
     assert "D554" not in str(broker.services.healths)
+    assert ("D554" in caplog.text) == (kind is Breaking and ends > 1)
+
+
+class Reconnecting(SkippingClock):
+    """Skips the pauses between connections, but not the life of a notice."""
+
+    async def sleep(self, seconds):
+        if seconds > repeated_returns.MAX_PAUSE_S:
+            await hang()
+        await super().sleep(seconds)
+
+
+async def test_a_flapping_network_does_not_lengthen_the_pause_before_a_connection():
+    clock = Reconnecting()
+    broker = Breaking(*[Unavailable("lost")] * 15, 1, clock=clock)
+    async with running(broker.source, FakeAccept()):
+        await until(lambda: broker.acknowledged)
+    assert max(clock.sleeps) <= consumer.MAX_RECONNECT_DELAY_S
+
+
+async def test_one_outage_is_no_problem_although_other_consumers_have_often_returned_the_item():
+    class Interrupted(Counting):
+        def take_unfetched(self):
+            return [1500] if self.events.count("open") == 1 else []
+
+        @property
+        def lost(self):
+            return Unavailable("lost") if self.events.count("open") == 1 and len(self.items) == 1 else None
+
+    clock = Reconnecting()
+    broker = Interrupted(Unavailable("lost"), 1, clock=clock)
+    async with running(broker.source, FakeAccept()):
+        await until(lambda: broker.acknowledged)
+        assert broker.health == "up"
+    assert max(clock.sleeps) <= consumer.FIRST_RECONNECT_DELAY_S
+
+
+async def test_an_unreadable_item_does_not_slow_down_the_items_that_pass_it():
+    clock = Reconnecting()
+    broker = Failing(clock=clock)
+    async with running(broker.source, FakeAccept()):
+        for number in range(1, 6):
+            broker.items += [Unavailable("unreadable"), number]
+            await until(lambda number=number: len(broker.acknowledged) == number)
+    assert max(clock.sleeps) <= consumer.FIRST_RECONNECT_DELAY_S
 
 
 async def test_the_default_limit_of_rabbitmq_lasts_for_a_day_and_the_notice_ends_at_last(monkeypatch):
@@ -328,7 +377,7 @@ async def test_the_default_limit_of_rabbitmq_lasts_for_a_day_and_the_notice_ends
             self.advance(seconds)
 
     clock = Hurrying()
-    broker = Breaking(*[Unavailable("unreadable")] * 20, clock=clock)
+    broker = Failing(*[Unavailable("unreadable")] * 20, clock=clock)
     async with running(broker.source, FakeAccept()):
         await until(lambda: broker.events.count("open") == 21 and broker.health == "up")
     assert sum(pause for pause in clock.sleeps if pause <= repeated_returns.MAX_PAUSE_S) > 86_400
