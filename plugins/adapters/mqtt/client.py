@@ -12,13 +12,14 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
 
+from esb_plugins.adapters.mqtt.odd_publish import parse_publish
 from esb_plugins.adapters.mqtt.options import BrokerOptions, split_url
 from esb_plugins.adapters.mqtt.packets import ClosedByBroker, ConnectRequest, Publication, Reason, Received, Welcome
 from esb_plugins.adapters.outcomes import result_or_raise
 from paho.mqtt import client as paho
 from paho.mqtt.enums import CallbackAPIVersion, MQTTErrorCode
 from paho.mqtt.packettypes import PacketTypes
-from paho.mqtt.properties import Properties
+from paho.mqtt.properties import MQTTException, Properties
 from paho.mqtt.subscribeoptions import SubscribeOptions
 
 from esb import (
@@ -62,10 +63,27 @@ class HandshakingContext(ssl.SSLContext):
         return self.inner.wrap_socket(sock, server_hostname=self.server_name)
 
 
-def new_client(options: BrokerOptions, context: Context, request: ConnectRequest) -> paho.Client:
+class TolerantClient(paho.Client):
+    """Gives a message whose properties paho refuses to `on_odd_message`, and keeps the connection.
+
+    paho has no public way to such a packet. If it renames the private method, the packet ends the connection again."""
+
+    on_odd_message: Callable[[Received], None]
+
+    def _handle_publish(self) -> MQTTErrorCode:
+        try:
+            return super()._handle_publish()
+        except (MQTTException, UnicodeDecodeError):
+            if self.protocol != paho.MQTTv5:
+                raise
+        self.on_odd_message(parse_publish(self._in_packet["command"], bytes(self._in_packet["packet"])))
+        return MQTTErrorCode.MQTT_ERR_SUCCESS
+
+
+def new_client(options: BrokerOptions, context: Context, request: ConnectRequest) -> TolerantClient:
     """Reads the password and the certificates anew, so that a changed one is used from the next connection on."""
     is_5 = options.version == "5"
-    client = paho.Client(
+    client = TolerantClient(
         CallbackAPIVersion.VERSION2,
         request.client_id,
         clean_session=None if is_5 else not request.session_expiry_s,
@@ -178,7 +196,7 @@ def _has_room(connection: socket.socket) -> bool:
 class Client:
     """`ended` gets the error that ends the connection. `on_message` gets each message; none is acknowledged unasked."""
 
-    def __init__(self, options: BrokerOptions, library: paho.Client, on_message: Callable[[Received], None]) -> None:
+    def __init__(self, options: BrokerOptions, library: TolerantClient, on_message: Callable[[Received], None]) -> None:
         self._options = options
         self._paho = library
         self._on_message = on_message
@@ -296,7 +314,8 @@ class Client:
         library.on_socket_close = self._on_socket_close
         library.on_connect = self._on_connect
         library.on_disconnect = self._on_disconnect
-        library.on_message = self._on_publish
+        library.on_message = lambda _, __, message: self._on_publish(to_received(message))
+        library.on_odd_message = self._on_publish
         library.on_publish = lambda _, __, number, code, extra: self._on_answer(number, [code], extra)
         library.on_subscribe = library.on_unsubscribe = lambda _, __, *answer: self._on_answer(*answer)
         self.set_reading(True)
@@ -426,9 +445,9 @@ class Client:
             # Later, so that `_read` can name a packet that it could not read as the cause.
             self._loop.call_soon(self.abort, ClosedByBroker(f"{url} has closed the connection"))
 
-    def _on_publish(self, _: object, __: object, message: paho.MQTTMessage) -> None:
+    def _on_publish(self, message: Received) -> None:
         self._packets += 1
-        self._on_message(to_received(message))
+        self._on_message(message)
 
     def _on_answer(self, packet_id: int, codes: Sequence[Any], properties: Any) -> None:
         self._packets += 1

@@ -221,6 +221,24 @@ async def test_a_large_message_arrives_and_so_does_the_next(
     assert sizes == {(body_size, 65_535), (4, 0)}
 
 
+async def test_a_byte_order_mark_in_a_text_arrives_and_so_does_the_next_message(
+    mosquitto: Mosquitto, tmp_path: Path
+) -> None:
+    text = "\ufeffa"
+    async with running(tmp_path, source(mosquitto.url)) as (bus, doubles):
+        await subscribed(mosquitto)
+        await publish(mosquitto, f"plant/{text}", b"topic")
+        await publish(mosquitto, "plant/a", b"value", UserProperty=[("unit", text)])
+        await publish(mosquitto, "plant/a", b"name", UserProperty=[(text, "1")], qos=0)
+        await publish(mosquitto, "plant/a", b"others", ResponseTopic=text, ContentType=text)
+        await publish(mosquitto, "plant/a", b"next")
+        await until(lambda: len(doubles["erp"].taken) == 5)
+        assert health(bus) == "up"
+    headers = dict(zip(doubles["erp"].bodies, (item.headers for item in doubles["erp"].taken), strict=True))
+    assert headers[b"value"]["unit"] == text
+    assert headers[b"name"][text] == "1"
+
+
 @pytest.mark.mosquitto
 @pytest.mark.parametrize(
     ("version", "limit"), [("5", "max_packet_size"), ("3.1.1", "max_packet_size"), ("5", "message_size_limit")]

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 from esb_plugins.adapters.mqtt import SOURCE, TARGET
 from esb_plugins.adapters.mqtt import source as source_module
-from esb_plugins.adapters.mqtt.packets import Publication
+from esb_plugins.adapters.mqtt.odd_publish import parse_publish
+from esb_plugins.adapters.mqtt.packets import Publication, Received
 from esb_plugins.adapters.mqtt.peers import packet
 from support.amqp_bus import BEGIN, codes, running, state
 from support.mqtt_bus import health, scripted_broker, send, source, target
@@ -151,9 +152,36 @@ async def test_odd_topics_and_bodies_are_stored_and_acknowledged_in_order(tmp_pa
     assert [dict(item.headers) for item in doubles["erp"].taken] == [{"topic": "plant/\\xe7"}]
 
 
+async def test_properties_that_the_library_refuses_hold_up_no_message(tmp_path: Path) -> None:
+    extras = [b"\x26\0\1a\0\1\x92", b"\x26\0\1a\0\3\xef\xbb\xbf", b"\x26\0\1a\0\1\0", b"\1\2", b""]
+    async with scripted_broker() as broker, running(tmp_path, source(broker.url)) as (_, doubles):
+        await broker.connection(1)
+        for number, extra in enumerate(extras, 1):
+            broker.send(number, b"%d" % number, extra=extra)
+        await until(lambda: len(doubles["erp"].taken) == 5 and broker.acknowledged == [1, 2, 3, 4, 5])
+    values = dict(zip(doubles["erp"].bodies, (item.headers.get("a") for item in doubles["erp"].taken), strict=True))
+    assert values == {b"1": "\\x92", b"2": "\ufeff", b"3": None, b"4": None, b"5": None}
+
+
+def test_an_odd_message_is_read_with_all_its_fields() -> None:
+    properties = b"\1\1" + b"\2\0\0\1\0" + b"\3\0\1t" + b"\x08\0\1r" + b"\x09\0\1\xff" + b"\x26\0\1a\0\1b" * 20
+    assert parse_publish(0x3B, b"\0\1q" + b"\1\2" + b"\x9f\1" + properties + b"body") == Received(
+        topic="q",
+        body=b"body",
+        packet_id=258,
+        is_redelivered=True,
+        is_retained=True,
+        properties=[("a", "b")] * 20,
+        content_type="t",
+        response_topic="r",
+        correlation_data=b"\xff",
+        expiry_s=256,
+    )
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("extra", [b"\x26\0\1a\0\1\x92", b"\x26\0\1a\0\3\xef\xbb\xbf"])
-async def test_a_property_that_the_library_cannot_read_is_reported(tmp_path: Path, extra: bytes) -> None:
+@pytest.mark.parametrize("extra", [b"\x26\0\1a\0\5b", b"\x7f\0"])
+async def test_a_damaged_property_is_reported(tmp_path: Path, extra: bytes) -> None:
     async with scripted_broker() as broker, running(tmp_path, source(broker.url)) as (bus, _):
         await broker.connection(1)
         broker.send(1, b"a", extra=extra)
