@@ -32,14 +32,15 @@ from esb.features.cluster.inbox.frames import (
 )
 from esb.features.cluster.inbox.ledger import DepositLedger
 from esb.features.cluster.inbox.reader import Inbox
-from esb.features.cluster.rabbitmq.interfaces import Unconfirmed
+from esb.features.cluster.rabbitmq.interfaces import SizeRefused, Unconfirmed
 from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES, MAX_FRAME_DELIVERIES
 from esb.message.ids import uid_of_source_id
 from esb.plugin.sources import Accepted, Incoming
 
 MAX_BODY_BYTES = MAX_ANSWER_BYTES
 MAX_MESSAGE_BYTES = (16 << 20) - 65_536
-"""The size of a body with its headers. RabbitMQ 4 takes 16 MiB, and the frame needs some room for itself."""
+"""The size of a body with its headers that each broker takes by default. A larger one is tried, because RabbitMQ 3
+takes 128 MiB, and a user can raise the 16 MiB of RabbitMQ 4. The frame needs some room for itself."""
 WAIT_S = 10.0
 """Seconds for which a caller waits for a connection, or for the home to empty its inbox."""
 POLL_S: Final = 0.02
@@ -140,9 +141,19 @@ class HomeForwarder:
                 bodies = [await self._store.body_rows.read_new(written)]
             finally:
                 self._store.bodies.remove([written.file] if written.file else [])
-        if len(bodies[0]) + _metadata_bytes(messages[0]) > MAX_MESSAGE_BYTES:
-            large = replace(messages[0], body=bodies[0])
-            return await self._end_large(large, f"the message with its headers is over {MAX_MESSAGE_BYTES} bytes")
+        try:
+            return await self._send_frame(inbox, messages, bodies, has_reader)
+        except (Busy, OutcomeUnknown) as error:
+            size = len(bodies[0]) + _metadata_bytes(messages[0])
+            if size <= MAX_MESSAGE_BYTES or not isinstance(error.__cause__, SizeRefused):
+                raise
+        reason = f"the message with its headers has {size} bytes, more than max_message_size of the broker"
+        return await self._end_large(replace(messages[0], body=bodies[0]), reason)
+
+    async def _send_frame(
+        self, inbox: Inbox, messages: Sequence[Incoming], bodies: Sequence[bytes], has_reader: bool
+    ) -> Results:
+        """Sends the first messages, which have these bodies, and returns their results."""
         reply = self._acceptor.reply
         unreported = dict(enumerate(messages[: len(bodies)]))
         frame = InboxFrame(

@@ -43,6 +43,7 @@ from esb.features.cluster.rabbitmq.interfaces import (
     LostQueuesHandler,
     ReceivedFrame,
     Rejected,
+    SizeRefused,
     Unconfirmed,
 )
 from esb.features.cluster.rabbitmq.mark_queue import read_mark
@@ -305,6 +306,9 @@ class RabbitMQBroker:
             raise_if_cancelled()
             self._drop_publisher()
             raise Unconfirmed("the connection was lost") from error
+        except aiormq.exceptions.ChannelPreconditionFailed as error:
+            self._drop_publisher()
+            raise SizeRefused(describe(error)) from error
         except CONNECTION_ERRORS as error:
             self._drop_publisher()
             raise Unconfirmed(describe(error)) from error

@@ -17,6 +17,10 @@ class Unconfirmed(Exception):
     """The broker may or may not have the frame: no confirm came in time, or the connection was lost."""
 
 
+class SizeRefused(Unconfirmed):
+    """The broker has closed the channel at a frame above its `max_message_size`, which may be another frame."""
+
+
 class MarkUnavailable(Exception):
     """The mark of a node cannot be read: the broker is away, or refuses the queue."""
 

@@ -32,7 +32,7 @@ from esb.features.cluster.inbox.frames import InboxFrame
 from esb.features.cluster.inbox.inboxes import Inboxes
 from esb.features.cluster.inbox.overtaking import ORDER_UNKNOWN, mark_if_overtaken, read_keys, save_keys
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
-from esb.features.cluster.rabbitmq.interfaces import Unconfirmed
+from esb.features.cluster.rabbitmq.interfaces import SizeRefused, Unconfirmed
 from esb.features.cluster.store import deposits
 from esb.testing.harness import Double
 
@@ -178,13 +178,14 @@ async def test_a_caller_gets_the_same_answer_at_every_node(group: Group, monkeyp
 
 
 @pytest.mark.parametrize("is_home_up", [True, pytest.param(False, marks=pytest.mark.soak)])
-async def test_long_headers_make_no_frame_that_rabbitmq_4_refuses(
+async def test_long_headers_hold_only_the_message_that_the_broker_refuses(
     group: Group, monkeypatch: pytest.MonkeyPatch, is_home_up: bool
 ) -> None:
     publish = RabbitMQBroker.publish
 
     async def limited(self: RabbitMQBroker, queue: str, body: bytes, media_type: str) -> None:
-        assert len(body) <= 16 << 20
+        if len(body) > 16 << 20:
+            raise SizeRefused("PRECONDITION_FAILED")
         await publish(self, queue, body, media_type)
 
     monkeypatch.setattr(RabbitMQBroker, "publish", limited)
@@ -200,7 +201,7 @@ async def test_long_headers_make_no_frame_that_rabbitmq_4_refuses(
     if not is_home_up:
         await group.start("a")
     assert sorted(await group.delivered(4)) == [0, 1, 2, 4]
-    assert ["with its headers is over" in reason for reason in await held(other)] == [True]
+    assert ["more than max_message_size" in reason for reason in await held(other)] == [True]
 
 
 async def test_an_unsent_request_ends_at_its_home_when_its_caller_leaves(group: Group) -> None:
