@@ -114,18 +114,49 @@ class StompTarget(BrokerOptions, frozen=True, kw_only=True):
             raise OptionError("correlation_id", "with answer the correlation id is the delivery id", "leave it out")
 
 
+class Turns:
+    """Lets deliveries use a connection together, or one of them alone. They begin in the order in which they ask."""
+
+    def __init__(self) -> None:
+        self._entry = asyncio.Lock()
+        self._active = 0
+        self._is_idle = asyncio.Event()
+        self._is_idle.set()
+
+    async def begin(self, *, is_alone: bool) -> None:
+        await self._entry.acquire()
+        if is_alone:
+            try:
+                await self._is_idle.wait()
+            except asyncio.CancelledError:
+                self._entry.release()
+                raise
+        else:
+            self._active += 1
+            self._is_idle.clear()
+            self._entry.release()
+
+    def end(self, *, is_alone: bool) -> None:
+        if is_alone:
+            self._entry.release()
+        else:
+            self._active -= 1
+            if not self._active:
+                self._is_idle.set()
+
+
 class StompSender:
     """Concurrent deliveries share one connection. Each has a receipt of its own.
 
     Classic closes the connection at a message that is too large, and does not say which one it is. Deliveries that may
-    have been sent are therefore repeated one by one on a second connection, unless they wait for replies."""
+    have been sent are therefore repeated alone, unless they wait for replies. A second connection for them would
+    fail at a broker that limits the connections of a user."""
 
-    def __init__(self, options: StompTarget, context: Context) -> None:
+    def __init__(self, options: StompTarget, context: Context, shared: SharedClient[Client]) -> None:
         self._options = options
         self._context = context
-        self._shared = shared_client(options, context)
-        self._single = shared_client(options, context)
-        self._single_turn = asyncio.Lock()
+        self._shared = shared
+        self._turns = Turns()
         self._duplicate_ids = DuplicateIds(context)
         self._kind, self._name = choose_destination(options.queue, options.topic)
         self._passing = HeaderFilter(options.pass_headers, context.logger("stomp"), refusal=refusal)
@@ -135,22 +166,15 @@ class StompSender:
         )
 
     async def deliver(self, delivery: Delivery, /) -> Receipt:
-        if not delivery.maybe_sent or self._options.answer:
-            return await self._send(self._shared, delivery)
+        is_alone = delivery.maybe_sent and not self._options.answer
         with delivery.exchange.before_sending():
-            await self._single_turn.acquire()
+            await self._turns.begin(is_alone=is_alone)
         try:
-            return await self._send(self._single, delivery)
+            return await self._send(delivery)
         finally:
-            self._single_turn.release()
+            self._turns.end(is_alone=is_alone)
 
-    async def aclose(self) -> None:
-        try:
-            await self._shared.aclose()
-        finally:
-            await self._single.aclose()
-
-    async def _send(self, connection: SharedClient[Client], delivery: Delivery) -> Receipt:
+    async def _send(self, delivery: Delivery) -> Receipt:
         with delivery.exchange.before_sending():
             name = self._destination_name(delivery)
             body = await delivery.body()
@@ -160,7 +184,7 @@ class StompSender:
                 headers = passed.texts | headers
                 shown = headers | passed.remark
             delivery.exchange.request(f'{self._options.url} {self._kind} "{name}"', shown)
-            client = await connection.get()
+            client = await self._shared.get()
             if has_id := is_artemis(client) and not self._options.answer:
                 headers[DUPLICATE_HEADER] = await self._duplicate_ids.make(
                     delivery, body, headers.get(DUPLICATE_HEADER)
@@ -247,8 +271,8 @@ def _read_reply(frame: Frame, media_type: str) -> Receipt:
 
 @asynccontextmanager
 async def _open(options: StompTarget, context: Context) -> AsyncIterator[StompSender]:
-    async with aclosing(StompSender(options, context)) as sender:
-        yield sender
+    async with aclosing(shared_client(options, context)) as shared:
+        yield StompSender(options, context, shared)
 
 
 def _locations(options: StompTarget) -> list[Location]:

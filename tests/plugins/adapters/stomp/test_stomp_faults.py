@@ -461,3 +461,22 @@ async def test_a_property_with_the_name_of_a_header_of_the_broker_is_kept(broker
         [taken] = await until(lambda: accept.taken)
     assert taken.incoming.headers == {"subscription": "gold", "timestamp": "08:30", "priority": "high"}
     assert (taken.incoming.about["priority"], taken.incoming.about["timestamp"].timestamp()) == (4, 1)
+
+
+async def test_a_repeat_is_sent_alone_and_needs_no_second_connection(broker, services):
+    def confirm_later(frame):
+        unconfirmed.append(frame)
+        return b""
+
+    unconfirmed = []
+    broker.replies["SEND"] = confirm_later
+    deliveries = [delivery(body, maybe_sent=body == b"repeat") for body in (b"a", b"b", b"repeat", b"c", b"d")]
+    async with sending(broker, services) as target:
+        sent = asyncio.gather(*map(target.deliver, deliveries))
+        for together in ([b"a", b"b"], [b"repeat"], [b"c", b"d"]):
+            await until(lambda together=together: len(unconfirmed) >= len(together))
+            assert len(broker.writers) == 1
+            assert [frame.body for frame in unconfirmed] == together
+            broker.writers[0].write(b"".join(map(broker.confirm, unconfirmed)))
+            unconfirmed.clear()
+        await sent
