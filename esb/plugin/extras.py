@@ -20,7 +20,7 @@ EXTRAS: Final = {
     "ldap": ("ldap3>=2.9.1",),
     "mail": ("aiosmtpd>=1.4.3", "aiosmtplib>=4"),
     "mariadb": ("asyncmy>=0.3,<0.4",),
-    "mqtt": ("paho-mqtt>=2.2",),
+    "mqtt": ("paho-mqtt>=2.2,<3",),
     "ntlm": ("pyspnego>=0.11.1",),
     "odbc": ("pyodbc>=5.2",),
     "otel": (
