@@ -18,8 +18,9 @@ from esb_plugins.adapters.mqtt.packets import ClosedByBroker, ConnectRequest, Pu
 from esb_plugins.adapters.outcomes import result_or_raise
 from paho.mqtt import client as paho
 from paho.mqtt.enums import CallbackAPIVersion, MQTTErrorCode
+from paho.mqtt.exception import MQTTException
 from paho.mqtt.packettypes import PacketTypes
-from paho.mqtt.properties import MQTTException, Properties
+from paho.mqtt.properties import Properties
 from paho.mqtt.subscribeoptions import SubscribeOptions
 
 from esb import (
