@@ -34,7 +34,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--days", type=int, default=365, help="growth is judged from 35 days on")
     parser.add_argument("--workers", type=int, default=1)
     parser.add_argument("--nodes", type=int, default=1)
-    parser.add_argument("--cores", type=float, default=0.5, help="the run rests, so that it uses no more on average")
+    parser.add_argument("--cores", type=float, default=1.0, help="the run rests, so that it uses no more on average")
     parser.add_argument("--out", type=Path, default=Path(".build/year"), help="gets the samples, the plot and the logs")
     return parser.parse_args()
 
