@@ -99,6 +99,8 @@ class IdlePaths:
                 continue
             effect = _OTHER_FIELD if form in ("request", "parameter") else _NO_EFFECT
             for keys, text in _paths_of(spec, option):
+                if form == "lists" and not keys:  # a word in place of the list, as in `arrays = "shape"`
+                    continue
                 found = find_misspelling(text, form, names)
                 self._warn(spec.option_place((option, *keys)), option, text, found, effect)
 
